@@ -1,7 +1,27 @@
 //! Rebuilds a table from stored events, while workers continue to update the original.
 //!
-//! A pass first finds the events of each row (`index`). It then takes the entities in turn (`build`), folds the writes of each of
-//! their rows (`fold`), and writes that row once (`write`), as far as its `scope` allows. The next pass picks up only the entities that changed meanwhile.
+//! A rebuild runs in passes, and a pass has these steps:
+//!
+//! 1. `index` finds the events of each row, because any entity and any source may write it.
+//! 2. `build` goes through the entities, and [folds](sekali_order::rebuild::fold) all writes of each of their rows. That yields
+//!    the newest write of each column.
+//! 3. `write` writes each row once, as far as the [`RebuildScope`] allows.
+//!
+//! The next pass picks up only the entities that changed in the meantime.
+//!
+//! # Values that cannot be computed again
+//!
+//! The values of SQL statements, state machines and handlers exist only in the user's table, and so do those of erased or
+//! pruned events. Such writes still take part in the order. If one is the newest write of a column, the column keeps its value.
+//!
+//! Example: an upsert writes an order as `paid`, and a later event's SQL statement sets it to `refunded`. A rebuild can only
+//! compute `paid`, but that is older, so the order stays `refunded`.
+//!
+//! # `rebuild --order-only`
+//!
+//! Origins, which say which event gave each column its value, are stored under the names of tables, keys and columns. Nothing
+//! records a rename, so after one a late event could overwrite newer values. `sekali_status::health` detects that in a sample.
+//! `rebuild --order-only` ([`RebuildScope::Order`]) then stores the order under the new names, and writes none of the user's rows.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -67,42 +87,45 @@ struct RebuildJob {
     owners: OwnerCache,
     /// The table as the effects name it.
     table: String,
-    /// The sources whose events concern it.
+    /// The sources that have events which may change the table.
     readers: Vec<Arc<Source>>,
+    /// Each effect that writes the table's rows, with the statements that the rebuild runs in its place.
     writes: Vec<(Arc<RowEffect>, EffectWrites)>,
     /// The columns in which state machines keep their states.
     state_columns: Vec<String>,
     /// The columns that the table has today.
     columns: Vec<TableColumn>,
-    /// The table's foreign keys, each with what finds its parent.
+    /// The table's foreign keys, each with the query that finds the parent row.
     parents: Vec<(ForeignKey, RowFinder)>,
     /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
     copy: Option<Arc<TableCopy>>,
     mode: RebuildMode,
     scope: RebuildScope,
-    /// Whether the values that cannot be computed again hold older events back.
+    /// Whether a value that cannot be computed again is protected from older events. If not, only computed values count.
     keeps_newer: bool,
     /// If set, events after this time do not count. It is in nanoseconds UTC.
-    until: Option<i64>,
+    until_ns: Option<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RebuildMode {
-    /// It writes the table itself, and stores the new origins.
+    /// Writes the table itself, and stores the new origins.
     InPlace,
+    /// Writes another table, and leaves the stored origins alone.
     Into,
+    /// Changes nothing, and only reports what would change.
     DryRun,
 }
 
-/// The writes for the rows that one effect names.
+/// The statements that a rebuild runs for the rows of one effect.
 #[derive(Clone)]
 struct EffectWrites {
-    /// An upsert with its key and the columns of all effects. It has no version guard.
+    /// An upsert with the effect's key and the columns of all effects. It has no version guard.
     upsert: TableWriter,
     delete: TableWriter,
     /// The columns that are read after a write: those of `upsert` that can change.
     compared: TableWriter,
-    /// The columns that are read before it: those of `compared` that the original table has. `None` if that lacks the key.
+    /// The columns that are read before a write: those of `compared` that the original table has. `None` if that table lacks the key.
     original: Option<TableWriter>,
 }
 
@@ -139,12 +162,13 @@ impl Rebuild {
         } else {
             RebuildMode::Into
         };
+
+        // An upsert or delete must write the table, unless only its order is rebuilt. SQL effects have an order too.
         let effects: Vec<&Effect> = sources
             .iter()
             .flat_map(|source| &source.effects)
             .filter(|effect| may_write(effect, table))
             .collect();
-        let rows = || effects.iter().filter(|effect| effect.any_row().is_some());
         let written = sources
             .tables()
             .get(&table_identity(table))
@@ -155,10 +179,10 @@ impl Rebuild {
                 format!("no upsert or delete effect writes to {table}"),
             )
         })?;
-        let states = effects
+
+        let state_columns: Vec<String> = effects
             .iter()
-            .filter_map(|effect| effect.transition()?.column.as_ref());
-        let state_columns: Vec<String> = states
+            .filter_map(|effect| effect.transition()?.column.as_ref())
             .filter(|state| table_identity(state.table()) == table_identity(table))
             .map(|state| state.column().to_owned())
             .collect();
@@ -167,11 +191,18 @@ impl Rebuild {
                 format!("{into} would lack the states that a state machine keeps in {table}");
             return Err(Error::config("into", problem));
         }
+
         scope
             .check(store, written, &effects, &state_columns)
             .await?;
-        let copy = check_target(store, rows().copied().collect(), table, into).await?;
+        let row_effects = effects
+            .iter()
+            .copied()
+            .filter(|effect| effect.any_row().is_some())
+            .collect();
+        let copy = check_target(store, row_effects, table, into).await?;
         let original = store.read(ReadTable::new(table)).await?.unwrap_or_default();
+
         let writes_of = |row: &Arc<RowEffect>| {
             let mut columns = all_columns(written, row, &state_columns, into);
             retain_others(&mut columns, |name| scope.has(name));
@@ -180,10 +211,12 @@ impl Rebuild {
                 EffectWrites::new(columns, table, &original.columns),
             )
         };
-        // A delete in any table may be that of a list's parent.
+
+        // If the table holds lists, a delete in any table may delete a list's parent, and so empty the list.
         let concerns = |effect: &Effect| {
             may_write(effect, table) || (!written.lists.is_empty() && effect.key().is_some())
         };
+
         let job = RebuildJob {
             store: store.clone(),
             sources: sources.clone(),
@@ -206,7 +239,7 @@ impl Rebuild {
             mode,
             scope,
             keeps_newer: true,
-            until: None,
+            until_ns: None,
         };
         Ok(Self {
             job,
@@ -217,7 +250,8 @@ impl Rebuild {
     /// Leaves out the rows and values of the old table that no stored event has.
     #[must_use]
     pub fn events_only(mut self) -> Self {
-        (self.job.copy, self.job.keeps_newer) = (None, self.job.mode == RebuildMode::InPlace);
+        self.job.copy = None;
+        self.job.keeps_newer = self.job.mode == RebuildMode::InPlace;
         self
     }
 
@@ -225,10 +259,9 @@ impl Rebuild {
     #[must_use]
     pub fn until(mut self, time_ms: i64) -> Self {
         if self.job.mode != RebuildMode::InPlace {
-            (self.job.until, self.job.keeps_newer) = (
-                Some(time_ms.saturating_mul(1_000_000).saturating_add(999_999)),
-                false,
-            );
+            // The limit includes the whole millisecond.
+            self.job.until_ns = Some(time_ms.saturating_mul(1_000_000).saturating_add(999_999));
+            self.job.keeps_newer = false;
         }
         self
     }
@@ -237,7 +270,8 @@ impl Rebuild {
     #[doc(hidden)]
     #[must_use]
     pub fn dry_run(mut self) -> Self {
-        (self.job.mode, self.job.copy) = (RebuildMode::DryRun, None);
+        self.job.mode = RebuildMode::DryRun;
+        self.job.copy = None;
         self
     }
 
@@ -264,7 +298,7 @@ impl Rebuild {
         self.progress().report.clone()
     }
 
-    /// Finds the rows of the events' parents that no list knows, and that no list would know after the last pass.
+    /// Finds the rows that belong to the parent of a list, although neither the stored list nor any event's list contains them.
     #[doc(hidden)]
     pub async fn unknown_rows(&self) -> Result<Vec<UnknownRows>> {
         let index = self.progress().index.clone();
@@ -277,12 +311,15 @@ impl Rebuild {
         self.progress().index.opaque_events
     }
 
-    /// Names the effects whose statements write mapped columns of unknown rows. They hold back all older events.
+    /// Lists the effects whose SQL statements write mapped columns without naming a row.
+    ///
+    /// Such a statement may have changed any row, so the rebuild writes no older event's value to those columns.
     #[doc(hidden)]
     pub fn effects_of_unknown_rows(&self) -> Vec<String> {
         if self.job.scope == RebuildScope::Order {
             return Vec::new();
         }
+
         let progress = self.progress();
         let holds_back = progress.index.unnamed.iter().filter(|(_, opaque)| {
             self.job.keeps_newer && !opaque.write.among(&self.job.written().columns).is_empty()
@@ -324,32 +361,45 @@ impl Rebuild {
         since_ms: Option<i64>,
         mut progress: impl FnMut(u64),
     ) -> Result<Rebuilt> {
-        let (job, store) = (&Arc::new(self.job.clone()), &self.job.store);
+        let job = &Arc::new(self.job.clone());
+        let store = &self.job.store;
         let began_ms = store.read(Now).await?;
+
+        // The mutex cannot be held while events are read, so the index is taken out. It is put back even after an error.
         let mut index = Arc::unwrap_or_clone(std::mem::take(&mut self.progress().index));
         let caught_up = index.catch_up(job).await;
         self.progress().index = Arc::new(index);
         caught_up?;
-        let (Some(copy), None) = (&job.copy, since_ms) else {
-            return self
-                .write_entities(job, since_ms, true, &mut progress)
-                .await
-                .map(|all| Rebuilt { began_ms, ..all });
+
+        // Only a full pass into another table copies whole rows from the old table.
+        let is_full_pass = since_ms.is_none();
+        let copy = match &job.copy {
+            Some(copy) if is_full_pass => copy,
+            _ => {
+                let totals = self
+                    .write_entities(job, since_ms, true, &mut progress)
+                    .await?;
+                return Ok(Rebuilt { began_ms, ..totals });
+            }
         };
         store.write(CopyRows::Again(copy.clone())).await?;
+
         // Write events before copying whole rows: the old values that they replace may not fit the new table.
-        let mut all = self
+        // If the database numbers the rows, new ones have to wait, or they could take a number that an old row needs.
+        let mut totals = self
             .write_entities(job, None, !copy.has_counter(), &mut progress)
             .await?;
         let copied = store.write(CopyRows::Absent(copy.clone())).await?;
         self.progress().copied_rows = copied;
+
+        // Events may delete rows that were just copied, and new rows can now get their generated ids.
         if copied > 0 || copy.has_counter() {
-            // Events may delete rows that were just copied, and new rows can now get their generated ids.
-            all = self.write_entities(job, None, true, &mut progress).await?;
+            totals = self.write_entities(job, None, true, &mut progress).await?;
         }
-        Ok(Rebuilt { began_ms, ..all })
+        Ok(Rebuilt { began_ms, ..totals })
     }
 
+    /// Rebuilds the rows of every entity that changed after `since_ms`, in short transactions, and replaces the report.
     async fn write_entities(
         &self,
         job: &Arc<RebuildJob>,
@@ -357,11 +407,10 @@ impl Rebuild {
         adds_rows: bool,
         progress: &mut impl FnMut(u64),
     ) -> Result<Rebuilt> {
-        let (mut all, mut report, index) = (
-            Rebuilt::default(),
-            RebuildReport::default(),
-            self.progress().index.clone(),
-        );
+        let mut totals = Rebuilt::default();
+        let mut report = RebuildReport::default();
+        let index = self.progress().index.clone();
+
         for source in job.readers.iter().filter(|source| job.has_rows_in(source)) {
             let mut after = None;
             loop {
@@ -375,6 +424,7 @@ impl Rebuild {
                 if keys.is_empty() {
                     break;
                 }
+
                 let build = Build {
                     job: job.clone(),
                     index: index.clone(),
@@ -383,19 +433,21 @@ impl Rebuild {
                     is_full_pass: since_ms.is_none(),
                 };
                 let built = job.store.write(build).await?;
-                all.entities += built.entities;
-                all.incomplete += built.incomplete;
+
+                totals.entities += built.entities;
+                totals.incomplete += built.incomplete;
                 report.merge(built.report);
-                progress(all.entities);
+                progress(totals.entities);
                 after = built.last;
             }
         }
+
         self.progress().report = report;
-        Ok(all)
+        Ok(totals)
     }
 }
 
-/// Checks that effects can write `into`. If that is another table, returns what copies the old one's values to it.
+/// Checks that the effects can write `into`. If that is another table, returns the statements that copy the old table's values.
 async fn check_target(
     store: &Store,
     effects: Vec<&Effect>,
@@ -426,13 +478,11 @@ impl RebuildJob {
 
     fn ordered_table(&self, source: &str) -> Option<(&Source, &OrderedTable)> {
         let source = self.sources.get(source)?;
-        Some((
-            source,
-            source
-                .ordered_tables()
-                .iter()
-                .find(|table| table_identity(&table.name) == table_identity(&self.table))?,
-        ))
+        let table = source
+            .ordered_tables()
+            .iter()
+            .find(|table| table_identity(&table.name) == table_identity(&self.table))?;
+        Some((source, table))
     }
 
     /// Returns whether a source's entities lead to rows of the table: by writing them, or by deleting their parent.
@@ -453,13 +503,14 @@ impl RebuildJob {
             .map(|(_, writes)| writes)
     }
 
+    /// Returns whether the original table has a column.
     fn has_original(&self, column: &str) -> bool {
         self.columns
             .iter()
-            .any(|own| own.name.eq_ignore_ascii_case(column))
+            .any(|existing| existing.name.eq_ignore_ascii_case(column))
     }
 
-    /// Returns whether the database deletes a row with the parent that a column names.
+    /// Returns whether a column belongs to a foreign key with `on delete cascade`.
     fn cascades(&self, column: &str) -> bool {
         let mut keys = self.parents.iter().map(|(key, _)| key);
         keys.any(|key| {
@@ -467,13 +518,13 @@ impl RebuildJob {
                 && key
                     .columns
                     .iter()
-                    .any(|(own, _)| own.eq_ignore_ascii_case(column))
+                    .any(|(child_column, _)| child_column.eq_ignore_ascii_case(column))
         })
     }
 
-    /// Returns whether an event counts.
+    /// Returns whether an event counts, which all do unless they occurred after `--until`.
     fn includes(&self, event: &Origin) -> bool {
-        self.until.is_none_or(|until| event.time <= until)
+        self.until_ns.is_none_or(|until_ns| event.time <= until_ns)
     }
 
     /// Returns whether a column may hold a private value.
@@ -494,18 +545,21 @@ impl EffectWrites {
         let is_present = |name: &str| {
             present
                 .iter()
-                .any(|own| own.name.eq_ignore_ascii_case(name))
+                .any(|column| column.name.eq_ignore_ascii_case(name))
         };
+
         let mut compared = columns.clone();
         retain_others(&mut compared, |name| {
             !columns.policy(name).only_fills_new_row()
         });
+
         let mut original = WrittenColumns {
             table: table.to_owned(),
             ..compared.clone()
         };
         retain_others(&mut original, is_present);
         let has_key = original.keys.iter().all(|name| is_present(name));
+
         let key = WrittenColumns {
             others: Vec::new(),
             ..columns.clone()
@@ -531,7 +585,9 @@ fn all_columns(
         version: None,
         ..table.widened(row).columns().clone()
     };
-    // Newer events leave the version as it is if their effects have no `version_column`.
+
+    // Add the version columns of all effects. If the newest event's effect has no `version_column`, it leaves the version as
+    // it is, so the row needs the one that an older event of another effect set.
     for version in table
         .rows()
         .filter_map(|other| other.write.columns().version.as_ref())
@@ -541,7 +597,8 @@ fn all_columns(
             columns.value_sources.push("event:version".to_owned());
         }
     }
-    // A state is the table's own, even if an upsert gives a new row its first one.
+
+    // A state machine owns the state of an existing row. An upsert only gives a new row its first state.
     for column in state_columns {
         columns
             .policies
@@ -550,7 +607,7 @@ fn all_columns(
     columns
 }
 
-/// Removes the columns besides the key for which `keep` returns `false`.
+/// Removes the non-key columns for which `keep` returns `false`.
 fn retain_others(columns: &mut WrittenColumns, keep: impl Fn(&str) -> bool) {
     let sources = columns.value_sources.split_off(columns.keys.len());
     for (name, source) in std::mem::take(&mut columns.others).into_iter().zip(sources) {
@@ -566,13 +623,13 @@ fn parent_finder(key: ForeignKey) -> RowFinder {
         key.parent,
         key.columns
             .into_iter()
-            .map(|(own, theirs)| (theirs, own))
+            .map(|(child_column, parent_column)| (parent_column, child_column))
             .collect(),
         None,
     )
 }
 
-/// Returns the write of an effect on rows. That of a list depends on the table's unique index.
+/// Returns the statement with which an effect writes its rows. For a list, that depends on the table's unique index.
 struct ChooseWrite(Effect);
 
 impl Transaction for ChooseWrite {

@@ -31,13 +31,14 @@ mod lists;
 /// After this time a transaction starts no more entities, because workers wait for its locks.
 const BUDGET: Duration = Duration::from_millis(500);
 
+/// Rebuilds the rows of the entities in `keys`, or of as many as fit into [`BUDGET`].
 pub(super) struct Build {
     pub(super) job: Arc<RebuildJob>,
     pub(super) index: Arc<EventIndexByRow>,
     pub(super) keys: Vec<EntityKey>,
     /// Whether it inserts rows that the old table lacks.
     pub(super) adds_rows: bool,
-    /// Whether all entities are rebuilt. A row that several of them write is then left to the first.
+    /// Whether all entities are rebuilt. A row that several of them write is then rebuilt only once, with its first event's entity.
     pub(super) is_full_pass: bool,
 }
 
@@ -60,29 +61,35 @@ impl Transaction for Build {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<BuildResult> {
-        let (now, began) = (conn.now_ms().await.step(Self::STEP)?, Instant::now());
-        let mut pass = BuildTransaction {
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let began = Instant::now();
+        let mut transaction = BuildTransaction {
             build: self,
-            loader: SnapshotLoader::new(&self.job.sources, &self.job.owners, now),
+            loader: SnapshotLoader::new(&self.job.sources, &self.job.owners, now_ms),
             history: EntityHistories::new(&self.job),
             built: BuildResult::default(),
         };
+
+        // Workers take the same locks, so no worker applies an event of these entities while their rows are rewritten.
         if self.job.mode == RebuildMode::InPlace {
-            pass.loader
+            transaction
+                .loader
                 .lock_entities(conn, self.keys.clone(), &[])
                 .await?;
         }
+
         for key in &self.keys {
-            pass.entity(conn, key).await?;
-            pass.built.last = Some(key.clone());
+            transaction.rebuild_entity(conn, key).await?;
+            transaction.built.last = Some(key.clone());
             if began.elapsed() > BUDGET {
                 break;
             }
         }
+
         if self.job.mode == RebuildMode::InPlace {
-            pass.loader.save(conn).await?;
+            transaction.loader.save(conn).await?;
         }
-        Ok(pass.built)
+        Ok(transaction.built)
     }
 }
 
@@ -95,7 +102,8 @@ struct BuildTransaction<'b> {
 }
 
 impl BuildTransaction<'_> {
-    async fn entity(&mut self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<()> {
+    /// Rebuilds the rows that an entity's events write, and the entity's lists.
+    async fn rebuild_entity(&mut self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<()> {
         let events = self.history.entity(conn, &mut self.loader, key).await?;
         for seq in &events.contradicted {
             self.built
@@ -103,6 +111,8 @@ impl BuildTransaction<'_> {
                 .contradicted
                 .add(|| format!("#{seq} ({})", key.entity_id));
         }
+
+        // Collect each row that the events write, with one event that writes it.
         let mut rows = BTreeMap::new();
         for writes in events
             .events
@@ -114,12 +124,17 @@ impl BuildTransaction<'_> {
                 rows.entry(id).or_insert(writes);
             }
         }
+
         if self.build.job.mode == RebuildMode::InPlace {
             self.advance(key, &events)?;
         }
-        let is_unusable = |known: &KnownEvent| known.writes.is_none();
-        let mut is_complete =
-            !events.has_unmatched && !events.events.last().is_some_and(is_unusable);
+
+        // If the newest event cannot be read, or an applied event matches no effect today, the rows may lack its values.
+        let newest_is_unusable = events
+            .events
+            .last()
+            .is_some_and(|known| known.writes.is_none());
+        let mut is_complete = !events.has_unmatched && !newest_is_unusable;
         for (id, writes) in &rows {
             if self.build.is_full_pass && self.is_left_to_another(conn, id, &events).await? {
                 continue;
@@ -127,11 +142,14 @@ impl BuildTransaction<'_> {
             if self.build.job.mode == RebuildMode::InPlace
                 && let Some(computed) = writes.rows.get(*id)
             {
-                self.claim(conn, key, id, &writes.source, &computed[0].effect)
+                self.claim_owner(conn, key, id, &writes.source, &computed[0].effect)
                     .await?;
             }
-            is_complete &= self.row(conn, key, &events, id, rows.len() == 1).await?;
+            is_complete &= self
+                .rebuild_row(conn, key, &events, id, rows.len() == 1)
+                .await?;
         }
+
         if self.build.job.mode == RebuildMode::InPlace {
             self.record_lists(conn, &events).await?;
         }
@@ -143,13 +161,16 @@ impl BuildTransaction<'_> {
             report: &mut self.built.report,
         };
         clearer.clear(conn, &events).await?;
+
         self.built.entities += u64::from(!events.events.is_empty() || events.has_unmatched);
         self.built.incomplete += u64::from(!is_complete);
         Ok(())
     }
 
-    /// Lets a write of an entity's event decide on its table's owner, unless an event has.
-    async fn claim(
+    /// Records which kind of entity or which list owns the table's rows, unless an earlier write has settled that.
+    ///
+    /// The entity is a candidate only if the effect has `order = "latest_wins"`.
+    async fn claim_owner(
         &mut self,
         conn: &mut Conn<'_>,
         key: &EntityKey,
@@ -161,19 +182,23 @@ impl BuildTransaction<'_> {
             .effects
             .iter()
             .filter(|effect| effect.order() == EffectOrder::LatestWins);
-        let may_own = ordered.any(|effect| effect.row().is_some_and(|own| std::ptr::eq(own, row)));
+        let may_own =
+            ordered.any(|effect| effect.row().is_some_and(|other| std::ptr::eq(other, row)));
         let row_key = row.for_order().key;
-        self.loader
-            .claim(conn, id, may_own.then_some((key, &row_key)))
-            .await
+
+        let candidate = if may_own { Some((key, &row_key)) } else { None };
+        self.loader.claim(conn, id, candidate).await
     }
 
-    /// Returns whether another entity has the first event that writes a row.
+    /// Returns whether the first admitted event that writes a row belongs to another entity. A full pass rebuilds the row there.
+    ///
+    /// Example: event 1 of payment `a` and event 2 of payment `b` both write order 7. The row is folded from both events when
+    /// the pass reaches `a`, and is skipped at `b`.
     async fn is_left_to_another(
         &mut self,
         conn: &mut Conn<'_>,
         id: &RowId,
-        own: &EntityEvents,
+        entity_events: &EntityEvents,
     ) -> Result<bool> {
         for seq in self.build.index.events(id) {
             let known = self.history.event(conn, &mut self.loader, seq).await?;
@@ -181,113 +206,134 @@ impl BuildTransaction<'_> {
                 .and_then(|known| known.writes)
                 .is_some_and(|writes| writes.rows.contains_key(id))
             {
-                return Ok(own.events.iter().all(|known| known.origin.seq != seq));
+                return Ok(entity_events
+                    .events
+                    .iter()
+                    .all(|known| known.origin.seq != seq));
             }
         }
         Ok(false)
     }
 
     /// Rebuilds a row that an entity writes. Returns `false` if it may be incomplete.
-    async fn row(
+    async fn rebuild_row(
         &mut self,
         conn: &mut Conn<'_>,
         key: &EntityKey,
-        own: &EntityEvents,
+        entity_events: &EntityEvents,
         id: &RowId,
         is_only_row: bool,
     ) -> Result<bool> {
         let job = &*self.build.job;
-        let mut events: BTreeMap<i64, KnownEvent> = own
+
+        // The row's events are those of this entity, and those of other entities that the index has for the row.
+        let mut events: BTreeMap<i64, KnownEvent> = entity_events
             .events
             .iter()
             .map(|known| (known.origin.seq, known.clone()))
             .collect();
         self.add_events(conn, &mut events, self.build.index.events(id).collect())
             .await?;
-        let is_own = is_only_row && self.is_own(conn, key, id, &events).await?;
-        let current = if job.mode == RebuildMode::InPlace && !is_own {
+
+        // An own row is covered by its entity's lock. A shared row needs a lock of its own if it is written in place.
+        let is_own = is_only_row && self.is_own_row(conn, key, id, &events).await?;
+        let stored = if job.mode == RebuildMode::InPlace && !is_own {
             self.loader.row(conn, id).await?
         } else {
             self.loader.peek(conn, id).await?
         };
-        let reported = current.payments.0.iter().map(|report| &report.origin);
-        let origins = current.origins.events().chain(reported);
+
+        // The stored order may name more events, such as one that a worker applied after the index was read.
+        let payment_origins = stored.payments.0.iter().map(|update| &update.origin);
+        let origins = stored.origins.events().chain(payment_origins);
         let seqs = origins.map(|origin| origin.seq).collect();
         self.add_events(conn, &mut events, seqs).await?;
+
+        // Fold all writes, including those whose values only the table has. `later` has the writes after `--until`.
         let (mut writes, later): (Vec<_>, Vec<_>) = events
             .values()
             .flat_map(|known| known.row_events(id, job.keeps_newer))
             .partition(|write| job.includes(&write.origin));
         if job.keeps_newer {
-            writes.extend(self.unreadable_origins(&current.origins));
+            writes.extend(self.unreadable_origins(&stored.origins));
             let unnamed = self.build.index.unnamed.iter();
             writes.extend(
                 unnamed.map(|(origin, write)| kept(Arc::new(origin.clone()), write, false)),
             );
         }
         let had_guesses = job.scope.drop_guesses(&mut writes);
-
-        let reports = self.unreadable_reports(&current);
+        let payments = self.unreadable_payment_updates(&stored);
         let folded = fold(
             writes,
             &job.written().columns,
-            reports,
-            &current.list_position,
+            payments,
+            &stored.list_position,
             &self.history.ranks,
         );
+
         let schema = self.loader.snapshot.schema;
         let list = schema.list_of(&id.shape.table, &folded.child);
         let has_left = self
-            .has_left(conn, id, &current.list_position, &folded)
+            .has_left(conn, id, &stored.list_position, &folded)
             .await?;
+
         let mut writer = RowWriter {
             job,
             history: &self.history,
             folded: &folded,
-            unborn: unborn(&folded, &later),
+            later_upsert: later_upsert(&folded, &later),
             has_left,
             adds_rows: self.build.adds_rows,
             guarded: GuardedColumns::default(),
         };
         writer.guarded = match writer
-            .guarded_columns(conn, &mut self.loader, &current)
+            .guarded_columns(conn, &mut self.loader, &stored)
             .await
         {
             Err(RowWriteFailure::Store(error)) => return Err(error),
-            // The write meets the same problem, and reports it.
+            // Any other failure happens again in the write below, which reports it.
             guarded => guarded.unwrap_or_default(),
         };
         let written = writer
             .write(conn, &mut self.loader, &mut self.built.report)
             .await?;
+
+        // Store the new order, so that workers compare late events with the rebuilt row. If a column's origin is only a guess,
+        // `folded.origins()` is `None`, and the stored order stays.
         if job.mode == RebuildMode::InPlace
             && written != RowWriteResult::Refused
             && let Some(mut origins) = folded.origins()
         {
             for column in &writer.guarded.unwritten {
-                origins.set_column(column, current.origins.of_column(column).cloned());
+                origins.set_column(column, stored.origins.of_column(column).cloned());
             }
+
+            // A write that was dropped as a guess may be the true origin, so a newer stored origin is kept.
             if had_guesses {
-                origins.merge(&current.origins, |one, other| {
+                origins.merge(&stored.origins, |one, other| {
                     self.history.ranks.is_newer(one, other)
                 });
             }
+
             if is_own {
                 self.record_own(key, &origins)?;
             } else {
-                let child = ListPosition {
+                // A row that is left over stays in its list, so that the parent's next list deletes it.
+                let list_position = ListPosition {
                     has_left: has_left && written != RowWriteResult::LeftOver,
                     ..folded.child.clone()
                 };
                 let row = SharedRow {
                     origins,
-                    list_position: child,
+                    list_position,
                     payments: folded.reports.clone(),
-                    ..current
+                    ..stored
                 };
                 self.record_shared(conn, id, row, list).await?;
             }
         }
+
+        // A column's value is lost if its newest write belongs to an event that cannot be read.
         let is_lost = |column: &String| {
             folded.of_column(column).is_some_and(|write| {
                 events
@@ -298,8 +344,11 @@ impl BuildTransaction<'_> {
         Ok(written != RowWriteResult::Incomplete && !job.written().columns.iter().any(is_lost))
     }
 
-    /// Returns whether an entity's own origins can keep the order of a row with these events.
-    async fn is_own(
+    /// Returns whether a row with these events is the entity's own row, whose origins are stored with the entity.
+    ///
+    /// Example: only events of order 7 write the row with the key 7, so that is its own row. If an event of a refund writes the
+    /// row too, it is a shared row. So is every row of a table with payment states, or with a list that has `delete_unknown`.
+    async fn is_own_row(
         &mut self,
         conn: &mut Conn<'_>,
         key: &EntityKey,
@@ -310,25 +359,34 @@ impl BuildTransaction<'_> {
             |known: &KnownEvent| known.origin.entity != *key && known.writes_row(id);
         let state = self.loader.snapshot.entities.get(key);
         let is_unshared = state.is_some_and(|state| !state.is_shared);
-        Ok(!self.build.job.written().has_states
-            && !self.loader.snapshot.schema.tables[&id.shape.table].has_clearing_list()
-            && !events.values().any(is_other_writer)
-            && self.loader.find_owner(conn, id).await?.as_ref() == Some(key)
-            && is_unshared)
+
+        let must_be_shared = self.build.job.written().has_states
+            || self.loader.snapshot.schema.tables[&id.shape.table].has_clearing_list()
+            || events.values().any(is_other_writer);
+        if must_be_shared {
+            return Ok(false);
+        }
+
+        let owner = self.loader.find_owner(conn, id).await?;
+        Ok(owner.as_ref() == Some(key) && is_unshared)
     }
 
-    /// Returns the states that a row has recorded from events whose payloads are gone.
-    fn unreadable_reports(&self, row: &SharedRow) -> PaymentHistory {
-        let (job, mut reports) = (&self.build.job, row.payments.clone());
-        reports.0.retain(|report| {
+    /// Returns the payment updates that a row has recorded from events whose payloads are gone. They still count in the fold.
+    ///
+    /// Example: attempt `a` is paid, and its event is pruned. Then attempt `b` expires. Without the recorded update of `a`, `b`
+    /// would win, and the rebuild would mark a paid order as expired.
+    fn unreadable_payment_updates(&self, row: &SharedRow) -> PaymentHistory {
+        let job = &self.build.job;
+        let mut updates = row.payments.clone();
+        updates.0.retain(|update| {
             job.written().has_states
-                && job.includes(&report.origin)
-                && !self.history.is_readable(report.origin.seq)
+                && job.includes(&update.origin)
+                && !self.history.is_readable(update.origin.seq)
         });
-        reports
+        updates
     }
 
-    /// Adds events, and those events of their entities that may have written any of their rows.
+    /// Adds the events `seqs` to `events`, together with the other events of their entities, which may have written the same rows.
     async fn add_events(
         &mut self,
         conn: &mut Conn<'_>,
@@ -350,7 +408,10 @@ impl BuildTransaction<'_> {
         Ok(())
     }
 
-    /// Lists the values of a row that come from events which are pruned, erased, pending again or dead letters.
+    /// Returns a write without values for each stored origin whose event is pruned, erased, pending again or a dead letter.
+    ///
+    /// Example: an order is written as `paid`, then as `sent`, and the second event is erased. The stored origin still names that
+    /// event, so the column keeps `sent` and does not go back to `paid`.
     fn unreadable_origins(
         &self,
         origins: &RowOrigins<Arc<Origin>>,
@@ -364,6 +425,7 @@ impl BuildTransaction<'_> {
                 is_certain: true,
             }),
         };
+
         let change = if origins.is_deleted {
             RowChange::Delete
         } else {
@@ -374,19 +436,12 @@ impl BuildTransaction<'_> {
             .as_ref()
             .filter(is_unreadable)
             .map(|origin| write(origin, change, Vec::new()));
-        let columns = self
-            .build
-            .job
-            .written()
-            .columns
-            .iter()
-            .filter_map(|column| {
-                Some(write(
-                    origins.of_column(column).filter(is_unreadable)?,
-                    RowChange::Update,
-                    vec![column.clone()],
-                ))
-            });
+
+        let ordered_columns = &self.build.job.written().columns;
+        let columns = ordered_columns.iter().filter_map(|column| {
+            let origin = origins.of_column(column).filter(is_unreadable)?;
+            Some(write(origin, RowChange::Update, vec![column.clone()]))
+        });
         presence.into_iter().chain(columns).collect()
     }
 
@@ -395,27 +450,29 @@ impl BuildTransaction<'_> {
         let Some((source, table)) = self.build.job.ordered_table(&key.source) else {
             return Ok(());
         };
-        if let Some(state) = self
-            .loader
-            .snapshot
-            .entities
-            .get_mut(key)
-            .filter(|state| state.position.is_some())
-        {
-            let mut origins = decode_origins(key, state)?;
-            origins.replace(
-                &table.name,
-                &table.columns,
-                &row.map(|origin| Some(origin.position.clone())),
-            );
-            let former = state.origins.clone();
-            let has_moved = state.has_moved;
-            state.set_origins(origins, source.ordered_tables());
-            state.has_moved = has_moved || state.origins != former;
+        let Some(state) = self.loader.snapshot.entities.get_mut(key) else {
+            return Ok(());
+        };
+        if state.position.is_none() {
+            return Ok(());
         }
+
+        let mut origins = decode_origins(key, state)?;
+        origins.replace(
+            &table.name,
+            &table.columns,
+            &row.map(|origin| Some(origin.position.clone())),
+        );
+
+        // The entity has to be saved only if it had changed before, or if its origins really differ.
+        let origins_before = state.origins.clone();
+        let had_moved = state.has_moved;
+        state.set_origins(origins, source.ordered_tables());
+        state.has_moved = had_moved || state.origins != origins_before;
         Ok(())
     }
 
+    /// Stores the new order of a shared row, and whether its list still contains it.
     async fn record_shared(
         &mut self,
         conn: &mut Conn<'_>,
@@ -435,14 +492,18 @@ impl BuildTransaction<'_> {
         Ok(())
     }
 
-    /// Moves an entity to an event that matched no effect when it arrived, and has now written rows.
+    /// Advances an entity's position to its newest event that writes rows, if that event's effects never ran.
+    ///
+    /// Example: version 1 is applied, and version 2 is ignored because no effect handles its type. Then an effect is added, and
+    /// the rebuild writes the values of version 2. The entity's position becomes version 2, as if a worker had applied it.
     fn advance(&mut self, key: &EntityKey, events: &EntityEvents) -> Result<()> {
-        let (Some(source), Some(state)) = (
-            self.build.job.sources.get(&key.source),
-            self.loader.snapshot.entities.get_mut(key),
-        ) else {
+        let Some(source) = self.build.job.sources.get(&key.source) else {
             return Ok(());
         };
+        let Some(state) = self.loader.snapshot.entities.get_mut(key) else {
+            return Ok(());
+        };
+
         let newest = events.events.iter().rev().find(|known| {
             known
                 .writes
@@ -450,7 +511,9 @@ impl BuildTransaction<'_> {
                 .is_some_and(|writes| !writes.rows.is_empty())
         });
         if let Some(newest) = newest
-            .filter(|known| !known.has_run && known.follows_position && state.reset_at.is_none())
+            && !newest.has_run
+            && newest.follows_position
+            && state.reset_at.is_none()
         {
             let origins = decode_origins(key, state)?;
             state.position = Some(newest.origin.position.clone());
@@ -467,8 +530,8 @@ impl KnownEvent {
             .is_some_and(|writes| writes.rows.contains_key(id))
     }
 
-    /// Lists what it does to a row. Without `keeps`, only the writes that can be computed count.
-    fn row_events(&self, id: &RowId, keeps: bool) -> Vec<StoredRowEvent<'_>> {
+    /// Lists the event's writes to a row. Only with `keeps_newer` do they include its statements, transitions and handlers.
+    fn row_events(&self, id: &RowId, keeps_newer: bool) -> Vec<StoredRowEvent<'_>> {
         let guess = |write| StoredRowEvent {
             origin: self.origin.clone(),
             values: RebuiltValues::Kept(WriteWithoutValues {
@@ -477,9 +540,16 @@ impl KnownEvent {
                 is_certain: false,
             }),
         };
+
+        // An event that cannot be read may have written anything.
         let Some(event) = self.writes.as_deref() else {
-            return Vec::from_iter(keeps.then(|| guess(TableWrite::ANYTHING)));
+            return if keeps_newer {
+                vec![guess(TableWrite::ANYTHING)]
+            } else {
+                Vec::new()
+            };
         };
+
         let writes = event.rows.get(id).into_iter().flatten();
         let mut all: Vec<_> = writes
             .map(|write| StoredRowEvent {
@@ -487,34 +557,35 @@ impl KnownEvent {
                 values: computed(event, write),
             })
             .collect();
-        // Another key may find the same row. Its own rebuild writes these columns.
-        let by_other_key = event
-            .rows
-            .iter()
-            .filter(|(other, _)| other.shape != id.shape && all.is_empty())
-            .flat_map(|(_, writes)| writes);
-        let by_other_key: Vec<_> = by_other_key
-            .map(|write| {
+
+        // A write by other key columns may have found the same row. It gets its values when the row is rebuilt under that key.
+        // Here it only keeps older events from overwriting them.
+        //
+        // Example: one event writes a user's name by `id`, and a newer one by `email`. Under `id`, the name is left alone.
+        if all.is_empty() {
+            let by_other_key = event
+                .rows
+                .iter()
+                .filter(|(other, _)| other.shape != id.shape)
+                .flat_map(|(_, writes)| writes);
+            for write in by_other_key {
                 let change = if write.effect.change() == RowChange::Delete {
                     RowChange::Delete
                 } else {
                     RowChange::Update
                 };
-                guess(TableWrite {
-                    change,
-                    columns: write
-                        .effect
-                        .given(Some(&write.cells))
-                        .into_iter()
-                        .map(str::to_owned)
-                        .collect(),
-                })
-            })
-            .collect();
-        all.extend(by_other_key);
-        if !keeps || !self.has_run {
+                let given = write.effect.given(Some(&write.cells));
+                let columns = given.into_iter().map(str::to_owned).collect();
+                all.push(guess(TableWrite { change, columns }));
+            }
+        }
+
+        if !keeps_newer || !self.has_run {
             return all;
         }
+
+        // A write without values is certain only if it names this very row. If it names another row by the same key columns, it
+        // has not changed this one.
         for write in &event.opaque {
             match &write.reach {
                 ChangedRows::Row(row) if row == id => {
@@ -531,7 +602,12 @@ impl KnownEvent {
 }
 
 /// Returns the upsert that creates a row, if only events after `--until` do. As of that time, the row is absent.
-fn unborn<'w>(folded: &RebuiltRow<'_>, later: &[StoredRowEvent<'w>]) -> Option<EventWrite<'w>> {
+///
+/// Example: order `b` is created at 10:06. A rebuild until 10:03 takes the key from that upsert, and deletes the row.
+fn later_upsert<'w>(
+    folded: &RebuiltRow<'_>,
+    later: &[StoredRowEvent<'w>],
+) -> Option<EventWrite<'w>> {
     if folded.presence().is_some() {
         return None;
     }
@@ -539,6 +615,7 @@ fn unborn<'w>(folded: &RebuiltRow<'_>, later: &[StoredRowEvent<'w>]) -> Option<E
     computed.find(|(_, write)| write.effect.write.kind().inserts())
 }
 
+/// Describes a statement, transition or handler to the fold. The columns that it wins keep what the table has.
 fn kept(origin: Arc<Origin>, write: &OpaqueWrite, is_certain: bool) -> StoredRowEvent<'static> {
     StoredRowEvent {
         origin,

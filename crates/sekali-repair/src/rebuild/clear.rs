@@ -1,4 +1,6 @@
 //! Deletes the rows of a parent that no event has created, for lists with `delete_unknown`.
+//!
+//! Example: order 7 has the item `old` from before Sekali, and its events list only `a` and `b`. The rebuild deletes `old`.
 
 use std::collections::HashSet;
 
@@ -27,40 +29,43 @@ pub(super) struct ListClearer<'c, 's> {
 }
 
 impl ListClearer<'_, '_> {
-    /// Deletes the unknown rows of each list whose newest event is one of these.
+    /// Deletes the unknown rows of each list in `events`, unless the list's newest event belongs to another entity.
     pub(super) async fn clear(&mut self, conn: &mut Conn<'_>, events: &EntityEvents) -> Result<()> {
-        if self.job.scope != RebuildScope::Rows || self.job.until.is_some() {
+        if self.job.scope != RebuildScope::Rows || self.job.until_ns.is_some() {
             return Ok(());
         }
-        let all = || {
+
+        let readable_events = || {
             events
                 .events
                 .iter()
                 .filter_map(|known| known.writes.as_ref())
         };
         let mut cleared = HashSet::new();
-        for event in all() {
+        for event in readable_events() {
             for (list, parent) in &event.clearing_lists {
                 if !cleared.insert(list) {
                     continue;
                 }
+
                 let stored = self
                     .loader
                     .peek_list(conn, list)
                     .await?
                     .cloned()
                     .unwrap_or_default();
-                let is_own = |seq| events.events.iter().any(|known| known.origin.seq == seq);
+                let is_of_entity = |seq| events.events.iter().any(|known| known.origin.seq == seq);
                 if stored
                     .newest
                     .as_ref()
-                    .is_some_and(|newest| !is_own(newest.seq))
+                    .is_some_and(|newest| !is_of_entity(newest.seq))
                 {
                     continue;
                 }
+
                 // The table may ignore letter case, and so have a known row in another spelling.
                 let members = self.loader.snapshot.members(list, &stored);
-                let named = all().flat_map(|event| upserted(event).cloned());
+                let named = readable_events().flat_map(|event| upserted(event).cloned());
                 let known = members.chain(named).map(|id| id.in_lower_case()).collect();
                 self.clear_list(conn, event, list, parent, &known).await?;
             }
@@ -68,6 +73,7 @@ impl ListClearer<'_, '_> {
         Ok(())
     }
 
+    /// Deletes a parent's rows, except those in `known` (in lower case) and those that any event has created.
     async fn clear_list(
         &mut self,
         conn: &mut Conn<'_>,
@@ -79,17 +85,20 @@ impl ListClearer<'_, '_> {
         let Some(effect) = self.job.written().list(&list.name) else {
             return Ok(());
         };
+
         let source = &event.source;
         let form = effect.rows(conn).await.step(STEP)?;
         let rows = form
             .reader
             .rows(conn, &[parent], source.time_offset(), None)
             .await;
+
         for row in rows.step(STEP)? {
             let Some(id) = &row.id else { continue };
             if known.contains(&id.in_lower_case()) || self.is_created(conn, id).await? {
                 continue;
             }
+
             let name = || describe(&form.reader, source, &row.key);
             match self.delete(conn, form, &row.key).await {
                 Ok(()) | Err(RowWriteFailure::Orphan) => self.report.deleted.add(name),
@@ -109,10 +118,12 @@ impl ListClearer<'_, '_> {
         for seq in self.index.events(id) {
             let known = self.history.event(conn, self.loader, seq).await?;
             let event = known.and_then(|known| known.writes);
-            if event.is_some_and(|event| upserted(&event).any(|own| own == id)) {
+            if event.is_some_and(|event| upserted(&event).any(|row| row == id)) {
                 return Ok(true);
             }
         }
+
+        // The stored order also knows events that are pruned, or were applied after the index was read.
         let row = if self.job.mode == RebuildMode::InPlace {
             self.loader.row(conn, id).await?
         } else {
@@ -130,6 +141,7 @@ impl ListClearer<'_, '_> {
         if self.job.mode == RebuildMode::DryRun {
             return Ok(());
         }
+
         let delete = &self
             .job
             .writes_of(&form.upsert)
@@ -145,6 +157,7 @@ impl ListClearer<'_, '_> {
     }
 }
 
+/// Lists the rows that an event creates if they are absent.
 fn upserted(event: &TableEvent) -> impl Iterator<Item = &RowId> {
     let rows = event.rows.iter();
     rows.filter(|(_, writes)| {

@@ -51,9 +51,12 @@ impl RowWriter<'_> {
                     .into_iter()
                     .skip(write.key_len())
                     .filter_map(|(name, new)| {
-                        let old = before.iter().find(|(own, _)| *own == name);
+                        let old = before.iter().find(|(column, _)| *column == name);
                         let old = old.and_then(|(_, text)| text.clone());
-                        (old != new).then(|| (name, self.job.is_private(name), [old, new]))
+                        if old == new {
+                            return None;
+                        }
+                        Some((name, self.job.is_private(name), [old, new]))
                     });
                 report.change(|| self.describe(base), changes);
             }
@@ -74,7 +77,8 @@ async fn read<'w>(
     let mut cells = key.to_vec();
     cells.resize(write.columns().names().count(), Cell::Keep);
     let offset = base.event.source.time_offset();
-    // No row has a key that does not fit its columns.
+
+    // If the key cannot be converted to its columns' types, no row has it.
     let Ok(row) = write.convert(conn, cells.into(), offset).await? else {
         return Ok(None);
     };

@@ -1,4 +1,7 @@
-//! Leaves the values alone that a [guard](sekali_order::Guard) keeps from the workers too.
+//! Protects the values that the application wrote into a state's column, as a [guard](sekali_order::Guard) does for workers.
+//!
+//! Example: an order is paid, and the shop then writes SHIPPED, which is in `states.keep`. The rebuild computes PAID, but
+//! SHIPPED stays.
 
 use sekali_db::{Cell, Conn};
 use sekali_engine::apply::side_paths::stored::SnapshotLoader;
@@ -11,11 +14,11 @@ use super::write::{RowWriteFailure, RowWriter};
 /// The columns of a row that a rebuild must not write.
 #[derive(Default)]
 pub(super) struct GuardedColumns {
-    /// All of them.
+    /// The columns that keep their values.
     pub(super) kept: Vec<String>,
-    /// Those whose origins stay too, because no event has written their values.
+    /// Those of `kept` whose stored origins stay too, because no event has written their values.
     pub(super) unwritten: Vec<String>,
-    /// Whether a row that is rebuilt in place was absent, and so is not locked.
+    /// Whether the row is rebuilt in place and was absent. An absent row cannot be locked, so it may only be inserted.
     pub(super) is_unlocked: bool,
 }
 
@@ -28,9 +31,13 @@ impl RowWriter<'_> {
         stored: &SharedRow,
     ) -> Result<GuardedColumns, RowWriteFailure> {
         let mut columns = GuardedColumns::default();
-        let (true, Some(base)) = (self.job.keeps_newer, self.base()) else {
+        if !self.job.keeps_newer {
+            return Ok(columns);
+        }
+        let Some(base) = self.base() else {
             return Ok(columns);
         };
+
         let table = self
             .job
             .sources
@@ -43,6 +50,7 @@ impl RowWriter<'_> {
             if !self.job.has_original(column) {
                 continue;
             }
+
             let value = self
                 .read_original(conn, loader, &base, Some(column))
                 .await?;
@@ -50,6 +58,8 @@ impl RowWriter<'_> {
             let Some(value) = value.and_then(Cell::into_text) else {
                 continue;
             };
+
+            // Compare the row's value with the one that the events give the column.
             let write = self
                 .folded
                 .of_column(column)

@@ -19,11 +19,11 @@ use super::RebuildJob;
 /// A stored event that a rebuild takes into account.
 #[derive(Clone)]
 pub(super) struct KnownEvent {
-    /// The event, at its place among its entity's events.
+    /// The event, with its position among its entity's events.
     pub(super) origin: Arc<Origin>,
-    /// What it does today. `None` if that cannot be known, because its body is gone or it lacks a value.
+    /// What it writes under today's effects. `None` if that is unknown, because its body is gone or it lacks a value.
     pub(super) writes: Option<Arc<TableEvent>>,
-    /// Whether its effects ran, and not only were considered.
+    /// Whether its effects ran. They did not if the event was ignored, for example because it was late.
     pub(super) has_run: bool,
     /// Whether it is newer than the position of its entity.
     pub(super) follows_position: bool,
@@ -36,18 +36,19 @@ pub(super) struct EntityEvents {
     pub(super) events: Vec<KnownEvent>,
     /// Whether one of them wrote the table and no longer matches any of its effects.
     pub(super) has_unmatched: bool,
-    /// Those that an earlier release applied although they contradict their signatures.
+    /// The `seq` of each event that an earlier release applied, although an unsigned field contradicts a signed one.
     pub(super) contradicted: Vec<i64>,
 }
 
-/// Reads each entity once.
+/// A cache of stored events, so that a transaction reads each entity once.
 pub(super) struct EntityHistories<'j> {
     job: &'j RebuildJob,
     entities: HashMap<EntityKey, Arc<EntityEvents>>,
+    /// The events that were read. `None` stands for one that is stored, but does not concern the table.
     by_seq: HashMap<i64, Option<KnownEvent>>,
     /// The order of the events that were read.
     pub(super) ranks: EventRanks,
-    /// The entity of each of them, by its number.
+    /// For the `seq` of each event that was read, all events of its entity.
     relatives: HashMap<i64, Arc<EntityEvents>>,
 }
 
@@ -72,6 +73,7 @@ impl<'j> EntityHistories<'j> {
         if let Some(known) = self.entities.get(key) {
             return Ok(known.clone());
         }
+
         let mut found = EntityEvents::default();
         let mut seqs = Vec::new();
         if let Some(source) = self.job.sources.get(&key.source) {
@@ -80,6 +82,7 @@ impl<'j> EntityHistories<'j> {
                 .ask(conn, |snapshot| rank(&rules, key, snapshot))
                 .await?;
             self.ranks.add(&all);
+
             for ranked in &all {
                 let event = &ranked.event;
                 seqs.push(event.seq);
@@ -90,6 +93,7 @@ impl<'j> EntityHistories<'j> {
                 {
                     found.contradicted.push(event.seq);
                 }
+
                 let known = self
                     .classify(conn, loader, writes, (source, key), ranked)
                     .await?;
@@ -99,6 +103,7 @@ impl<'j> EntityHistories<'j> {
                 {
                     found.has_unmatched = self.wrote_table(conn, source, event).await?;
                 }
+
                 found.events.extend(known.clone());
                 // An erased event cannot be read, even if its type has no effect today.
                 if known.is_some() || event.status != Some(Status::Erased) {
@@ -106,6 +111,7 @@ impl<'j> EntityHistories<'j> {
                 }
             }
         }
+
         let found = Arc::new(found);
         self.relatives
             .extend(seqs.into_iter().map(|seq| (seq, found.clone())));
@@ -123,16 +129,19 @@ impl<'j> EntityHistories<'j> {
         if let Some(known) = self.by_seq.get(&seq) {
             return Ok(known.clone());
         }
+
         let Some((key, status)) = find_entity(conn, seq)
             .await?
             .filter(|(_, status)| has_had_its_turn(*status))
         else {
             return Ok(None);
         };
+
         if !key.entity_id.is_empty() {
             self.entity(conn, loader, &key).await?;
         }
-        // It has no entity, or was applied after its entity was read.
+
+        // The event is still unknown if it has no entity, or was applied after its entity was read.
         if !self.by_seq.contains_key(&seq)
             && let Some(source) = self.job.sources.get(&key.source)
         {
@@ -187,6 +196,7 @@ impl<'j> EntityHistories<'j> {
         let mut has_run = matches!(event.status, Some(Status::Processed | Status::Erased));
         let may_have_written =
             |effect: &Effect| effect.is_handler() || may_write(effect, &self.job.table);
+
         let (origin, writes) = match writes {
             Some(writes) if writes.is_unusable => (writes.origin, None),
             Some(writes)
@@ -197,16 +207,18 @@ impl<'j> EntityHistories<'j> {
                 return Ok(None);
             }
             Some(writes) => (writes.origin.clone(), Some(Arc::new(writes))),
+            // The body is gone, but an effect for the event's type may have written the table.
             None if source.effects_for(&event.event_type).any(may_have_written) => {
                 (loader.ask(conn, stored_origin).await?, None)
             }
-            // Its body is gone, so the origins have to say whether it wrote a row.
+            // The body is gone, and the effect that wrote the table no longer handles the type. The stored origins say which rows.
             None if self.wrote_table(conn, source, event).await? => {
                 has_run = true;
                 (loader.ask(conn, stored_origin).await?, None)
             }
             None => return Ok(None),
         };
+
         Ok(Some(KnownEvent {
             origin: Arc::new(Origin {
                 position: event.position.clone(),
@@ -233,17 +245,20 @@ impl<'j> EntityHistories<'j> {
         .run(conn)
         .await?;
         let applied = applied.remove(&event.seq).unwrap_or_default();
+
         // If the attempts are pruned, or the effect had a custom name, we only know that the event had some effect.
         let does_nothing =
             source.forward.is_none() && source.effects_for(&event.event_type).next().is_none();
+
         let is_of_table = |name: &String| {
-            let mut same = source
+            let mut same_name = source
                 .effects
                 .iter()
                 .filter(|effect| effect.name() == name)
                 .peekable();
-            if same.peek().is_some() {
-                return same.any(|effect| effect.any_row().is_some() && may_write(effect, table));
+            if same_name.peek().is_some() {
+                return same_name
+                    .any(|effect| effect.any_row().is_some() && may_write(effect, table));
             }
             // The effect is no longer configured. A default name still shows its kind and table.
             match name.split_once(' ') {
@@ -252,6 +267,7 @@ impl<'j> EntityHistories<'j> {
                 _ => does_nothing,
             }
         };
+
         Ok(applied.keys().any(is_of_table)
             || (applied.is_empty() && does_nothing && event.status == Some(Status::Processed)))
     }

@@ -26,7 +26,8 @@ const EVENTS_PER_TRANSACTION: i64 = 200;
 pub(super) struct EventIndexByRow {
     /// Sorted pairs of a row's or a list's hash, and an event's number.
     pairs: Vec<(u64, i64)>,
-    /// The statements whose rows are unknown, each with the newest event that ran it. That has the highest `seq` of them all.
+    /// The SQL statements that name no row, each with the newest event that ran it. That origin's `seq` is replaced by the highest
+    /// `seq` of any event that ran the statement.
     pub(super) unnamed: Vec<(Origin, OpaqueWrite)>,
     /// How many events have statements, transitions or handlers that write the table.
     pub(super) opaque_events: u64,
@@ -52,29 +53,32 @@ impl EventIndexByRow {
     /// Adds the events that were admitted since the last call.
     pub(super) async fn catch_up(&mut self, job: &Arc<RebuildJob>) -> Result<()> {
         self.read_until.resize(job.readers.len(), 0);
-        for (place, source) in job.readers.iter().enumerate() {
+        for (source_index, source) in job.readers.iter().enumerate() {
             loop {
                 let scan = ScanEvents {
                     job: job.clone(),
                     source: source.clone(),
-                    after: self.read_until[place],
+                    after: self.read_until[source_index],
                 };
                 let Some(found) = job.store.read(scan).await? else {
                     break;
                 };
-                self.read_until[place] = found.read_until[0];
+
+                self.read_until[source_index] = found.read_until[0];
                 self.pairs.extend(found.pairs);
                 self.opaque_events += found.opaque_events;
-                found
-                    .unnamed
-                    .into_iter()
-                    .for_each(|(origin, write)| self.add_unnamed(origin, write));
+                for (origin, write) in found.unnamed {
+                    self.add_unnamed(origin, write);
+                }
             }
         }
         self.pairs.sort_unstable();
         Ok(())
     }
 
+    /// Notes that an event ran a statement that names no row. Only the newest such event matters: it holds back all older ones.
+    ///
+    /// The highest `seq` is kept too, because a statement without order overwrote every event that was admitted before it.
     fn add_unnamed(&mut self, origin: Origin, write: OpaqueWrite) {
         let same = self
             .unnamed
@@ -122,6 +126,7 @@ impl Transaction for ScanEvents {
         let Some((last, _)) = events.last() else {
             return Ok(None);
         };
+
         let mut index = EventIndexByRow {
             read_until: vec![*last],
             ..EventIndexByRow::default()
@@ -133,6 +138,7 @@ impl Transaction for ScanEvents {
             else {
                 continue;
             };
+
             let mut keys: BTreeSet<u64> = event
                 .rows
                 .keys()
@@ -140,20 +146,22 @@ impl Transaction for ScanEvents {
                 .chain(event.lists.iter().map(hash))
                 .collect();
             index.opaque_events += u64::from(!event.opaque.is_empty());
+
+            // A pending event counts too, because it may run before its rows are rebuilt.
+            let may_have_run =
+                status.is_none_or(|status| status == Status::Processed || status.is_pending());
             for write in event.opaque {
                 match &write.reach {
-                    ChangedRows::Row(id) => drop(keys.insert(hash(id))),
-                    // An event that is pending may have run before its rows are rebuilt.
-                    ChangedRows::Table
-                        if status.is_none_or(|status| {
-                            status == Status::Processed || status.is_pending()
-                        }) =>
-                    {
-                        index.add_unnamed(event.origin.clone(), write);
+                    ChangedRows::Row(id) => {
+                        keys.insert(hash(id));
+                    }
+                    ChangedRows::Table if may_have_run => {
+                        index.add_unnamed(event.origin.clone(), write)
                     }
                     ChangedRows::Table | ChangedRows::Entity => {}
                 }
             }
+
             index.pairs.extend(keys.into_iter().map(|key| (key, seq)));
         }
         Ok(Some(index))

@@ -24,33 +24,44 @@ pub(super) struct ResolvedValues {
     pub(super) cells: Vec<Cell>,
     /// The indexes of the columns that a row keeps if it exists.
     pub(super) kept: Vec<usize>,
-    /// Whether the row went with a parent, and so must not be created.
+    /// Whether the row was deleted together with a parent, and so must not be created.
     pub(super) is_orphan: bool,
 }
 
 impl RowWriter<'_> {
+    /// Returns the values of the row's columns, with their lookups resolved. The module's table has the rules.
     pub(super) async fn resolve(
         &self,
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
         base: &BaseWrite<'_>,
     ) -> Result<ResolvedValues, RowWriteFailure> {
-        let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
-        let (speller, mut row) = (write.speller(conn, None).await?, ResolvedValues::default());
+        let write = &base.writes.upsert;
+        let offset = base.event.source.time_offset();
+        let speller = write.speller(conn, None).await?;
+        let mut row = ResolvedValues::default();
+
         for (index, name) in write.columns().names().enumerate() {
             let (from, cell) = self.value(base, index, name);
-            let Some(lookup) = from.effect.lookup(name).filter(|_| is_given(&cell)) else {
-                row.cells.push(cell);
-                continue;
+            let lookup = match from.effect.lookup(name) {
+                Some(lookup) if is_given(&cell) => lookup,
+                _ => {
+                    row.cells.push(cell);
+                    continue;
+                }
             };
             if let Some(stored) = self.former_result(conn, loader, base, name, lookup).await? {
                 row.cells.push(stored);
                 continue;
             }
+
             let cell = match self.look_up(conn, loader, base, lookup, &cell).await {
                 Ok(found) => {
                     let parent = lookup.identify(conn, &cell, offset).await?;
-                    if self.outlives(conn, loader, name, &parent).await? {
+                    if self
+                        .was_parent_deleted_later(conn, loader, name, &parent)
+                        .await?
+                    {
                         row.is_orphan |= self.job.cascades(name);
                         row.kept.push(index);
                     }
@@ -68,14 +79,17 @@ impl RowWriter<'_> {
             };
             row.cells.push(cell);
         }
+
         self.follow_foreign_keys(conn, loader, base, &mut row)
             .await?;
         row.kept.retain(|index| *index >= write.key_len());
         Ok(row)
     }
 
-    /// Returns what a lookup found when its event was applied, if it searches a column that events change. Another row may have
-    /// that value by now, as another customer may have an email address.
+    /// Returns what a lookup found when its event was applied, if it searches a column that events change.
+    ///
+    /// Example: an invoice finds Ann by her email address. She changes it, and Bob takes the old one. A new lookup would give
+    /// the invoice to Bob, so the column keeps the value that the table has.
     async fn former_result(
         &self,
         conn: &mut Conn<'_>,
@@ -93,13 +107,14 @@ impl RowWriter<'_> {
             table
                 .columns
                 .iter()
-                .any(|own| own.eq_ignore_ascii_case(lookup.by()))
+                .any(|column| column.eq_ignore_ascii_case(lookup.by()))
         });
         let has_run = self
             .folded
             .of_column(name)
             .is_some_and(|write| self.history.has_run(write.origin.seq));
-        if may_move && has_run && self.job.until.is_none() && self.job.has_original(name) {
+
+        if may_move && has_run && self.job.until_ns.is_none() && self.job.has_original(name) {
             Ok(self
                 .read_original(conn, loader, base, Some(name))
                 .await?
@@ -109,7 +124,7 @@ impl RowWriter<'_> {
         }
     }
 
-    /// Returns the cells of the row's key. Fails with [`RowWriteFailure::Orphan`] if it names a parent that is absent.
+    /// Returns the cells of the row's key. Fails with [`RowWriteFailure::Orphan`] if the key names a parent that is absent.
     pub(super) async fn key(
         &self,
         conn: &mut Conn<'_>,
@@ -119,7 +134,9 @@ impl RowWriter<'_> {
         let effect = &base.write.effect;
         let mut cells = effect.key(&base.write.cells).to_vec();
         for (cell, lookup) in cells.iter_mut().zip(&effect.lookups) {
-            if let Some(lookup) = lookup.as_ref().filter(|_| is_given(cell)) {
+            if let Some(lookup) = lookup
+                && is_given(cell)
+            {
                 *cell = match self.look_up(conn, loader, base, lookup, cell).await {
                     Err(RowWriteFailure::Refused(_)) => Err(RowWriteFailure::Orphan),
                     found => found,
@@ -141,6 +158,7 @@ impl RowWriter<'_> {
             Err(RowWriteFailure::Orphan) => return Ok(None),
             key => key?,
         };
+
         let names = base
             .writes
             .upsert
@@ -156,12 +174,15 @@ impl RowWriter<'_> {
         if self.job.mode == RebuildMode::InPlace && self.job.scope != RebuildScope::Order {
             finder = finder.locking();
         }
+
         let found = finder
             .find(conn, &[&key], base.event.source.time_offset())
             .await?;
         Ok(found.ok().and_then(|mut found| found.pop()?))
     }
 
+    /// Runs a lookup. If it finds nothing, the row is an orphan if events wrote the parent, which was then deleted. Otherwise
+    /// the row is refused.
     async fn look_up(
         &self,
         conn: &mut Conn<'_>,
@@ -178,10 +199,9 @@ impl RowWriter<'_> {
         if let Some(found) = found.map_err(RowWriteFailure::Refused)?.pop().flatten() {
             return Ok(found);
         }
-        let (id, row) = (
-            lookup.identify(conn, cell, offset).await?,
-            lookup.describe(cell),
-        );
+
+        let id = lookup.identify(conn, cell, offset).await?;
+        let row = lookup.describe(cell);
         Err(match loader.peek(conn, &id).await?.origins.presence {
             Some(last) if self.job.includes(&last) => RowWriteFailure::Orphan,
             Some(_) => RowWriteFailure::Refused(format!(
@@ -191,26 +211,31 @@ impl RowWriter<'_> {
         })
     }
 
-    /// Returns whether a column was written before its parent was deleted.
-    async fn outlives(
+    /// Returns whether a parent was deleted after the event that wrote a column. The parent may have been created again since.
+    ///
+    /// Example: an invoice refers to Ann, who is then deleted and created again. The foreign key deleted the invoice or emptied
+    /// the column at that time, and the rebuild does not undo that.
+    async fn was_parent_deleted_later(
         &self,
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
         column: &str,
         parent: &RowId,
     ) -> Result<bool> {
-        let own = self.folded.of_column(column).or(self.folded.presence());
-        let Some(own) = own.filter(|_| self.job.sources.tables().has_deletes(&parent.shape.table))
-        else {
+        let Some(write) = self.folded.of_column(column).or(self.folded.presence()) else {
             return Ok(false);
         };
-        let parent = loader.peek(conn, parent).await?.origins;
-        Ok(parent.wiped_by().is_some_and(|delete| {
-            self.job.includes(delete) && self.history.ranks.is_newer(delete, &own.origin)
+        if !self.job.sources.tables().has_deletes(&parent.shape.table) {
+            return Ok(false);
+        }
+
+        let parent_origins = loader.peek(conn, parent).await?.origins;
+        Ok(parent_origins.wiped_by().is_some_and(|delete| {
+            self.job.includes(delete) && self.history.ranks.is_newer(delete, &write.origin)
         }))
     }
 
-    /// Leaves the columns alone whose parent has been deleted. The database has removed or emptied them along with it.
+    /// Marks the columns whose parent has been deleted as kept. The database has emptied them, or has deleted the whole row.
     async fn follow_foreign_keys(
         &self,
         conn: &mut Conn<'_>,
@@ -218,12 +243,15 @@ impl RowWriter<'_> {
         base: &BaseWrite<'_>,
         row: &mut ResolvedValues,
     ) -> Result<(), RowWriteFailure> {
-        let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
+        let write = &base.writes.upsert;
+        let offset = base.event.source.time_offset();
+
         for (key, finder) in &self.job.parents {
-            let find = |(own, _): &(String, String)| {
+            // A foreign key matters only if the events give each of its columns a value.
+            let find = |(child_column, _): &(String, String)| {
                 let mut names = write.columns().names().enumerate();
                 names.find(|(index, name)| {
-                    name.eq_ignore_ascii_case(own) && is_given(&row.cells[*index])
+                    name.eq_ignore_ascii_case(child_column) && is_given(&row.cells[*index])
                 })
             };
             let Some(columns) = key.columns.iter().map(find).collect::<Option<Vec<_>>>() else {
@@ -233,6 +261,7 @@ impl RowWriter<'_> {
                 .iter()
                 .map(|(index, _)| row.cells[*index].clone())
                 .collect();
+
             let parent = parent_id(conn, key, finder, &values, offset).await?;
             let is_absent = matches!(
                 finder.find(conn, &[&values], offset).await?.as_deref(),
@@ -242,7 +271,8 @@ impl RowWriter<'_> {
                 let last = loader.peek(conn, &parent).await?.origins.presence;
                 last.is_some_and(|last| self.job.includes(&last))
             } else {
-                self.outlives(conn, loader, columns[0].1, &parent).await?
+                self.was_parent_deleted_later(conn, loader, columns[0].1, &parent)
+                    .await?
             };
             if was_deleted {
                 row.is_orphan |= is_absent || key.cascades;
@@ -253,10 +283,12 @@ impl RowWriter<'_> {
     }
 }
 
+/// Returns whether a cell has a value other than null.
 fn is_given(cell: &Cell) -> bool {
     cell.is_value() && *cell != Cell::Null
 }
 
+/// Returns the id under which the order of a foreign key's parent row is stored. Its columns are sorted by name.
 async fn parent_id(
     conn: &mut Conn<'_>,
     key: &ForeignKey,
@@ -268,16 +300,14 @@ async fn parent_id(
     let names = key
         .columns
         .iter()
-        .map(|(_, theirs)| theirs.to_ascii_lowercase());
-    let mut pairs: Vec<_> = names
-        .zip(
-            values
-                .iter()
-                .enumerate()
-                .map(|(index, cell)| speller.spell(index, cell)),
-        )
-        .collect();
+        .map(|(_, parent_column)| parent_column.to_ascii_lowercase());
+    let texts = values
+        .iter()
+        .enumerate()
+        .map(|(index, cell)| speller.spell(index, cell));
+    let mut pairs: Vec<_> = names.zip(texts).collect();
     pairs.sort();
+
     let (names, values): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
     Ok(RowId {
         shape: Arc::new(KeyShape {

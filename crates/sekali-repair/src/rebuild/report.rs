@@ -31,7 +31,7 @@ pub struct RebuildReport {
     pub left_over: RowTally<MAX_EXAMPLES>,
     /// The rows that keep a state which Sekali did not write.
     pub guarded: RowTally<MAX_EXAMPLES>,
-    /// Whether its transaction has set no savepoint yet.
+    /// Whether the transaction that fills this report has set no savepoint yet.
     #[serde(skip)]
     pub(super) is_before_savepoint: bool,
 }

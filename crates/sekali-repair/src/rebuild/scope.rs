@@ -18,12 +18,12 @@ pub enum RebuildScope {
     Rows,
     /// These columns of the rows that exist.
     Columns(Vec<String>),
-    /// Nothing in the user's table.
+    /// Nothing in the user's table. Only the order is stored, as `rebuild --order-only` does after a rename.
     Order,
 }
 
 impl RebuildScope {
-    /// Returns whether it writes a column that is not part of the key.
+    /// Returns whether the scope includes a column that is not part of the key.
     pub(super) fn has(&self, column: &str) -> bool {
         match self {
             Self::Rows => true,
@@ -32,7 +32,7 @@ impl RebuildScope {
         }
     }
 
-    /// Fails if it cannot be rebuilt. `effects` are those that may write the table.
+    /// Fails if the table cannot be rebuilt in this scope. `effects` are those that may write the table.
     pub(super) async fn check(
         &self,
         store: &Store,
@@ -56,7 +56,7 @@ impl RebuildScope {
         }
     }
 
-    /// Lists the rows that an event's statements name, if their order is rebuilt. Their values never are.
+    /// Lists the rows that an event's SQL statements name, if only the order is rebuilt. The values of statements never are.
     pub(super) fn rows_of_statements<'e>(&self, event: &'e TableEvent) -> Vec<&'e RowId> {
         if *self != Self::Order {
             return Vec::new();
@@ -70,18 +70,19 @@ impl RebuildScope {
             .collect()
     }
 
-    /// Removes the writes that are only guessed, if no value is needed. Returns whether there were any.
+    /// Removes the writes that are only guessed, if only the order is rebuilt. Returns whether there were any.
     ///
-    /// A guess protects a value, but it keeps the row's order from being stored. The other writes still show how new the row is at least.
+    /// A guess protects a value, but it keeps the row's order from being stored. `--order-only` writes no value, so it needs no
+    /// such protection. The remaining writes still give a lower bound for how new the row is.
     pub(super) fn drop_guesses(&self, writes: &mut Vec<StoredRowEvent<'_>>) -> bool {
-        let all = writes.len();
+        let len_before = writes.len();
         if *self == Self::Order {
             writes.retain(|write| match &write.values {
                 RebuiltValues::Computed(..) => true,
                 RebuiltValues::Kept(kept) => kept.is_certain && !kept.is_unordered,
             });
         }
-        writes.len() < all
+        writes.len() < len_before
     }
 }
 
@@ -93,7 +94,8 @@ fn check_columns(names: &[String], table: &WrittenTable, state_columns: &[String
         known.extend(row.write.columns().version.as_deref());
     }
     known.retain(|name| state_columns.iter().all(|state| state != name));
-    let is_unknown = |name: &&String| !known.iter().any(|own| own.eq_ignore_ascii_case(name));
+
+    let is_unknown = |name: &&String| !known.iter().any(|column| column.eq_ignore_ascii_case(name));
     match names.iter().find(is_unknown) {
         None => Ok(()),
         Some(name) => {
@@ -118,7 +120,9 @@ impl Transaction for CheckGrants {
         if may_order_rows(conn).await? {
             return Ok(());
         }
-        let problem = "this role may not store the order of rows; run the grants in docs/run/database-roles.md again".to_owned();
+        let problem = "this role may not store the order of rows; \
+            run the grants in docs/run/database-roles.md again"
+            .to_owned();
         Err(Error::Conflict { problem })
     }
 }

@@ -35,6 +35,7 @@ impl Transaction for NextEntities {
             .as_ref()
             .map(|key| [&*key.scope, &*key.entity_type, &*key.entity_id])
             .unwrap_or_default();
+
         let mut found = Vec::new();
         for (range, key) in AFTER_KEY.iter().zip([
             [scope, entity_type, entity_id],
@@ -55,6 +56,7 @@ impl Transaction for NextEntities {
                     scope, entity_type, entity_id,
                 }))
             });
+
             found.extend(more.await.step(Self::STEP)?);
             if found.len() as i64 >= self.limit {
                 break;
@@ -119,6 +121,7 @@ impl Transaction for SwapTables {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let Self { table, fresh, old } = self;
         refuse_referrers(conn, table).await?;
+
         let sql = match conn {
             // A single statement, because MySQL commits each rename statement separately.
             Conn::MySql { .. } => {
@@ -135,6 +138,7 @@ impl Transaction for SwapTables {
                 )
             }
         };
+
         conn.change_tables(&sql).await.step(Self::STEP)?;
         // An insert also locks the table before its sequence. The other order could deadlock.
         hand_over_sequences(conn, old, table).await.step(Self::STEP)

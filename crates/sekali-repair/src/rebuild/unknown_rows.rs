@@ -1,7 +1,7 @@
-//! Finds the rows of a parent that none of its lists knows, such as those from before Sekali. A list deletes them only
-//! with `delete_unknown`.
+//! Finds unknown rows: those that belong to the parent of a list, but that no list contains, such as rows from before Sekali.
+//! A list deletes them only if it has `delete_unknown`.
 //!
-//! A parent is known if a stored event has a list for it. Rows of other parents are never named.
+//! Only parents for which a stored event has a list are searched. The rows of other parents are never reported.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -85,7 +85,7 @@ pub async fn sample_unknown_rows(store: &Store, sources: &Sources) -> Result<Vec
     search.run(store, None, Some(SAMPLE)).await
 }
 
-/// Finds all unknown rows of a rebuild's table, except those that a list of a stored event has.
+/// Finds all unknown rows of a rebuild's table. A row that the list of any stored event contains is not unknown.
 pub(super) async fn find_all(
     job: &RebuildJob,
     index: Arc<EventIndexByRow>,
@@ -117,22 +117,25 @@ impl UnknownRowSearch {
         let mut all: Vec<UnknownRows> = Vec::new();
         // Several effects may write one list, and a parent has many events.
         let mut seen = SearchedParents::default();
+
         for source in self.sources.iter() {
             for effect in &source.effects {
                 let Some(list) = effect.list() else { continue };
-                let own = list.parent.table();
-                // A rebuild reports such rows as deleted.
+                let list_table = list.parent.table();
+
+                // A rebuild skips the lists with `delete_unknown`, because it reports their unknown rows as deleted.
                 let is_cleared = list.deletes_unknown();
-                if table
-                    .is_some_and(|table| is_cleared || table_identity(table) != table_identity(own))
+                if let Some(table) = table
+                    && (is_cleared || table_identity(table) != table_identity(list_table))
                 {
                     continue;
                 }
+
                 let rows = self.of_list(store, source, list, budget, &mut seen).await?;
-                match all.iter_mut().find(|other| other.table == own) {
+                match all.iter_mut().find(|other| other.table == list_table) {
                     Some(other) => other.rows.merge(rows),
                     None if rows.count > 0 => all.push(UnknownRows {
-                        table: own.to_owned(),
+                        table: list_table.to_owned(),
                         source: source.id.to_string(),
                         effect: effect.name().to_owned(),
                         rows,
@@ -141,18 +144,22 @@ impl UnknownRowSearch {
                 }
             }
         }
+
         Ok(all)
     }
 
+    /// Searches the parents of one list, from the newest event back, until the events or the budget run out.
     async fn of_list(
         &self,
         store: &Store,
         source: &Arc<Source>,
         list: &Arc<ListEffect>,
-        budget: Option<SearchBudget>,
+        mut budget: Option<SearchBudget>,
         seen: &mut SearchedParents,
     ) -> Result<RowTally<MAX_NAMED>> {
-        let (mut unknown, mut before, mut budget) = (RowTally::default(), i64::MAX, budget);
+        let mut unknown = RowTally::default();
+        let mut before = i64::MAX;
+
         while budget.is_none_or(|left| left.events > 0 && left.rows > 0) {
             let read = ReadParents {
                 sources: self.sources.clone(),
@@ -164,6 +171,7 @@ impl UnknownRowSearch {
             let Some(last) = seqs.last() else { break };
             before = *last;
             parents.retain(|parent| seen.is_new(list, parent));
+
             let read = ReadRows {
                 search: self.clone(),
                 source: source.clone(),
@@ -173,6 +181,7 @@ impl UnknownRowSearch {
             };
             let (rows, found) = store.read(read).await?;
             unknown.merge(found);
+
             if let Some(left) = &mut budget {
                 left.events = left.events.saturating_sub(seqs.len());
                 left.rows = left.rows.saturating_sub(rows);
@@ -181,7 +190,7 @@ impl UnknownRowSearch {
         Ok(unknown)
     }
 
-    /// Returns whether a row is in a list, or a list of a stored event has it.
+    /// Returns whether a row is in its stored list, or in the list of any stored event.
     async fn is_known(
         &self,
         conn: &mut Conn<'_>,
@@ -198,6 +207,7 @@ impl UnknownRowSearch {
         {
             return Ok(true);
         }
+
         for seq in self.index.events(id) {
             let entity = find_entity(conn, seq).await?;
             if let Some(source) = entity.and_then(|(key, _)| self.sources.get(&key.source))
@@ -242,7 +252,7 @@ struct ReadParents {
 }
 
 impl Transaction for ReadParents {
-    /// The events, and the parent of each applied one that has the list.
+    /// The `seq` of each event that was read, and the parents of the list in those events that have had their turn.
     type Output = (Vec<i64>, Vec<Vec<Cell>>);
     const STEP: &'static str = "find the parents of lists";
 
@@ -256,7 +266,9 @@ impl Transaction for ReadParents {
         let events = conn.query(NEXT, &values, |row| {
             Ok((row.get::<i64>("seq")?, row.get("processing_status")?))
         });
-        let (mut seqs, mut parents) = (Vec::new(), Vec::new());
+
+        let mut seqs = Vec::new();
+        let mut parents = Vec::new();
         for (seq, status) in events.await.step(Self::STEP)? {
             seqs.push(seq);
             if has_had_its_turn(status)
@@ -296,10 +308,12 @@ impl Transaction for ReadRows {
         if self.parents.is_empty() {
             return Ok((0, unknown));
         }
+
         let reader = &self.list.rows(conn).await.step(Self::STEP)?.reader;
         let parents: Vec<&[Cell]> = self.parents.iter().map(Vec::as_slice).collect();
         let rows = reader.rows(conn, &parents, self.source.time_offset(), self.limit);
         let rows = rows.await.step(Self::STEP)?;
+
         let mut loader = SnapshotLoader::new(&self.search.sources, &self.search.owners, 0);
         for row in &rows {
             if let Some(id) = &row.id

@@ -17,13 +17,13 @@ const STEP: &str = "rebuild rows";
 /// What became of a row.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RowWriteResult {
-    /// It is as its events say.
+    /// The row matches its events, or needed no write.
     Done,
     /// It is absent, and its events lack a value that a new row needs.
     Incomplete,
     /// It has left its list, and is still there because the rebuild deletes no row. Its list has to remember it.
     LeftOver,
-    /// The database does not take it.
+    /// The database refuses the row.
     Refused,
 }
 
@@ -31,7 +31,9 @@ pub(super) enum RowWriteResult {
 pub(super) enum RowWriteFailure {
     /// Its parent is gone.
     Orphan,
+    /// The database refuses the row, for this reason. The rebuild reports it and goes on.
     Refused(String),
+    /// Any other error, which ends the transaction.
     Store(sekali_db::error::Error),
 }
 
@@ -56,10 +58,11 @@ pub(super) struct RowWriter<'r> {
     pub(super) job: &'r RebuildJob,
     pub(super) history: &'r EntityHistories<'r>,
     pub(super) folded: &'r RebuiltRow<'r>,
-    /// An upsert that does not count yet, if no other has created the row.
-    pub(super) unborn: Option<(&'r TableEvent, &'r ComputedWrite)>,
-    /// Whether a newer list lacks it.
+    /// The upsert that creates the row after `--until`, if no earlier event has created it.
+    pub(super) later_upsert: Option<(&'r TableEvent, &'r ComputedWrite)>,
+    /// Whether a newer list of its parent lacks the row.
     pub(super) has_left: bool,
+    /// Whether rows that the old table lacks are inserted.
     pub(super) adds_rows: bool,
     pub(super) guarded: GuardedColumns,
 }
@@ -77,9 +80,10 @@ impl<'r> RowWriter<'r> {
         self.folded.presence()?.values.computed()
     }
 
+    /// Chooses the write that supplies the row's key. Returns `None` if no write can be computed, so there is nothing to do.
     pub(super) fn base(&self) -> Option<BaseWrite<'r>> {
         let any = self.folded.computed().last();
-        let (event, write) = self.decided().or(self.unborn).or(any)?;
+        let (event, write) = self.decided().or(self.later_upsert).or(any)?;
         Some(BaseWrite {
             event,
             write,
@@ -87,6 +91,7 @@ impl<'r> RowWriter<'r> {
         })
     }
 
+    /// Writes the row. If the database refuses it, that is noted in `report`, and is not an error.
     pub(super) async fn write(
         &self,
         conn: &mut Conn<'_>,
@@ -96,6 +101,8 @@ impl<'r> RowWriter<'r> {
         let Some(base) = self.base() else {
             return Ok(RowWriteResult::Done);
         };
+
+        // A savepoint undoes a refused row, and every write of a dry run, without ending the transaction.
         conn.savepoint(std::mem::replace(&mut report.is_before_savepoint, false))
             .await
             .step(STEP)?;
@@ -106,6 +113,7 @@ impl<'r> RowWriter<'r> {
         if written.is_err() || self.job.mode == RebuildMode::DryRun {
             conn.roll_back_to_savepoint().await.step(STEP)?;
         }
+
         match written {
             Ok(written) => Ok(written),
             Err(RowWriteFailure::Orphan) => Ok(RowWriteResult::Done),
@@ -131,7 +139,10 @@ impl<'r> RowWriter<'r> {
         report: &mut RebuildReport,
     ) -> Result<RowWriteResult, RowWriteFailure> {
         let scope = &self.job.scope;
-        let is_absent = self.has_left || self.unborn.is_some() || change == Some(RowChange::Delete);
+        let is_absent =
+            self.has_left || self.later_upsert.is_some() || change == Some(RowChange::Delete);
+
+        // Only a rebuild of whole rows deletes any. In the other scopes, a row that has left its list is only reported.
         if *scope == RebuildScope::Order || (is_absent && *scope != RebuildScope::Rows) {
             if self.has_left
                 && self
@@ -144,9 +155,11 @@ impl<'r> RowWriter<'r> {
             }
             return Ok(RowWriteResult::Done);
         }
+
         if !is_absent && self.guarded.kept.iter().any(|column| scope.has(column)) {
             report.guarded.add(|| self.describe(base));
         }
+
         let before = self.read_before(conn, loader, base).await?;
         let written = if is_absent {
             self.delete(conn, loader, base, report).await?
@@ -167,7 +180,8 @@ impl<'r> RowWriter<'r> {
         base: &BaseWrite<'_>,
         report: &mut RebuildReport,
     ) -> Result<RowWriteResult, RowWriteFailure> {
-        let (write, cells) = (&base.writes.delete, self.key(conn, loader, base).await?);
+        let write = &base.writes.delete;
+        let cells = self.key(conn, loader, base).await?;
         let row = convert(conn, write, cells, base).await?;
         if self.job.mode != RebuildMode::DryRun {
             write.run(conn, &[row], false).await?;
@@ -192,7 +206,9 @@ impl<'r> RowWriter<'r> {
             kept,
             is_orphan,
         } = self.resolve(conn, loader, base).await?;
-        // Only the original knows whether such a row exists, and it may have lost the row since an earlier pass copied it.
+
+        // If events may not create the row, only the original table knows whether it exists. The original may have lost the row
+        // since an earlier pass copied it, and then the copy must lose it too.
         if self.job.copy.is_some()
             && (is_orphan || !may_create)
             && self
@@ -202,6 +218,8 @@ impl<'r> RowWriter<'r> {
         {
             return self.delete(conn, loader, base, report).await;
         }
+
+        // First assume that the row exists, and so keeps its protected and insert-only columns.
         let mut existing = cells.clone();
         for (index, name) in write.columns().names().enumerate() {
             if kept.contains(&index)
@@ -211,18 +229,21 @@ impl<'r> RowWriter<'r> {
                 existing[index] = Cell::Keep;
             }
         }
+
         let mut row = convert(conn, write, existing, base).await?;
         if let Some(copy) = &self.job.copy
             && copy.insert(conn, write, &row).await?
         {
             return Ok(RowWriteResult::Done);
         }
+
         row.must_exist = true;
         let exists = !self.guarded.is_unlocked && update(conn, write, row).await?;
         if exists || !may_create || !self.adds_rows || is_orphan {
             return Ok(RowWriteResult::Done);
         }
-        // A new row would lack a state, or a value that statements gave it.
+
+        // The row is absent. Do not create it without a state that a state machine or a statement had given it.
         let is_kept = |column: &String| {
             self.folded.of_column(column).is_some_and(
                 |write| matches!(&write.values, RebuiltValues::Kept(kept) if kept.is_certain),
@@ -231,6 +252,7 @@ impl<'r> RowWriter<'r> {
         if self.job.state_columns.iter().any(is_kept) {
             return Ok(RowWriteResult::Incomplete);
         }
+
         let row = convert(conn, write, cells, base).await?;
         let is_lacking = row.lacking().next().is_some();
         if self.job.mode == RebuildMode::DryRun {
@@ -243,6 +265,9 @@ impl<'r> RowWriter<'r> {
                 RowWriteResult::Done
             });
         }
+
+        // A row that was absent when its guards were read is not locked. If someone has created it since, it may have a guarded
+        // value, so it must not be overwritten.
         let mut is_created = Ok(false);
         if self.guarded.is_unlocked {
             is_created = write.insert_absent(conn, &[&row]).await;
@@ -260,13 +285,13 @@ impl<'r> RowWriter<'r> {
         if let Ok(false) = is_created {
             is_created = write.run(conn, &[row], false).await.map(|_| true);
         }
+
         match is_created {
             Ok(_) => Ok(RowWriteResult::Done),
-            Err(error) if is_lacking && error.violates_not_null() => conn
-                .roll_back_to_savepoint()
-                .await
-                .map(|()| RowWriteResult::Incomplete)
-                .map_err(RowWriteFailure::from),
+            Err(error) if is_lacking && error.violates_not_null() => {
+                conn.roll_back_to_savepoint().await?;
+                Ok(RowWriteResult::Incomplete)
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -281,10 +306,13 @@ impl<'r> RowWriter<'r> {
         if !self.job.written().columns.contains(name) || index < base.writes.upsert.key_len() {
             return self.unordered_value(base, name);
         }
-        // As of an earlier time, the old table's value is not this row's.
+
+        // A column that no event gives a value usually keeps the one that it has. There are two exceptions, in which it gets its
+        // default. With `--until`, the table's value may be from a later time. And a value that only a losing payment attempt
+        // had must not stay beside those of the winning attempt.
         let is_hidden =
             self.folded.hidden_columns.contains(name) && self.folded.of_column(name).is_none();
-        let otherwise = if self.job.until.is_some() || is_hidden {
+        let otherwise = if self.job.until_ns.is_some() || is_hidden {
             Cell::Default
         } else {
             Cell::Keep
@@ -299,7 +327,7 @@ impl<'r> RowWriter<'r> {
         }
     }
 
-    /// Returns the value of a key, of a column that is written only once, or of a version column. The last is the newest event's.
+    /// Returns the value of a key, of a column that is written only once, or of a version column. A version is the newest event's.
     fn unordered_value<'b>(&self, base: &BaseWrite<'b>, name: &str) -> (&'b ComputedWrite, Cell) {
         let is_version = self
             .job

@@ -10,7 +10,11 @@ use crate::rebuild::history::EntityEvents;
 use crate::rebuild::values::RebuiltRow;
 
 impl BuildTransaction<'_> {
-    /// Returns whether a row has left its list. One that no list had is compared with those that have `delete_unknown`.
+    /// Returns whether a row has left its list, because a newer list of its parent lacks it.
+    ///
+    /// Example: an order arrives with the items `a` and `b`, and a newer event has only `a`. The row of `b` has left.
+    ///
+    /// A row that was never in a list is compared only with the lists that have `delete_unknown`.
     pub(super) async fn has_left(
         &mut self,
         conn: &mut Conn<'_>,
@@ -21,17 +25,21 @@ impl BuildTransaction<'_> {
         let schema = self.loader.snapshot.schema;
         if let Some(list) = schema.list_of(&id.shape.table, &folded.child) {
             return self.has_newer_list(conn, &list, folded).await;
-        } else if folded.may_have_moved() && !stored.has_left {
+        }
+
+        // The row may belong to another parent by now, so the lists of the parent that we know say nothing about it.
+        if folded.may_have_moved() && !stored.has_left {
             return Ok(false);
         }
+
         let table = &schema.tables[&id.shape.table];
         for list in table.clearing_lists(&folded.child.parents) {
             if self.has_newer_list(conn, &list, folded).await? {
-                let stored = self.loader.peek_list(conn, &list).await?.cloned();
+                let stored_list = self.loader.peek_list(conn, &list).await?.cloned();
                 return Ok(self
                     .loader
                     .snapshot
-                    .lacks(&list, &stored.unwrap_or_default(), id));
+                    .lacks(&list, &stored_list.unwrap_or_default(), id));
             }
         }
         Ok(false)
@@ -47,6 +55,7 @@ impl BuildTransaction<'_> {
         if folded.presence().is_none() {
             return Ok(false);
         }
+
         if self.build.job.mode == RebuildMode::InPlace {
             self.loader
                 .lock(conn, &[], std::slice::from_ref(list))
@@ -57,29 +66,24 @@ impl BuildTransaction<'_> {
             .peek_list(conn, list)
             .await?
             .and_then(|list| list.newest.clone());
-        let mut newest = Vec::new();
-        for seq in self
-            .build
-            .index
-            .events(list)
-            .chain(stored.as_ref().map(|origin| origin.seq))
-        {
-            let known = self.history.event(conn, &mut self.loader, seq).await?;
-            newest.extend(
-                known
-                    .filter(|known| {
-                        known
-                            .writes
-                            .as_ref()
-                            .is_some_and(|writes| writes.lists.contains(list))
-                    })
-                    .map(|known| known.origin),
-            );
+
+        // Collect the events that have the whole list, or that delete its parent.
+        let mut list_events = Vec::new();
+        let stored_seq = stored.as_ref().map(|origin| origin.seq);
+        for seq in self.build.index.events(list).chain(stored_seq) {
+            if let Some(known) = self.history.event(conn, &mut self.loader, seq).await?
+                && let Some(writes) = &known.writes
+                && writes.lists.contains(list)
+            {
+                list_events.push(known.origin);
+            }
         }
-        // A list is also emptied if its parent leaves another list, which no stored event says by itself.
-        newest.extend(stored);
-        newest.retain(|origin| self.build.job.includes(origin));
-        Ok(folded.has_left(&newest, &self.history.ranks))
+
+        // The stored origin counts in any case. A list is also emptied if its parent leaves another list, which no stored event
+        // says by itself.
+        list_events.extend(stored);
+        list_events.retain(|origin| self.build.job.includes(origin));
+        Ok(folded.has_left(&list_events, &self.history.ranks))
     }
 
     /// Stores the newest event of each of an entity's lists, so that a late event does not bring older rows back.
@@ -88,11 +92,10 @@ impl BuildTransaction<'_> {
         conn: &mut Conn<'_>,
         events: &EntityEvents,
     ) -> Result<()> {
-        for (known, writes) in events
-            .events
-            .iter()
-            .filter_map(|known| Some((known, known.writes.as_ref()?)))
-        {
+        for known in &events.events {
+            let Some(writes) = &known.writes else {
+                continue;
+            };
             for list in &writes.lists {
                 let history = &self.history;
                 let change = self.loader.change_list(conn, list, |list| {
