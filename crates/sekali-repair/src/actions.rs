@@ -121,7 +121,7 @@ pub async fn accept_variant(
     Ok(AcceptedVariant { seq, event_id })
 }
 
-/// Takes a source's lost deliveries out of the verdict, and returns how many there were.
+/// Stops `status` from reporting a source's lost deliveries, and returns how many there were.
 pub async fn settle_lost(store: &Store, actor: &Actor, source: &str) -> Result<i64> {
     let change = SettleLost {
         source: source.into(),
@@ -129,7 +129,7 @@ pub async fn settle_lost(store: &Store, actor: &Actor, source: &str) -> Result<i
     actor.commit(store, "refusals.settle", source, change).await
 }
 
-/// Takes an intended problem of a source out of the verdict. Fails if the source does not have it.
+/// Stops `status` from reporting a problem of a source that is intended. Fails if the source does not have it.
 pub async fn dismiss_problem(
     store: &Store,
     actor: &Actor,
@@ -139,9 +139,12 @@ pub async fn dismiss_problem(
 ) -> Result<()> {
     const ACTION: &str = "source.dismiss";
     if !settings.source_ids().iter().any(|id| id == source) {
-        let (what, name) = ("source", source.to_owned());
-        return Err(Error::NotFound { what, name });
+        return Err(Error::NotFound {
+            what: "source",
+            name: source.to_owned(),
+        });
     }
+
     let health = Health::read_all(store, settings).await?;
     let mut notes = health.dismissable_notes.iter();
     let found = health
@@ -153,14 +156,31 @@ pub async fn dismiss_problem(
     match (found, kind.spec().dismissal) {
         (Some(problem), DismissalRule::Causes) => {
             let causes = problem.to_dismiss.clone();
-            actor.commit(store, ACTION, &subject, DismissCauses { source, causes }).await
+            actor
+                .commit(store, ACTION, &subject, DismissCauses { source, causes })
+                .await
         }
-        (Some(_), DismissalRule::Fields(fault)) => actor.commit(store, ACTION, &subject, DismissFields { source, fault }).await,
-        (Some(_), DismissalRule::Payments) => actor.commit(store, ACTION, &subject, DismissUnhandled(source)).await,
+        (Some(_), DismissalRule::Fields(fault)) => {
+            actor
+                .commit(store, ACTION, &subject, DismissFields { source, fault })
+                .await
+        }
+        (Some(_), DismissalRule::Payments) => {
+            actor
+                .commit(store, ACTION, &subject, DismissUnhandled(source))
+                .await
+        }
         // The same request may have dismissed it a moment ago.
-        (None, _) | (_, DismissalRule::Never | DismissalRule::Handlers) => actor.stored_result(store).await?.ok_or(Error::Conflict {
-            problem: format!("source {source} has no problem {kind}, so nothing was dismissed; `sekali status` names the problems"),
-        }),
+        (None, _) | (_, DismissalRule::Never | DismissalRule::Handlers) => {
+            let problem = format!(
+                "source {source} has no problem {kind}, so nothing was dismissed; \
+                 `sekali status` names the problems"
+            );
+            actor
+                .stored_result(store)
+                .await?
+                .ok_or(Error::Conflict { problem })
+        }
     }
 }
 

@@ -1,12 +1,14 @@
-//! Redrives or discards many events or messages, for the commands, the API and the console.
+//! Redrives or discards many events or messages.
 //!
-//! They differ only in their [`BulkSelection`] and their note. Each batch is one transaction with its own audit entry, so
-//! no delivery waits long for a bulk action. The price is that an interrupted action is partly done. Running it again
-//! does the rest.
+//! Every bulk redrive runs here, whether it comes from a command, the API or the console. Those differ only in their
+//! [`BulkSelection`] and their note. Each batch is one transaction with its own audit entry, so no delivery waits long for a bulk
+//! action. The price is that an interrupted action is partly done. Running it again does the rest.
 //!
-//! An overtaken event is skipped, because applying it would overwrite a later event's values. So is one that a
-//! forward's application refused, unless the selection names it or its reason: its sender has that answer, which may be
-//! as final as a declined card.
+//! Two kinds of events are skipped:
+//!
+//! - An overtaken event, which waited for a row while a later event of its entity was applied. It would overwrite that one's values.
+//! - An event that a forward's application refused, unless the selection names the event or its reason. Its sender has received that
+//!   answer, which may be as final as a declined card.
 
 use sekali_access::actor::Actor;
 use sekali_db::Store;
@@ -25,17 +27,17 @@ use crate::retry::{FindRetryable, RetryEvents};
 /// The most events or messages that one transaction changes.
 pub const BATCH_LEN: usize = 200;
 
-/// The events or messages that a bulk action takes.
+/// The events or messages that a bulk action changes.
 ///
-/// Each is taken oldest first, because the workers start on one batch before the next is written. A row that fails
-/// again meanwhile is not taken twice.
+/// They are changed oldest first, because the workers start on one batch before the next is written. A row that fails
+/// again in the meantime is not changed twice.
 #[derive(Clone, Debug)]
 pub enum BulkSelection {
     /// The events that match a filter. See [`expect_unfinished`].
     Events {
         /// Selects the events.
         filter: EventFilter,
-        /// Only events with one of these results, unless there are none.
+        /// Only events with one of these results. If empty, the result does not matter.
         results: Vec<ResultKind>,
         /// Only events below this sequence number.
         before: Option<i64>,
@@ -108,8 +110,8 @@ impl BulkSelection {
                 results,
                 before,
             } => {
-                let takes_refusals = filter.reason == Some(Reason::MessageRefused);
-                let is_wanted = |event: &EventRow| takes_refusals || !event.is_refused();
+                let includes_refusals = filter.reason == Some(Reason::MessageRefused);
+                let is_wanted = |event: &EventRow| includes_refusals || !event.is_refused();
                 Ok((
                     matching(store, filter, results, before, is_wanted).await?,
                     None,
@@ -161,6 +163,7 @@ async fn matching(
         results,
         ..list.into()
     };
+
     let mut seqs = Vec::new();
     loop {
         let page = store.read(find.clone()).await?;
@@ -206,7 +209,7 @@ impl BulkResult {
     }
 }
 
-/// Returns the note that tells an operator about overtaken events, if there are any.
+/// Returns the note that informs an operator of overtaken events, if there are any.
 pub fn overtaken_note(count: usize) -> Option<String> {
     (count > 0).then(|| {
         format!(
@@ -244,7 +247,8 @@ pub async fn redrive(
     selection: BulkSelection,
     note: Option<&str>,
 ) -> Result<BulkResult> {
-    let (subject, has_messages) = (&selection.subject(), selection.destination().is_some());
+    let subject = &selection.subject();
+    let has_messages = selection.destination().is_some();
     in_batches(store, selection, |seqs| async move {
         if !has_messages {
             let change = RetryEvents {
@@ -255,6 +259,7 @@ pub async fn redrive(
                 .write(actor.audited("events.redrive", subject, change))
                 .await;
         }
+
         let action = "messages.redrive";
         if let Some(note) = note {
             let change = RetryMessages::new(seqs, note);
@@ -298,10 +303,13 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
     change: impl Fn(Vec<i64>) -> F,
 ) -> Result<BulkResult> {
     let has_events = selection.destination().is_none();
-    let (mut result, mut rest) = (BulkResult::default(), Some(selection));
+    let mut result = BulkResult::default();
+
+    let mut rest = Some(selection);
     while let Some(selection) = rest {
-        let seqs;
-        (seqs, rest) = selection.split_first(store).await?;
+        let (seqs, remaining) = selection.split_first(store).await?;
+        rest = remaining;
+
         for batch in seqs.chunks(BATCH_LEN) {
             let mut batch = batch.to_vec();
             if has_events {
@@ -312,13 +320,14 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
             if batch.is_empty() {
                 continue;
             }
+
             let selected = batch.len();
             match change(batch).await {
                 Ok(count) => {
                     result.count += count;
                     result.refused += selected.saturating_sub(count);
                 }
-                // No row of this batch is eligible, or a worker or another operator took them first. Later ones may be.
+                // No row of this batch is eligible, or a worker or another operator took them first. Later batches may still succeed.
                 Err(error @ Error::Conflict { .. }) => {
                     result.refused += selected;
                     result.refusal.get_or_insert(error);

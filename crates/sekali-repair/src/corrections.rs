@@ -1,4 +1,6 @@
-//! Erases and dismisses events, resets entities and decides about variants. They are recorded as attempt rows, which appear in the event's history.
+//! Erases and dismisses events, resets entities, and accepts or dismisses variants.
+//!
+//! These actions are recorded as attempt rows, which appear in the event's history.
 
 use sekali_db::error::{Error, Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Transaction};
@@ -23,7 +25,7 @@ const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased'
     response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_token = null \
     where seq = ? and processing_status <> 'processing'";
 
-/// Includes a message that is being sent. Its sender thereby loses the lease, and stores no text of the answer.
+/// Also discards a message that is being sent. The relay thereby loses its lease, and stores no text of the answer.
 const DISCARD_MESSAGES: &str = "update webhook_outbox set processing_status = 'discarded', \
     status_reason = 'erased_by_operator', next_attempt_at = null \
     where inbox_seq = ? and processing_status in ('received', 'processing', 'failed', 'dead_letter')";
@@ -34,9 +36,10 @@ impl Transaction for Erase {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let event_id = read_state(conn, self.seq).await?.event_id;
         overwrite_deleted(conn).await?;
+
         if conn
             .execute(ERASE_EVENT, &[self.seq.into()])
             .await
@@ -47,6 +50,7 @@ impl Transaction for Erase {
                 problem: format!("{event_id} is being processed; try again in a moment"),
             });
         }
+
         const ORDERED_MESSAGES: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
         let seq = [self.seq.into()];
         let messages = conn
@@ -55,6 +59,7 @@ impl Transaction for Erase {
             })
             .await
             .step(Self::STEP)?;
+
         for sql in [
             "delete from webhook_payloads where seq = ?",
             // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
@@ -71,13 +76,14 @@ impl Transaction for Erase {
         }
         row_keys::forget(conn, self.seq, self.seq).await?;
         forget_customer(conn, self.seq).await?;
+
         // Discarded messages no longer block their successors.
-        wake(conn, &messages, now).await?;
+        wake(conn, &messages, now_ms).await?;
         insert_attempts(
             conn,
             &[operator_attempt(
                 self.seq,
-                now,
+                now_ms,
                 Status::Erased,
                 Reason::ErasedByOperator,
             )],
@@ -86,7 +92,7 @@ impl Transaction for Erase {
     }
 }
 
-/// Clears an event's customer id. The grants of 0.1.2 lack that right, and the id then remains without being shown.
+/// Clears an event's customer id. The grants of 0.1.2 do not allow that. The id then remains, but is not shown.
 async fn forget_customer(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
     const FORGET: &str = "update webhook_inbox set customer_id = null where seq = ?";
     let is_granted = conn.may_update("webhook_inbox", "customer_id").await;
@@ -96,7 +102,9 @@ async fn forget_customer(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
     Ok(())
 }
 
-/// Makes SQLite overwrite what this connection deletes from now on. Otherwise that stays in the file until its pages are reused.
+/// Makes SQLite overwrite what this connection deletes from now on.
+///
+/// Otherwise deleted data stays in the file until its pages are reused.
 pub(crate) async fn overwrite_deleted(conn: &mut Conn<'_>) -> Result<()> {
     if conn.is_local() {
         conn.query_value::<i64>("pragma secure_delete = on", &[])
@@ -106,7 +114,9 @@ pub(crate) async fn overwrite_deleted(conn: &mut Conn<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Gives up on a dead letter, and on the dead letters among its messages. It keeps its body and its error, and a forced replay still applies it.
+/// Gives up on a dead letter, and on the dead letters among its messages.
+///
+/// The event keeps its body and its error, and a forced replay still applies it.
 #[derive(Clone, Debug)]
 pub struct DismissEvent {
     /// The event's sequence number.
@@ -126,6 +136,7 @@ impl Transaction for DismissEvent {
         let event_id = read_state(conn, self.seq).await?.event_id;
         let seq = [self.seq.into()];
         let was_dead = conn.execute(DISMISS, &seq).await.step(Self::STEP)? == 1;
+
         let messages = ChangeMessages {
             seqs: conn
                 .query_column(DEAD_MESSAGES, &seq)
@@ -140,10 +151,11 @@ impl Transaction for DismissEvent {
                 problem: format!("{event_id} is not a dead letter, and none of its messages is"),
             });
         }
-        let now = conn.now_ms().await.step(Self::STEP)?;
+
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let attempt = operator_attempt(
             self.seq,
-            now,
+            now_ms,
             Status::Discarded,
             Reason::DiscardedByOperator,
         );
@@ -169,12 +181,13 @@ impl Transaction for ResetEntity {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+
         let [source, scope, entity_type, entity_id] =
             sekali_engine::store::entities::columns(&self.entity);
         let values = [
-            now.into(),
-            now.into(),
+            now_ms.into(),
+            now_ms.into(),
             source,
             scope,
             entity_type,
@@ -186,6 +199,8 @@ impl Transaction for ResetEntity {
                 name: self.entity.entity_id.clone(),
             });
         }
+
+        // The reset is noted in the history of the entity's last event.
         let last = conn
             .query_value::<Option<i64>>(LAST_EVENT, &[source, scope, entity_type, entity_id])
             .await;
@@ -196,7 +211,7 @@ impl Transaction for ResetEntity {
                 .unwrap_or(Status::Processed);
             insert_attempts(
                 conn,
-                &[operator_attempt(seq, now, status, Reason::EntityReset)],
+                &[operator_attempt(seq, now_ms, status, Reason::EntityReset)],
             )
             .await?;
         }
@@ -256,16 +271,20 @@ impl Transaction for AcceptVariant {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
         conn.wake_nodes().await?;
-        // It is the same event in another rendering, so only one of the two may run.
+
+        // A variant may be the webhook of an event that `reconcile` took from the log. Both are the same event, so only one may run.
         if let Some(seq) = conn
             .query_value(RECONCILED, &[self.id.into()])
             .await
             .step(Self::STEP)?
             && !discard_reconciled(conn, seq).await?
         {
-            let problem = "this variant is the same event as the provider's API listed, which is not a dead letter or has partly run".into();
+            let problem = "this variant is the same event as the provider's API listed, \
+                which is not a dead letter or has partly run"
+                .into();
             return Err(Error::Conflict { problem });
         }
+
         if conn
             .execute(ACCEPT, &[self.id.into()])
             .await
@@ -277,15 +296,19 @@ impl Transaction for AcceptVariant {
                     .into(),
             });
         }
+
         let name = self.event.event.event_id.clone();
         let mut delivery = Delivery::clone(&self.event);
         delivery.event.replay_key = None;
-        // A variant is stored without unlisted headers and what is beside a batch element. Its columns would become null.
+
+        // A variant is stored without its context: the unlisted headers, and the fields around an element of a batch. Columns that
+        // read those would become null, so the context of the first delivery is used.
         let context = conn
             .query_value::<Option<String>>(FIRST_CONTEXT, &[self.id.into()])
             .await
             .step(Self::STEP)?;
         delivery.event.context = context.flatten().or(delivery.event.context);
+
         let admitted = sekali_engine::store::Admit {
             lease: None,
             deliveries: [delivery].into(),
@@ -300,13 +323,14 @@ impl Transaction for AcceptVariant {
                 what: "event",
                 name,
             })?;
+
         conn.execute(BYPASS, &[seq.into()]).await.step(Self::STEP)?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         insert_attempts(
             conn,
             &[operator_attempt(
                 seq,
-                now,
+                now_ms,
                 Status::Received,
                 Reason::VariantAccepted,
             )],

@@ -1,7 +1,9 @@
-//! Deletes one person: finds the entities that hold a text, and erases entities, a customer or a tenant from all of Sekali's tables.
+//! Deletes the data of one person. It finds the entities that contain a text, and erases entities, a customer or a tenant from all
+//! of Sekali's tables.
 //!
-//! An erasure is many short transactions. The marks come first, so that no delivery brings back what is gone. An entity's own
-//! row goes last, so an interrupted erasure finds the entity again when it is repeated.
+//! An erasure is many short transactions. The erasure marks come first. They make admission erase matching events on arrival, so
+//! that no delivery brings back what is gone. An entity's row goes last, so that an interrupted erasure finds the entity again when
+//! it is repeated. An erased id is replaced with its mask, a keyed hash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,10 +76,12 @@ pub async fn erase(
     let before = plan(store, sources, selection).await?;
     // Undecodable origins cannot be masked. That must fail while a second run can still find the entities.
     find_origins(store, &before.entities).await?;
+
     actor
         .record(store, "entities.erase", &before.subject(&key))
         .await?;
-    // All marks get one time, by which a repeated erasure of a customer finds its entities.
+
+    // All marks get the same time. If a customer is erased again, that time identifies the entities of the last erasure.
     let erased_at = Some(store.read(ReadClock).await?);
     for marks in before.marks(&key).chunks(BATCH_LEN) {
         store
@@ -87,6 +91,7 @@ pub async fn erase(
             })
             .await?;
     }
+
     // Deliveries that arrived before the marks were stored are not in the first plan.
     let plan = plan(store, sources, selection).await?;
     let mut erased = ErasureResult::default();
@@ -98,7 +103,8 @@ pub async fn erase(
     let mut unfinished: BTreeSet<EntityKey> =
         skipped.iter().filter_map(EventToErase::entity).collect();
     erased.skipped.extend(skipped.iter().map(|event| event.seq));
-    // Once an event is masked, its id is no longer known.
+
+    // Notes are scrubbed first. Once an event is masked, its id is no longer known.
     scrub_notes(
         store,
         &key,
@@ -107,16 +113,18 @@ pub async fn erase(
         &selection.words,
     )
     .await?;
+
     for batch in events.chunks(BATCH_LEN) {
-        let hides = |event: &EventToErase| {
+        let hides_ids = |event: &EventToErase| {
             event.entity().is_some_and(|entity| {
                 plan.entities.contains(&entity) && !unfinished.contains(&entity)
             })
         };
         let events = batch
             .iter()
-            .map(|event| (event.clone(), hides(event)))
+            .map(|event| (event.clone(), hides_ids(event)))
             .collect();
+
         let running = store
             .write(EraseEvents {
                 key: key.clone(),
@@ -128,6 +136,7 @@ pub async fn erase(
         erased.skipped.extend(running.iter().map(|event| event.seq));
         progress(erased.events, plan.events.len());
     }
+
     let entities = &plan.entities - &unfinished;
     mask_origins(store, &key, &entities, ListKeyHandling::Forget, |_| {}).await?;
     erased.kept_requests = store.write(DeleteKept(plan.kept_requests)).await?;
@@ -138,6 +147,7 @@ pub async fn erase(
         };
         erased.entities += usize::from(store.write(hide).await?);
     }
+
     // A delivery may have read the marks before they were stored, and committed after the plan was read.
     let planned: BTreeSet<i64> = plan.events.iter().map(|event| event.seq).collect();
     let after = self::plan(store, sources, selection).await?;
@@ -153,16 +163,16 @@ pub async fn erase(
 /// What [`hide_if_last`] did with an entity's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HideResult {
-    /// Nothing. The event has no entity, or that has other events.
+    /// Nothing. The event has no entity, or the entity has other events.
     HasOtherEvents,
-    /// It is gone.
+    /// The id is gone.
     Everywhere,
-    /// It remains where the entity's other events need it: in the keys of a list's rows, or in the origin of a shared row if the
-    /// event has no time.
+    /// The id remains where the order of other events needs it: in the keys of a list's rows, or in the origin of a shared row if
+    /// the event has no time.
     ExceptInOrder,
 }
 
-/// Hides the id of an erased event's entity, if no other event of it has content. Its events still apply when they arrive.
+/// Hides the id of an erased event's entity, if none of the entity's other events has content. New events of it still apply.
 pub async fn hide_if_last(
     store: &Store,
     sources: &Sources,
@@ -179,6 +189,7 @@ pub async fn hide_if_last(
     {
         return Ok(HideResult::HasOtherEvents);
     }
+
     let entities = BTreeSet::from([entity.clone()]);
     let is_origin = !find_origins(store, &entities).await?.is_empty();
     let key = store.write(ObtainKey).await?;
@@ -189,6 +200,7 @@ pub async fn hide_if_last(
             erased_at: None,
         })
         .await?;
+
     let events = IndexedEvents {
         entity,
         also: Some(event.seq),
@@ -203,6 +215,7 @@ pub async fn hide_if_last(
         &BTreeSet::new(),
     )
     .await?;
+
     if !store
         .write(HideEntity {
             key: key.clone(),
@@ -212,6 +225,8 @@ pub async fn hide_if_last(
     {
         return Ok(HideResult::HasOtherEvents);
     }
+
+    // An origin without a time keeps its id. See `HideResult::ExceptInOrder`.
     let mut remains = false;
     if event.occurred_at.is_some() {
         mask_origins(store, &key, &entities, ListKeyHandling::Keep, |json| {

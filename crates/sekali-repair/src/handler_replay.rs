@@ -1,7 +1,10 @@
 //! Runs one handler for the stored events that were handled before it existed.
 //!
-//! The command calls the application itself, and queues nothing. A node of 0.1.2 would send such a message to all handlers.
-//! The application's receipts are the only state, so the command may be interrupted and repeated.
+//! The command calls the application itself, with the action `only`, and queues nothing. A queued message might be sent by a node
+//! of 0.1.2, which would run all handlers for it.
+//!
+//! The only state is in the application's receipts, which say which handlers have had an event. So the command may be interrupted
+//! and repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,7 +70,7 @@ impl ReplayPlan {
         self.due.len()
     }
 
-    /// Returns whether it is known of every event whether it lacks the handler.
+    /// Returns whether the plan is certain, for every event, whether it lacks the handler.
     pub fn is_whole(&self) -> bool {
         let unknown = [
             LeftOut::NotMatched,
@@ -103,7 +106,7 @@ pub struct EventFailure {
 }
 
 impl<'r> HandlerReplay<'r> {
-    /// Asks the applications for their handlers. Fails unless one of them has an `each` or `latest` handler of this name.
+    /// Asks the applications for their handlers. Fails unless one of them has an `each` or `latest` handler with this name.
     pub async fn connect(
         store: &'r Store,
         sources: &'r Sources,
@@ -113,22 +116,26 @@ impl<'r> HandlerReplay<'r> {
     ) -> Result<Self> {
         let mut targets = Vec::new();
         for client in clients {
-            let (reply, id) = (client.probe().await, &client.application.id);
+            let reply = client.probe().await;
+            let id = &client.application.id;
             if let Some(failure) = reply.failure() {
                 return Err(unreachable(&client, &failure.message));
             }
+
             record_listing(store, id, &reply.report).await?;
             let mut registered = reply
                 .report
                 .handlers
                 .ok_or_else(|| unreachable(&client, TooOld))?;
-            registered.retain(|one| client.application.gets(&one.source));
+            registered.retain(|registration| client.application.gets(&registration.source));
             targets.push(ListedApplication { client, registered });
         }
+
         check_handler(
             handler,
             targets.iter().flat_map(|target| &target.registered),
         )?;
+
         let mut pace = tokio::time::interval(Duration::from_secs(1) / per_second.max(1));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(Self {
@@ -147,7 +154,8 @@ impl<'r> HandlerReplay<'r> {
         former: &FormerNames,
         progress: impl Fn(usize),
     ) -> Result<ReplayPlan> {
-        let (mut plan, mut done) = (ReplayPlan::default(), 0);
+        let mut plan = ReplayPlan::default();
+        let mut done = 0;
         while done < seqs.len() {
             let seqs = seqs[done..].iter().take(BATCH_LEN).copied().collect();
             let (events, consumed) = self.store.read(ReadPast { seqs }).await?;
@@ -160,27 +168,31 @@ impl<'r> HandlerReplay<'r> {
         Ok(plan)
     }
 
+    /// Asks the application for one event's receipts, and adds the event to the plan or to the reasons for leaving it out.
     async fn plan_event(
         &mut self,
         past: UnleasedEvent,
         former: &FormerNames,
         plan: &mut ReplayPlan,
     ) -> Result<()> {
-        let (seq, Some(index)) = (past.event.seq, self.target_of(&past)) else {
+        let seq = past.event.seq;
+        let Some(index) = self.target_of(&past) else {
             return Ok(());
         };
+
         let ResendableEvent {
             mut event,
             forced_at,
             is_history_pruned,
-        } = match self.recall(past, index).await? {
-            Ok(recalled) => recalled,
+        } = match self.read_to_resend(past, index).await? {
+            Ok(resendable) => resendable,
             Err(why) => {
                 *plan.left_out.entry(LeftOut::Unsendable(why)).or_default() += 1;
                 return Ok(());
             }
         };
-        // A library of 0.1.2 does not add the handlers of a forced replay to the first receipt.
+
+        // A library of 0.1.2 does not add the handlers of a forced replay to the first receipt, so each replay's is inspected too.
         let mut receipts = Vec::new();
         for replayed_at in [None].into_iter().chain(forced_at.into_iter().map(Some)) {
             event.placed.replayed_at = replayed_at;
@@ -192,11 +204,15 @@ impl<'r> HandlerReplay<'r> {
                 }
             }
         }
-        let (first, message) = (receipts.remove(0), &event.message);
+
+        let first = receipts.remove(0);
+        let message = &event.message;
         let is_registered = |name: &str| {
             let mut registered = self.targets[index].registered.iter();
-            registered
-                .any(|one| one.name == name && one.matches(&message.source, &message.event_type))
+            registered.any(|registration| {
+                registration.name == name
+                    && registration.matches(&message.source, &message.event_type)
+            })
         };
         match ReplayVerdict::of(self.handler, &first, &receipts, former, is_registered) {
             ReplayVerdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
@@ -222,7 +238,8 @@ impl<'r> HandlerReplay<'r> {
         actor: &Actor,
         progress: impl Fn(usize),
     ) -> ReplayTally {
-        let (mut tally, log) = (ReplayTally::default(), HandlerLog::default());
+        let mut tally = ReplayTally::default();
+        let log = HandlerLog::default();
         for (done, (seq, receipt)) in plan.due.into_iter().enumerate() {
             progress(done);
             if let Err(error) = self.run_event(seq, receipt, actor, &log, &mut tally).await {
@@ -243,25 +260,30 @@ impl<'r> HandlerReplay<'r> {
         log: &HandlerLog,
         tally: &mut ReplayTally,
     ) -> Result<()> {
-        // The event is read again, since it may have been erased, or have got a higher sort key.
+        // The event is read again, since it may have been erased or given a higher sort key since the plan was made.
         let changed = || Error::Conflict {
             problem: format!("the event #{seq} was erased, pruned or queued again meanwhile"),
         };
         let (mut events, _) = self.store.read(ReadPast { seqs: vec![seq] }).await?;
         let past = events.pop().ok_or_else(changed)?;
-        let (status, index) = (past.status, self.target_of(&past).ok_or_else(changed)?);
+        let status = past.status;
+        let index = self.target_of(&past).ok_or_else(changed)?;
         let event = self
-            .recall(past, index)
+            .read_to_resend(past, index)
             .await?
             .map_err(|_| changed())?
             .event;
+
         let action = LibraryAction::Only(self.handler.to_owned());
         let (report, problem) = self.ask(index, &event, &action).await?;
-        // A duplicate's names are the stored ones. Another replay may have added this one since the plan.
+
+        // The answer for a duplicate lists the handlers of the stored receipt. Another replay may have added this handler since the
+        // plan was made, and then this run did nothing.
         let is_new = !report.duplicate
             && !receipt.has_finished(self.handler)
             && report.has_finished(self.handler);
         let is_late = report.late.iter().any(|name| name == self.handler);
+
         match problem {
             Some(problem) => tally.failures.push(failure(seq, &event, problem)),
             None if is_new && is_late => tally.late += 1,
@@ -276,10 +298,13 @@ impl<'r> HandlerReplay<'r> {
                 tally.failures.push(failure(seq, &event, problem));
             }
         }
+
         if !is_new {
             return Ok(());
         }
-        let (id, message) = (&self.targets[index].client.application.id, &event.message);
+
+        let id = &self.targets[index].client.application.id;
+        let message = &event.message;
         log.observe(HandlerResults {
             destination: id.forward_of.is_none().then_some(&id.destination),
             source: &message.source,
@@ -288,6 +313,7 @@ impl<'r> HandlerReplay<'r> {
             is_done: true,
             report: &report,
         });
+
         let note = NoteRun {
             seq,
             status,
@@ -300,17 +326,19 @@ impl<'r> HandlerReplay<'r> {
         self.store.write(note).await
     }
 
-    /// Returns the index of the application in which the handler takes this event.
+    /// Returns the index of the application in which the handler is registered for this event's source and type.
     fn target_of(&self, UnleasedEvent { event, .. }: &UnleasedEvent) -> Option<usize> {
-        let takes = |one: &Registration| {
-            one.name == self.handler && one.matches(&event.source, &event.event_type)
+        let handles = |registration: &Registration| {
+            registration.name == self.handler
+                && registration.matches(&event.source, &event.event_type)
         };
         self.targets
             .iter()
-            .position(|target| target.registered.iter().any(takes))
+            .position(|target| target.registered.iter().any(handles))
     }
 
-    async fn recall(
+    /// Reads a stored event with the sort key that it was sent with, or returns why it cannot be sent again.
+    async fn read_to_resend(
         &self,
         past: UnleasedEvent,
         index: usize,
@@ -322,7 +350,7 @@ impl<'r> HandlerReplay<'r> {
         })
     }
 
-    /// Returns the library's report, and the problem of this event. Fails if other events would fail too.
+    /// Sends an event, and returns the library's report with this event's problem, if any. Fails if other events would fail too.
     async fn ask(
         &mut self,
         index: usize,
@@ -360,11 +388,11 @@ fn unreachable(client: &AppClient, problem: impl std::fmt::Display) -> Error {
 
 fn check_handler<'a>(name: &str, registered: impl Iterator<Item = &'a Registration>) -> Result<()> {
     let (after, others): (Vec<_>, Vec<_>) =
-        registered.partition(|one| one.kind == HandlerKind::After);
-    if others.iter().any(|one| one.name == name) {
+        registered.partition(|registration| registration.kind == HandlerKind::After);
+    if others.iter().any(|registration| registration.name == name) {
         return Ok(());
     }
-    let problem = if after.iter().any(|one| one.name == name) {
+    let problem = if after.iter().any(|registration| registration.name == name) {
         format!(
             "{name} is an `after` handler; a replay without --handler runs it for the events that lack it, and repeats no other handler"
         )
@@ -373,7 +401,7 @@ fn check_handler<'a>(name: &str, registered: impl Iterator<Item = &'a Registrati
             "the application has no handler {name}, and no other `each` or `latest` handler for these sources"
         )
     } else {
-        let known = BTreeSet::from_iter(others.iter().map(|one| &*one.name));
+        let known = BTreeSet::from_iter(others.iter().map(|registration| &*registration.name));
         format!(
             "the application has no handler {name}; it has {}",
             Vec::from_iter(known).join(", ")

@@ -75,13 +75,16 @@ impl Transaction for ImportKeys {
     const STEP: &'static str = "import keys";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+
+        // If the database cannot return the rows that it inserted, a random mark identifies them.
         let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
         let answers: Vec<_> = self
             .keys
             .iter()
             .map(|key| key.answer.as_ref().map(StoredAnswer::to_bytes))
             .collect();
+
         let (signature_valid, payload_hash) = markers::IMPORTED;
         let mut rows = ValueRows::with_capacity(17, self.keys.len());
         for (key, answer) in self.keys.iter().zip(&answers) {
@@ -95,8 +98,8 @@ impl Transaction for ImportKeys {
                     .map(|answer| i64::from(answer.status))
                     .into(),
                 answer.as_deref().into(),
-                now.into(),
-                now.into(),
+                now_ms.into(),
+                now_ms.into(),
                 Value::Text(Status::Processed.code()),
                 Value::Text(""),
                 Value::Text(""),
@@ -108,6 +111,7 @@ impl Transaction for ImportKeys {
                 mark.as_deref().into(),
             ]);
         }
+
         let seqs = conn.insert_new(&KEYS, 3, &rows).await.step(Self::STEP)?;
         Ok(seqs.into_iter().flatten().count())
     }

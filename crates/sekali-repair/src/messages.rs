@@ -53,27 +53,30 @@ impl Transaction for ChangeMessages {
 }
 
 impl ChangeMessages {
-    /// Returns the sequence numbers of the messages that it changed.
+    /// Changes the messages, and returns the sequence numbers of those that were changed.
     pub(crate) async fn change(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+
         // A message whose transform failed has no body. A redrive would send the untransformed payload instead.
         let excluded_reason = match self.act {
             MessageAction::Redrive => Reason::TransformFailed.code(),
             MessageAction::Discard => "-",
         };
         let (status, reason, due_at) = match self.act {
-            MessageAction::Redrive => (Status::Received, Reason::Redriven, Some(now)),
+            MessageAction::Redrive => (Status::Received, Reason::Redriven, Some(now_ms)),
             MessageAction::Discard => (Status::Discarded, Reason::DiscardedByOperator, None),
         };
-        let done_at = due_at.is_none().then_some(now);
+        let done_at = due_at.is_none().then_some(now_ms);
+
         let mut changed = Vec::new();
         for seq in &self.seqs {
             let (key, is_replaced) = self.read(conn, *seq).await?;
-            // It would arrive twice, under two ids.
+            // If a replay has replaced the message, a redrive would deliver it twice, under two ids.
             if is_replaced && self.act == MessageAction::Redrive {
                 continue;
             }
+
             let is_late =
                 self.act == MessageAction::Redrive && is_later_one_sent(conn, key, *seq).await?;
             let values = [
@@ -89,13 +92,19 @@ impl ChangeMessages {
                 changed.push((key, *seq));
             }
         }
-        if let ([seq], true) = (&self.seqs[..], changed.is_empty()) {
+
+        // If nothing changed, say why.
+        if changed.is_empty()
+            && let [seq] = &self.seqs[..]
+        {
             const EXISTS: &str = "select seq from webhook_outbox where seq = ?";
             let number = [(*seq).into()];
             let known = conn.query_value::<i64>(EXISTS, &number).await;
             if known.step(Self::STEP)?.is_none() {
-                let (what, name) = ("message", seq.to_string());
-                return Err(Error::NotFound { what, name });
+                return Err(Error::NotFound {
+                    what: "message",
+                    name: seq.to_string(),
+                });
             }
         }
         if changed.is_empty() && !self.seqs.is_empty() {
@@ -104,11 +113,13 @@ impl ChangeMessages {
                 problem: problem.into(),
             });
         }
+
+        // Discarded messages no longer block their successors.
         if self.act == MessageAction::Discard {
             let ordered = changed
                 .iter()
                 .filter_map(|(key, seq)| Some(((*key)?, *seq)));
-            wake(conn, &ordered.collect::<Vec<_>>(), now).await?;
+            wake(conn, &ordered.collect::<Vec<_>>(), now_ms).await?;
         }
         Ok(changed.into_iter().map(|(_, seq)| seq).collect())
     }
@@ -158,7 +169,7 @@ impl RetryMessages {
     }
 }
 
-/// The text is in `message`, which an erase clears, also on an old node.
+/// The note's text is stored in `message`, because an erasure clears that column, even if an old node runs it.
 static RETRY_NOTES: Insert = Insert::new(
     "webhook_outbox_attempts",
     &[
@@ -181,14 +192,14 @@ impl Transaction for RetryMessages {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let seqs = self.redrive.change(conn).await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let mut rows = ValueRows::with_capacity(8, seqs.len());
         for seq in &seqs {
             rows.push([
                 Value::Int(*seq),
                 Value::Text("retry_note"),
                 RETRY_NOTE_ATTEMPT.into(),
-                now.into(),
+                now_ms.into(),
                 Value::Int(0),
                 Value::Text(Status::Received.code()),
                 Value::Text(Reason::Redriven.code()),

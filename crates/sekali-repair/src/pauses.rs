@@ -32,11 +32,11 @@ impl Transaction for PauseDestination {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let mut rows = ValueRows::with_capacity(3, 1);
         rows.push([
             Value::Text(&self.id),
-            now.into(),
+            now_ms.into(),
             self.reason.as_deref().into(),
         ]);
         conn.change(BulkWrite::insert(&PAUSE, rows))

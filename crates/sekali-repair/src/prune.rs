@@ -132,7 +132,7 @@ impl Pruned {
     }
 }
 
-/// Like the queries below, selects a batch with the columns `row_id`, `at_ms`, `is_deletable` and `source`.
+/// Selects a batch of payloads. Like the queries below, it has the columns `row_id`, `at_ms`, `is_deletable` and `source`.
 const PAYLOADS: &str = "select p.seq as row_id, i.received_at as at_ms, \
     i.processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
     and not exists (select 1 from webhook_outbox o where o.inbox_seq = p.seq \
@@ -217,17 +217,21 @@ impl Transaction for Prune {
     const STEP: &'static str = "prune";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Pruned, Cursor)> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let (mut pruned, mut next) = (Pruned::default(), self.from);
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let mut pruned = Pruned::default();
+        let mut next = self.from;
+
         let payloads: RetentionPeriod = |retention| retention.payloads_ms;
         let (expired, end) = self
-            .expired(conn, PAYLOADS, next.payloads, payloads, now)
+            .expired(conn, PAYLOADS, next.payloads, payloads, now_ms)
             .await?;
         next.payloads = end;
         pruned.payloads = delete(conn, &DELETE_PAYLOAD, &expired).await?;
         pruned.variants = delete(conn, &DELETE_VARIANTS, &expired).await?;
+
+        // A key can only be deleted once its payload and its messages are gone.
         let (expired, end) = self
-            .expired(conn, KEYS, next.keys, |retention| retention.keys_ms, now)
+            .expired(conn, KEYS, next.keys, |retention| retention.keys_ms, now_ms)
             .await?;
         next.keys = end;
         remember_pruned(conn, &expired).await?;
@@ -238,6 +242,7 @@ impl Transaction for Prune {
         if let Some((first, last)) = expired.first().zip(expired.last()) {
             sekali_engine::store::row_keys::forget(conn, *first, *last).await?;
         }
+
         let audit: RetentionPeriod = |retention| retention.audit_ms;
         let scans = [
             (DELIVERIES, &DELETE_DELIVERY, &mut next.deliveries, audit),
@@ -252,15 +257,17 @@ impl Transaction for Prune {
         ];
         let mut deleted = [0; 4];
         for ((batch, rows, scan, period), deleted) in scans.into_iter().zip(&mut deleted) {
-            let (expired, end) = self.expired(conn, batch, *scan, period, now).await?;
+            let (expired, end) = self.expired(conn, batch, *scan, period, now_ms).await?;
             *scan = end;
             *deleted = delete(conn, rows, &expired).await?;
         }
         let [deliveries, attempts, messages, sends] = deleted;
-        (pruned.deliveries, pruned.attempts) = (deliveries, attempts + sends);
+        pruned.deliveries = deliveries;
+        pruned.attempts = attempts + sends;
         pruned.messages = messages;
+
         if let Some(keep) = self.retention.audit_ms {
-            let before = now.saturating_sub(keep);
+            let before = now_ms.saturating_sub(keep);
             let counts = conn
                 .execute(DELETE_COUNTS, &[(before / 60_000).into()])
                 .await;
@@ -283,33 +290,39 @@ impl Prune {
         batch: &'static str,
         scan: PruneScan,
         period: RetentionPeriod,
-        now: i64,
+        now_ms: i64,
     ) -> Result<(Vec<i64>, PruneScan)> {
-        let before = |retention: &Retention| period(retention).map(|keep| now.saturating_sub(keep));
+        let before =
+            |retention: &Retention| period(retention).map(|keep| now_ms.saturating_sub(keep));
         let all = self.of_sources.values().chain([&self.retention]);
         // No source's rows expire if they are newer than this.
         let latest_cutoff = all.filter_map(before).max();
-        let (Some(latest_cutoff), false) = (latest_cutoff, scan.is_done) else {
-            return Ok((
-                Vec::new(),
-                PruneScan {
+        let latest_cutoff = match latest_cutoff {
+            Some(cutoff) if !scan.is_done => cutoff,
+            _ => {
+                let done = PruneScan {
                     is_done: true,
                     ..scan
-                },
-            ));
+                };
+                return Ok((Vec::new(), done));
+            }
         };
+
         let values: [Value<'_>; 2] = [scan.at.into(), self.batch_len.into()];
         let rows = conn
             .query(batch, &values, |row| {
                 let source: Option<String> = row.get("source")?;
-                let own = source.and_then(|source| self.of_sources.get(&source));
-                let before = before(own.unwrap_or(&self.retention));
-                let (at, is_deletable): (i64, bool) = (row.get("at_ms")?, row.get("is_deletable")?);
-                let is_old = before.is_some_and(|before| at < before);
-                Ok((row.get("row_id")?, at, is_deletable && is_old))
+                let of_source = source.and_then(|source| self.of_sources.get(&source));
+                let before = before(of_source.unwrap_or(&self.retention));
+                let at_ms: i64 = row.get("at_ms")?;
+                let is_deletable: bool = row.get("is_deletable")?;
+                let is_old = before.is_some_and(|before| at_ms < before);
+                Ok((row.get("row_id")?, at_ms, is_deletable && is_old))
             })
             .await
             .step(Self::STEP)?;
+
+        // The scan goes on only after a full batch whose last row is old enough to expire for some source.
         let is_full = i64::try_from(rows.len()).is_ok_and(|len| len == self.batch_len);
         let last = rows
             .last()
@@ -344,6 +357,7 @@ async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
         })
         .await
         .step(Prune::STEP)?;
+
     let mut rows = ValueRows::with_capacity(6, found.len());
     for ([entity_id, entity_type, source, scope], version, seq) in &found {
         rows.push([
@@ -382,7 +396,9 @@ static NEW_SOURCE: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
-/// Records up to when each source's keys are pruned. Otherwise their events would look lost to `reconcile` once the retention is raised.
+/// Records up to when each source's keys are pruned.
+///
+/// Otherwise `reconcile` would report their events as missing once the retention is raised.
 async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     const RAISE: &str = "update webhook_reconciliations set pruned_until = ? where source = ? and coalesce(pruned_until, 0) < ?";
     if ids.is_empty() || !MayRecordPruning.run(conn).await? {

@@ -15,7 +15,7 @@ use sekali_status::reports::{FindRejected, RejectedRow};
 use sekali_verify::{NoDocuments, Rejection, Request};
 use serde::Serialize;
 
-/// How many deliveries one page looks at.
+/// The most deliveries that one page scans, refused or not.
 const SCAN_LEN: i64 = 20_000;
 
 /// A delivery that stored no event.
@@ -41,11 +41,11 @@ pub struct RefusedRow {
 /// Lists refused deliveries, newest first.
 #[derive(Clone, Debug)]
 pub struct ListRefused {
-    /// Only those of this source.
+    /// Only deliveries of this source.
     pub source: Option<String>,
-    /// Only those below this number.
+    /// Only deliveries below this number.
     pub before: Option<i64>,
-    /// The most results.
+    /// The maximum number of results.
     pub limit: i64,
 }
 
@@ -60,11 +60,14 @@ impl Transaction for ListRefused {
         // `coalesce` keeps the planner from reading every refusal through the index on `inbox_seq`.
         const REFUSED: &str = "select id, source, received_at, outcome, reason, http_status, remote_address from webhook_deliveries \
             where id >= ? and id < ? and coalesce(inbox_seq, 0) = 0 and (? is null or source = ?) order by id desc limit ?";
-        let (before, source) = (self.before.unwrap_or(i64::MAX), self.source.as_deref());
+
+        let before = self.before.unwrap_or(i64::MAX);
+        let source = self.source.as_deref();
         let lowest = conn
             .query_value::<i64>(LOWEST, &[before.into(), SCAN_LEN.into()])
             .await
             .step(Self::STEP)?;
+
         let values = [
             lowest.unwrap_or(0).into(),
             before.into(),
@@ -80,18 +83,19 @@ impl Transaction for ListRefused {
             })
             .await
             .step(Self::STEP)?;
-        let next = rows
-            .last()
-            .filter(|_| rows.len() as i64 == self.limit)
-            .map(|last| last.id)
-            .or(lowest);
+
+        // A full page continues after its last row. Any other continues where the scan stopped.
+        let next = match rows.last() {
+            Some(last) if rows.len() as i64 == self.limit => Some(last.id),
+            _ => lowest,
+        };
         Ok((rows, next))
     }
 }
 
 /// Verifies a kept request with today's settings, stores its events, and returns their numbers.
 ///
-/// Its signed time is judged by when it arrived. An event that the sender has repeated meanwhile is a duplicate.
+/// Its signed time is compared with the time at which it arrived. An event that the sender has repeated meanwhile is a duplicate.
 pub async fn admit(
     store: &Store,
     actor: &Actor,
@@ -102,6 +106,7 @@ pub async fn admit(
     if let Some(admitted) = actor.stored_result(store).await? {
         return Ok(admitted);
     }
+
     let kept = store
         .read(FindRejected { id })
         .await?
@@ -116,6 +121,7 @@ pub async fn admit(
     .map_err(|why| Error::Conflict {
         problem: format!("request {id} cannot be admitted: {why}"),
     })?;
+
     let delivery = |mut event: NewEvent| {
         if let InitialState::Leased(_) = event.initial_state {
             // No request waits for it, so a worker applies it.
@@ -130,6 +136,7 @@ pub async fn admit(
             only_if_known: None,
         }
     };
+
     let change = AdmitKeptRequest {
         id,
         admit: Admit {
@@ -161,14 +168,16 @@ fn with_request<T>(
             .zip(HeaderValue::try_from(value).ok())
     };
     let headers: HeaderMap = pairs.iter().filter_map(header).collect();
+
     // The URL is rebuilt, since a wrong `public_url` may have been the reason for the refusal.
     let path = format!("/hooks/{}", source.path);
     let (base, rest) = kept.url.split_once(&path).unwrap_or((&kept.url, ""));
     let url = match (&source.public_url, public_url) {
-        (Some(own), _) if kept.url.starts_with(own) => kept.url.clone(),
-        (Some(own), _) => format!("{own}{rest}"),
+        (Some(source_url), _) if kept.url.starts_with(source_url) => kept.url.clone(),
+        (Some(source_url), _) => format!("{source_url}{rest}"),
         (None, fixed) => format!("{}{path}{rest}", fixed.unwrap_or(base)),
     };
+
     let request = Request {
         method: &kept.method.parse().unwrap_or_default(),
         url: &url,
@@ -188,13 +197,14 @@ fn with_request<T>(
     read(request, arrival)
 }
 
-/// Reads whom the events of a kept request concern. Returns `None` if its source's mapping cannot tell.
+/// Reads whom the events of a kept request concern. Returns `None` if its source's mapping cannot find that out.
 pub(crate) fn subjects_of(source: &Source, kept: &RejectedRow) -> Option<Vec<ClaimedSubject>> {
     with_request(source, kept, None, |request, arrival| {
         subjects(source, request.body, arrival)
     })
 }
 
+/// Verifies a kept request and reads its events. The error explains to an operator why that is not possible.
 fn events_of(
     source: &Source,
     kept: &RejectedRow,
@@ -207,6 +217,7 @@ fn events_of(
     if verifier.handshake(&source.handshakes, &request).is_some() {
         return Err("it is a handshake, and not an event; have the provider repeat it".to_owned());
     }
+
     let verified = source
         .verify(&request, kept.at_ms, &NoDocuments)
         .map_err(|rejection| match rejection {
@@ -224,6 +235,7 @@ fn events_of(
                 kept.id
             ),
         })?;
+
     identify(source, &verified, arrival).map_err(|refusal| refusal.reason.sentence().to_owned())
 }
 

@@ -58,9 +58,10 @@ impl StartReplay {
 
     async fn start(&self, conn: &mut Conn<'_>, end_seq: i64) -> Result<String> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let filter = self.filter.clone();
         let (begin, end) = FindSpan { filter }.run(conn).await?;
+
         let id = format!("{:08x}", fastrand::u32(..));
         // Serializing strings and numbers cannot fail.
         let filter = serde_json::to_string(&self.filter).unwrap_or_default();
@@ -75,8 +76,8 @@ impl StartReplay {
             self.per_second.into(),
             begin.into(),
             end.min(end_seq).into(),
-            now.into(),
-            now.into(),
+            now_ms.into(),
+            now_ms.into(),
         ];
         conn.execute(START, &values).await.step(Self::STEP)?;
         Ok(id)

@@ -79,16 +79,18 @@ impl Transaction for RetryEvents {
         if redrivable.is_empty() && failed().next().is_none() {
             return match unsent.first() {
                 Some(message) => Err(message.why_not()),
-                // It names the reason.
+                // This fails, with an error that says why the events cannot be redriven.
                 None => self.redrive(conn, &self.seqs).await,
             };
         }
+
         let count = self.redrive(conn, &redrivable).await?;
         let messages = ChangeMessages {
             seqs: failed().map(|message| message.seq).collect(),
             act: MessageAction::Redrive,
         };
         let changed = messages.change(conn).await?;
+
         let only_in_messages: BTreeSet<i64> = failed()
             .filter(|message| changed.contains(&message.seq))
             .map(|message| message.event_seq)
@@ -114,16 +116,17 @@ impl RetryEvents {
         if seqs.is_empty() {
             return Ok(());
         }
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let note = self.note.as_deref().unwrap_or(Reason::Redriven.sentence());
         let attempt = |seq: &i64| {
-            operator_attempt(*seq, now, Status::Received, Reason::Redriven).with_note(note)
+            operator_attempt(*seq, now_ms, Status::Received, Reason::Redriven).with_note(note)
         };
         insert_attempts(conn, &Vec::from_iter(seqs.iter().map(attempt))).await
     }
 }
 
 impl UnsentMessage {
+    /// Explains why the message cannot be retried.
     fn why_not(&self) -> Error {
         let Self {
             seq,
@@ -148,7 +151,7 @@ impl UnsentMessage {
     }
 }
 
-/// Returns the events that [`RetryEvents`] would take, oldest first.
+/// Finds the events that [`RetryEvents`] would retry, oldest first.
 #[derive(Clone, Debug)]
 pub struct FindRetryable(pub Vec<i64>);
 

@@ -1,4 +1,4 @@
-//! Finds what belongs to a customer, and what an erasure leaves of one.
+//! Finds the events and entities of a customer, and what an erasure of that customer leaves behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,16 +26,19 @@ const SEQS_PER_QUERY: usize = 500;
 
 /// Selects a customer's events, and their entities with all other events. Also returns the events whose bodies are damaged.
 ///
-/// It reads all bodies of the tenant, since an id may have been stored under another `map.customer_id`. If a card was Ann's and
-/// then Bea's, erasing Ann takes only her own events of that card.
+/// It reads all bodies of the tenant, since an id may have been stored under another `map.customer_id`.
+///
+/// Example: a card was Ann's and then Bea's. Erasing Ann removes only her own events of that card, and the card keeps its id.
 pub async fn select_customer(
     store: &Store,
     sources: &Sources,
     customer: &CustomerKey,
 ) -> Result<(ErasureSelection, Vec<i64>)> {
-    let (all, wanted) = (sources.clone(), customer.clone());
-    let find =
-        move |event: &EventBody| (event.customer_in_body(&all)? == wanted).then_some(event.seq);
+    let all_sources = sources.clone();
+    let wanted = customer.clone();
+    let find = move |event: &EventBody| {
+        (event.customer_in_body(&all_sources)? == wanted).then_some(event.seq)
+    };
     let scan = BodyScan {
         reads: ScannedEvents::All,
         ..scan_tenant(sources, customer)
@@ -48,28 +51,32 @@ pub async fn select_customer(
         words: BTreeSet::from([customer.id.clone()]),
         ..ErasureSelection::default()
     };
+
+    // An event whose variant names the customer is erased too, unless the event itself is another customer's.
     let named = named_by_variants(store, sources, customer).await?;
     let customers = customers_of(store, sources, &named).await?;
     for seq in named {
-        if customers.get(&seq).is_none_or(|its| its == customer) {
+        if customers.get(&seq).is_none_or(|owner| owner == customer) {
             selection.events.push(seq);
         } else if !selection.events.contains(&seq) {
             selection.shared_variants.push(seq);
         }
     }
-    let mut own = selection.events.clone();
-    own.extend(
+
+    let mut customer_seqs = selection.events.clone();
+    customer_seqs.extend(
         store
             .read(Indexed(customer.clone()))
             .await?
             .iter()
             .map(|event| event.seq),
     );
-    own.sort_unstable();
+    customer_seqs.sort_unstable();
     selection.entities = plan(store, sources, &selection).await?.entities;
 
+    // An entity that also has events of another customer is shared, and stays.
     let mut rest = plan(store, sources, &selection).await?.events;
-    rest.retain(|event| own.binary_search(&event.seq).is_err());
+    rest.retain(|event| customer_seqs.binary_search(&event.seq).is_err());
     let seqs: Vec<i64> = rest.iter().map(|event| event.seq).collect();
     let mut others = customers_of(store, sources, &seqs).await?;
     others.retain(|_, other| other != customer);
@@ -88,7 +95,9 @@ async fn named_by_variants(
     let Some(source) = sources.get(&customer.source) else {
         return Ok(Vec::new());
     };
-    let (mut seqs, mut after) = (BTreeSet::new(), Some(0));
+
+    let mut seqs = BTreeSet::new();
+    let mut after = Some(0);
     while let Some(id) = after {
         let page = VariantsAfter {
             tenant_of: customer.clone(),
@@ -96,13 +105,18 @@ async fn named_by_variants(
         };
         let variants = store.read(page).await?;
         after = variants.last().map(|variant| variant.id);
-        let names_her = |variant: &&Variant| {
+        let names_customer = |variant: &&Variant| {
             let id = source
                 .mapping
                 .stored_customer_id(&variant.headers, &variant.body);
             id.as_ref() == Some(&customer.id)
         };
-        seqs.extend(variants.iter().filter(names_her).map(|variant| variant.seq));
+        seqs.extend(
+            variants
+                .iter()
+                .filter(names_customer)
+                .map(|variant| variant.seq),
+        );
     }
     Ok(Vec::from_iter(seqs))
 }
@@ -148,7 +162,7 @@ impl Transaction for VariantsAfter {
     }
 }
 
-/// Finds the customers of a plan's events, each with the numbers of its events that the plan leaves, if any. Call it before erasing.
+/// Finds the customers of a plan's events, each with the numbers of its events that the plan does not erase. Call it before erasing.
 pub async fn other_events(
     store: &Store,
     sources: &Sources,
@@ -161,7 +175,9 @@ pub async fn other_events(
         .iter()
         .filter(|event| known.contains_key(&event.seq));
     let attributed: BTreeSet<EntityKey> = with_customer.filter_map(EventToErase::entity).collect();
-    // A customer's own entity outlives its events. A number is no evidence, since order 301 is not customer 301.
+
+    // The entity that stands for a customer outlives its events, so an entity's id may be a customer's. That is not assumed of
+    // a number, since order 301 is not customer 301.
     let namesakes = plan
         .entities
         .difference(&attributed)
@@ -171,18 +187,22 @@ pub async fn other_events(
             scope: entity.scope.clone(),
             id: entity.entity_id.clone(),
         });
+
     let mut left: BTreeMap<_, Vec<i64>> = known
         .values()
         .map(|customer| (customer.clone(), Vec::new()))
         .collect();
     let customers = Vec::from_iter(BTreeSet::from_iter(known.into_values().chain(namesakes)));
+
+    // Find their events: first those that only the body attributes, and then those with a stored customer id.
     let mut events = Vec::new();
     for of_tenant in
         customers.chunk_by(|one, next| (&one.source, &one.scope) == (&next.source, &next.scope))
     {
-        let (all, wanted) = (sources.clone(), of_tenant.to_vec());
+        let all_sources = sources.clone();
+        let wanted = of_tenant.to_vec();
         let find = move |event: &EventBody| {
-            let customer = event.customer(&all)?;
+            let customer = event.customer(&all_sources)?;
             wanted
                 .binary_search(&customer)
                 .is_ok()
@@ -196,6 +216,7 @@ pub async fn other_events(
         let kept = indexed.iter().filter(|event| !event.is_erased);
         events.extend(kept.map(|event| (customer.clone(), event.seq)));
     }
+
     events.sort_unstable();
     for (customer, seq) in events.into_iter().filter(|(_, seq)| !plan.has_event(*seq)) {
         left.entry(customer).or_default().push(seq);
@@ -253,6 +274,7 @@ impl Transaction for MarkedWith {
         let Some(key) = ErasureKey::read(conn).await? else {
             return Ok(entities);
         };
+
         let mask = key.customer(source, scope, id);
         let marks = conn
             .query_column::<String>(MARKS, &[Value::Text(&mask)])
@@ -262,6 +284,7 @@ impl Transaction for MarkedWith {
         if marks.is_empty() {
             return Ok(entities);
         }
+
         for table in ["webhook_entities", "webhook_inbox"] {
             let sql = format!(
                 "select distinct source, scope, entity_type, entity_id from {table} where source = ? and scope = ?"
@@ -280,7 +303,7 @@ impl Transaction for MarkedWith {
     }
 }
 
-/// Asks whether a source has events of a tenant.
+/// Reads whether any event of a source has a tenant.
 #[derive(Clone, Debug)]
 pub struct HasTenants(pub String);
 
@@ -297,7 +320,7 @@ impl Transaction for HasTenants {
     }
 }
 
-/// Counts the events in a customer's tenant whose customer nothing tells, since they have no stored id and their bodies were pruned.
+/// Counts the events in a customer's tenant whose customer is unknown, since they have no stored id and their bodies were pruned.
 #[derive(Clone, Debug)]
 pub struct CountUnreadable(pub CustomerKey);
 
@@ -321,7 +344,7 @@ impl Transaction for CountUnreadable {
     }
 }
 
-/// Counts the entities in a customer's tenant whose last event was pruned with its key, so that nothing may tell their customer.
+/// Counts the entities in a customer's tenant whose last event was pruned with its key, so that their customer may be unknown.
 #[derive(Clone, Debug)]
 pub struct CountForgotten(pub CustomerKey);
 
@@ -344,7 +367,7 @@ impl Transaction for CountForgotten {
     }
 }
 
-/// Finds those of some events that are erased and still have a customer id.
+/// Finds which of these events are erased and still have a customer id.
 #[derive(Clone, Debug)]
 pub struct CustomerIdsLeft(pub Vec<i64>);
 

@@ -1,4 +1,6 @@
-//! Finds and deletes the kept requests of a person. They were never verified, so no entity or customer is stored with them.
+//! Finds and deletes a person's kept requests, which are refused requests that were stored for diagnosis.
+//!
+//! They were never verified, so no entity or customer is stored with them.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -40,21 +42,25 @@ pub(super) async fn find_kept(
             kept.to_delete.push(request.id);
             continue;
         }
+
+        // A request may carry several events. It is deleted only if all of them are selected.
         let Some(row) = store.read(FindRejected { id: request.id }).await? else {
             continue;
         };
         let source = sources.get(&request.source);
-        let is_taken: Vec<bool> = match source.and_then(|source| subjects_of(source, &row)) {
+        let is_selected: Vec<bool> = match source.and_then(|source| subjects_of(source, &row)) {
             Some(subjects) => subjects
                 .iter()
-                .map(|subject| wanted.takes(subject, &request.head))
+                .map(|subject| wanted.selects(subject, &request.head))
                 .collect(),
             None => vec![wanted.is_named(&request.source, None, &whole)],
         };
-        match (is_taken.contains(&true), is_taken.contains(&false)) {
-            (true, false) => kept.to_delete.push(request.id),
-            (true, true) => kept.shared.push(request.id),
-            (false, _) => {}
+        let has_selected = is_selected.contains(&true);
+        let has_others = is_selected.contains(&false);
+        if has_selected && has_others {
+            kept.shared.push(request.id);
+        } else if has_selected {
+            kept.to_delete.push(request.id);
         }
     }
     Ok(kept)
@@ -64,9 +70,9 @@ pub(super) async fn find_kept(
 struct SearchTerms<'s> {
     selection: &'s ErasureSelection,
     entities: &'s BTreeSet<EntityKey>,
-    /// The distinctive ids in lower case, each after its source and tenant.
+    /// The source, the tenant and the lower-case text of each distinctive id.
     ids: Vec<(&'s str, &'s str, String)>,
-    /// Their parts.
+    /// The parts of those ids.
     words: Words,
 }
 
@@ -97,9 +103,12 @@ impl<'s> SearchTerms<'s> {
         })
     }
 
-    /// Decides about one event of a request. For customer `2`, it takes `{"buyer": 2}` and leaves `{"buyer": 9, "quantity": 2}`.
-    fn takes(&self, subject: &ClaimedSubject, head: &str) -> bool {
-        let (source, scope) = (&*subject.entity.source, &*subject.entity.scope);
+    /// Returns whether the erasure covers one event of a request.
+    ///
+    /// Example: for customer `2`, it covers `{"buyer": 2}`, but not `{"buyer": 9, "quantity": 2}`.
+    fn selects(&self, subject: &ClaimedSubject, head: &str) -> bool {
+        let source = &*subject.entity.source;
+        let scope = &*subject.entity.scope;
         if let (Some(customer), Some(id)) = (&self.selection.customer, &subject.customer_id) {
             return (&*customer.source, &*customer.scope, &customer.id) == (source, scope, id);
         }
@@ -113,7 +122,7 @@ impl<'s> SearchTerms<'s> {
             )
     }
 
-    /// Returns whether some content has all parts of a distinctive id of its source, and of its tenant if that is known.
+    /// Returns whether the content has all parts of a distinctive id. Only ids of this source count, and of this tenant if it is known.
     fn is_named(&self, source: &str, scope: Option<&str>, content: &[u8]) -> bool {
         let content = readings(content).join("\n").to_ascii_lowercase();
         let found: HashSet<&str> = self
@@ -122,9 +131,9 @@ impl<'s> SearchTerms<'s> {
             .filter(|found| is_whole(&content, found))
             .map(|found| &content[found])
             .collect();
-        self.ids.iter().any(|(its_source, its_scope, id)| {
-            *its_source == source
-                && scope.is_none_or(|scope| scope == *its_scope)
+        self.ids.iter().any(|(id_source, id_scope, id)| {
+            *id_source == source
+                && scope.is_none_or(|scope| scope == *id_scope)
                 && parts(id).all(|part| found.contains(part))
         })
     }

@@ -1,7 +1,7 @@
-//! Finds the events that name no customer, but refer to what an erasure takes.
+//! Finds the events that name no customer, but refer to something that an erasure removes.
 //!
 //! Stripe's dispute has the id of a charge and the buyer's name, but no customer. A payout's report may have that id too, so
-//! such events are named and not erased.
+//! such events are only reported, and not erased.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,11 +43,11 @@ pub async fn linked_events(
     let mut linked = Vec::new();
     for (customer, ids) in tenants.into_values() {
         let ids = Words::new(ids.into_iter().filter(|id| is_distinctive(id)))?;
-        let all = sources.clone();
+        let all_sources = sources.clone();
         let find = move |event: &EventBody| {
             let body = String::from_utf8_lossy(event.body.as_ref()?);
             let has_id = ids.find(&body).next().is_some();
-            (has_id && event.customer(&all).is_none()).then_some(event.seq)
+            (has_id && event.customer(&all_sources).is_none()).then_some(event.seq)
         };
         let scan = BodyScan {
             reads: ScannedEvents::WithoutId,

@@ -1,4 +1,4 @@
-//! Replaces ids in texts that only mention them: the audit log, replays, and what other events say about being overtaken.
+//! Removes ids from texts that only mention them: the audit log, replays, and the notes that say why another event was late.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ struct NotesTable {
     key: &'static str,
     read_key: fn(&NamedRow<'_>) -> Result<NoteId, DbError>,
     columns: &'static [&'static str],
-    /// Leaves out the rows that cannot mention one.
+    /// An SQL condition that skips the rows which cannot mention an id.
     condition: &'static str,
 }
 
@@ -42,7 +42,7 @@ static OF_OPERATORS: [NotesTable; 2] = [
     },
 ];
 
-/// A late event names the newer one, which may be about another entity.
+/// The notes on events. That of a late event names the newer event, which may be about another entity.
 static OF_EVENTS: [NotesTable; 2] = [
     NotesTable {
         table: "webhook_attempts",
@@ -60,7 +60,7 @@ static OF_EVENTS: [NotesTable; 2] = [
     },
 ];
 
-/// Replaces words, the ids of entities, and those ids of their events that are masked with them.
+/// Replaces `words`, the ids of the entities, and those ids of their events that get a mask, with `[erased]`.
 pub(super) async fn scrub_notes(
     store: &Store,
     key: &ErasureKey,
@@ -77,13 +77,16 @@ pub(super) async fn scrub_notes(
         .filter(is_masked)
         .map(|event| &*event.event_id)
         .collect();
+
     let all = entities
         .iter()
         .map(|entity| &*entity.entity_id)
         .chain(words.iter().map(String::as_str))
         .chain(event_ids.iter().copied());
     scrub(store, &OF_OPERATORS, all.collect()).await?;
-    // Any other text might also be a word of the JSON in `decisions`.
+
+    // In the notes on events, only email addresses and event ids are replaced. Any other text might also be a word of the JSON
+    // in `decisions`.
     let addresses = words
         .iter()
         .map(String::as_str)
@@ -91,14 +94,14 @@ pub(super) async fn scrub_notes(
     scrub(store, &OF_EVENTS, addresses.chain(event_ids).collect()).await
 }
 
-async fn scrub(store: &Store, places: &'static [NotesTable], mut ids: Vec<&str>) -> Result<()> {
+async fn scrub(store: &Store, tables: &'static [NotesTable], mut ids: Vec<&str>) -> Result<()> {
     ids.retain(|id| id.len() >= MIN_NAME_LEN);
     if ids.is_empty() {
         return Ok(());
     }
     let edits = store
         .read(FindNotes {
-            places,
+            tables,
             words: Words::new(ids.into_iter())?,
         })
         .await?;
@@ -116,14 +119,14 @@ enum NoteId {
 
 #[derive(Clone)]
 struct NoteEdit {
-    place: &'static NotesTable,
+    notes: &'static NotesTable,
     column: &'static str,
     id: NoteId,
     text: String,
 }
 
 struct FindNotes {
-    places: &'static [NotesTable],
+    tables: &'static [NotesTable],
     words: Words,
 }
 
@@ -137,37 +140,33 @@ impl Transaction for FindNotes {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let mut edits = Vec::new();
-        for place in self.places {
+        for notes in self.tables {
             let NotesTable {
                 table,
                 key,
                 columns,
                 condition,
                 ..
-            } = place;
-            conn.query(
-                &format!(
-                    "select {key}, {} from {table} where {condition}",
-                    columns.join(", ")
-                ),
-                &[],
-                |row| {
-                    for column in *columns {
-                        if let Some(text) = row
-                            .get::<Option<String>>(column)?
-                            .and_then(|text| self.words.scrub(&text))
-                        {
-                            edits.push(NoteEdit {
-                                place,
-                                column,
-                                id: (place.read_key)(row)?,
-                                text,
-                            });
-                        }
+            } = notes;
+            let sql = format!(
+                "select {key}, {} from {table} where {condition}",
+                columns.join(", ")
+            );
+
+            conn.query(&sql, &[], |row| {
+                for column in *columns {
+                    let text = row.get::<Option<String>>(column)?;
+                    if let Some(text) = text.and_then(|text| self.words.scrub(&text)) {
+                        edits.push(NoteEdit {
+                            notes,
+                            column,
+                            id: (notes.read_key)(row)?,
+                            text,
+                        });
                     }
-                    Ok(())
-                },
-            )
+                }
+                Ok(())
+            })
             .await
             .step(Self::STEP)?;
         }
@@ -184,7 +183,7 @@ impl Transaction for EditNotes {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         overwrite_deleted(conn).await?;
         for NoteEdit {
-            place: NotesTable { table, key, .. },
+            notes: NotesTable { table, key, .. },
             column,
             id,
             text,

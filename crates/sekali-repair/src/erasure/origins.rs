@@ -18,9 +18,9 @@ use crate::corrections::overwrite_deleted;
 /// What happens to the keys that a list of an erased entity remembers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListKeyHandling {
-    /// The next list still deletes the rows that it lacks.
+    /// The keys stay, so that the next list still deletes the rows that it lacks.
     Keep,
-    /// They are values of the entity, too.
+    /// The keys are removed, since they are the entity's data too.
     Forget,
 }
 
@@ -32,7 +32,8 @@ pub(super) async fn find_origins(
     store: &Store,
     entities: &BTreeSet<EntityKey>,
 ) -> Result<Vec<OriginsKey>> {
-    // Many entities are looked for by their tenants, so that the table is read once.
+    // The table has to be scanned with `like` patterns, each for the start of an entity's key as a JSON array. If there are many
+    // entities, only their source and tenant are matched, so that the table is read once.
     let len = if entities.len() > BATCH_LEN { 2 } else { 4 };
     let pattern = |entity: &EntityKey| {
         let key = serde_json::json!(
@@ -58,6 +59,7 @@ pub(super) async fn find_origins(
         .collect::<BTreeSet<_>>()
         .into_iter()
         .collect();
+
     let mut found = Vec::new();
     for patterns in patterns.chunks(BATCH_LEN) {
         found.extend(store.read(FindOrigins(patterns.to_vec())).await?);
@@ -92,7 +94,7 @@ impl Transaction for FindOrigins {
     }
 }
 
-/// Masks the entities in the origins of shared rows and lists. Those keep their order among other entities' events.
+/// Masks the entities in the origins of shared rows and lists. Their events keep their order among those of other entities.
 ///
 /// `changed` gets the new JSON of each entry.
 pub(super) async fn mask_origins(
@@ -104,7 +106,7 @@ pub(super) async fn mask_origins(
 ) -> Result<()> {
     let mut entities = entities.clone();
     if lists == ListKeyHandling::Forget {
-        // An entity that was hidden before has kept its lists.
+        // If `events erase` has hidden an entity before, its lists still have their keys, under its mask.
         entities.extend(
             entities
                 .iter()
@@ -112,8 +114,9 @@ pub(super) async fn mask_origins(
                 .collect::<Vec<_>>(),
         );
     }
+
     let mut entries = find_origins(store, &entities).await?;
-    // Workers lock entries in this order.
+    // Workers lock entries in this order, so any other could deadlock.
     entries.sort_unstable();
     let entities = Arc::new(entities);
     for entries in entries.chunks(BATCH_LEN) {
@@ -123,11 +126,9 @@ pub(super) async fn mask_origins(
             entries: entries.to_vec(),
             lists,
         };
-        store
-            .write(mask)
-            .await?
-            .iter()
-            .for_each(|json| changed(json));
+        for json in store.write(mask).await? {
+            changed(&json);
+        }
     }
     Ok(())
 }
@@ -155,20 +156,21 @@ impl Transaction for MaskOrigins {
         } else {
             format!("{READ} for update")
         };
+
         let mask = |origin: &Origin| {
-            self.entities.contains(&origin.entity).then(|| {
-                if is_absent_or_masked(&origin.entity.entity_id) {
-                    return origin.clone();
-                }
-                let mut masked = Origin {
-                    entity: self.key.entity(&origin.entity),
-                    ..origin.clone()
-                };
+            if !self.entities.contains(&origin.entity) {
+                return None;
+            }
+
+            let mut masked = origin.clone();
+            if !is_absent_or_masked(&origin.entity.entity_id) {
+                masked.entity = self.key.entity(&origin.entity);
                 masked.position.event_id =
                     self.key.event_of(&origin.entity, &origin.position.event_id);
-                masked
-            })
+            }
+            Some(masked)
         };
+
         let mut changed = Vec::new();
         for entry @ (table, row) in &self.entries {
             let json = conn
@@ -176,6 +178,7 @@ impl Transaction for MaskOrigins {
                 .await
                 .step(Self::STEP)?;
             let Some(json) = json.flatten() else { continue };
+
             let masked =
                 shared::replace_origins(&json, mask, self.lists == ListKeyHandling::Forget)
                     .map_err(|cause| undecodable::entry(entry, &cause))?;

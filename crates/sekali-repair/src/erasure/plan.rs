@@ -41,7 +41,7 @@ pub struct ErasureSelection {
     pub shared_variants: Vec<i64>,
     /// The numbers of events that have no entity, or a shared one.
     pub(super) events: Vec<i64>,
-    /// The text by which the rest was found.
+    /// The text that was searched for, if the selection comes from a search.
     pub(super) search: Option<(String, MatchMode)>,
     /// That text, and the addresses and ids that it matched.
     pub(super) words: BTreeSet<String>,
@@ -100,7 +100,7 @@ impl ErasureSelection {
 pub struct EventToErase {
     /// Its number in the inbox.
     pub seq: i64,
-    /// The sender's id of it.
+    /// The id that the sender gave it.
     pub event_id: String,
     /// Its entity. The id is empty if it has none.
     pub about: EntityKey,
@@ -115,7 +115,7 @@ pub struct EventToErase {
 }
 
 impl EventToErase {
-    /// Returns its entity, unless it has none or that is masked.
+    /// Returns the event's entity, unless it has none or the entity's id is masked.
     pub fn entity(&self) -> Option<EntityKey> {
         (!is_absent_or_masked(&self.about.entity_id)).then(|| self.about.clone())
     }
@@ -203,7 +203,7 @@ pub struct ErasurePlan {
 }
 
 impl ErasurePlan {
-    /// Returns whether it removes the event with this number.
+    /// Returns whether the plan removes the event with this number.
     pub fn has_event(&self, seq: i64) -> bool {
         self.events
             .binary_search_by_key(&seq, |event| event.seq)
@@ -229,7 +229,7 @@ impl ErasurePlan {
         tenant.chain(customer).chain(entities).collect()
     }
 
-    /// Describes it for the audit log, without an id.
+    /// Describes the plan for the audit log, without the id of any entity or customer.
     pub(super) fn subject(&self, key: &ErasureKey) -> String {
         let what = match (&self.tenant, &self.marks(key)[..]) {
             (Some((source, scope)), _) => format!("tenant {scope} of {source}"),
@@ -258,7 +258,8 @@ pub async fn plan(
 ) -> Result<ErasurePlan> {
     let mut plan = store.read(ReadPlan(selection.clone())).await?;
     let kept = find_kept(store, sources, selection, &plan.entities).await?;
-    (plan.kept_requests, plan.shared_requests) = (kept.to_delete, kept.shared);
+    plan.kept_requests = kept.to_delete;
+    plan.shared_requests = kept.shared;
     Ok(plan)
 }
 
@@ -286,6 +287,7 @@ impl Transaction for ReadPlan {
             customer: customer.clone(),
             ..ErasurePlan::default()
         };
+
         let mut conditions = Vec::new();
         if let Some((source, scope)) = tenant {
             conditions.push((
@@ -293,6 +295,8 @@ impl Transaction for ReadPlan {
                 vec![Value::Text(source), Value::Text(scope)],
             ));
         }
+
+        // If an entity was hidden before, its version is stored under its mask.
         let key = ErasureKey::read(conn).await?;
         for entity in entities {
             let hidden = match &key {
@@ -301,6 +305,7 @@ impl Transaction for ReadPlan {
             };
             plan.add(entity.clone(), hidden.and_then(|position| position.version));
         }
+
         let entities: Vec<&EntityKey> = entities.iter().collect();
         for alike in entities.chunk_by(|one, next| {
             (&one.source, &one.scope, &one.entity_type)
@@ -318,6 +323,7 @@ impl Transaction for ReadPlan {
                 ));
             }
         }
+
         for (condition, values) in &conditions {
             plan.events
                 .extend(EventToErase::read(conn, condition, values).await?);
@@ -337,6 +343,8 @@ impl Transaction for ReadPlan {
                 plan.add(entity, version);
             }
         }
+
+        // Add the events that were selected singly or by their customer, and then their entities.
         plan.events
             .extend(EventToErase::by_seq(conn, events).await?);
         if let Some(customer) = customer {
@@ -345,6 +353,7 @@ impl Transaction for ReadPlan {
         }
         plan.events.sort_unstable_by_key(|event| event.seq);
         plan.events.dedup_by_key(|event| event.seq);
+
         let named: Vec<_> = plan
             .events
             .iter()
@@ -404,7 +413,7 @@ impl Transaction for FindEntities {
 }
 
 impl FindEntities {
-    /// Finds those of which `events erase` has hidden the id. Their other events would still be applied.
+    /// Finds the entities whose id `events erase` has hidden. New events of those would still be applied.
     async fn hidden(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityKey>> {
         const TYPES: &str =
             "select distinct entity_type from webhook_entities where source = ? and scope = ?";
@@ -414,6 +423,7 @@ impl FindEntities {
         let Some(key) = ErasureKey::read(conn).await? else {
             return Ok(found);
         };
+
         for entity_type in conn
             .query_column::<String>(
                 TYPES,
@@ -444,7 +454,7 @@ impl FindEntities {
     }
 }
 
-/// Asks whether an entity has an event that is not erased.
+/// Reads whether an entity has an event that is not erased.
 pub(super) struct HasOtherEvents(pub(super) EntityKey);
 
 impl Transaction for HasOtherEvents {
@@ -463,7 +473,9 @@ impl Transaction for HasOtherEvents {
             INDEXED.to_owned(),
             format!("{OTHER} and next_attempt_at is not null limit 1"),
         ];
-        // An event that no worker has had is not in the index. Nodes commit out of order, hence the margin.
+
+        // An event that no worker has processed yet is not in the index, so the queued events are searched too. Nodes commit out of
+        // order, hence the margin.
         let oldest = conn
             .query_value::<String>(OLDEST_CHUNK, &key[..1])
             .await
@@ -475,6 +487,7 @@ impl Transaction for HasOtherEvents {
         }) {
             queries.push(format!("{OTHER} and seq >= {} limit 1", first - 10_000));
         }
+
         for sql in queries {
             if conn
                 .fetch_one(&sql, &key, |_| Ok(()))
@@ -493,7 +506,7 @@ impl Transaction for HasOtherEvents {
 #[derive(Clone)]
 pub(super) struct IndexedEvents {
     pub(super) entity: EntityKey,
-    /// An event that may be missing from the index, because it was erased before a worker had it.
+    /// An event that may be missing from the index, because it was erased before a worker processed it.
     pub(super) also: Option<i64>,
 }
 

@@ -22,7 +22,7 @@ const PAGE_LEN: usize = 200;
 
 /// A table that has content of events.
 struct ContentTable {
-    /// Its rows, as `t`.
+    /// The `from` clause, which names the table `t`.
     from: &'static str,
     id: &'static str,
     /// The event's number.
@@ -34,8 +34,10 @@ struct ContentTable {
 
 const NO_BODY: &str = "null as body";
 
-/// The note on an applied or late event is left out. It names the newer event, which may be another person's.
-static PLACES: [ContentTable; 6] = [
+/// The tables that are searched.
+///
+/// The note on an applied or late event is left out: it names the newer event, which may be another person's.
+static CONTENT_TABLES: [ContentTable; 6] = [
     ContentTable {
         from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
         id: "seq",
@@ -89,7 +91,7 @@ static PLACES: [ContentTable; 6] = [
     },
 ];
 
-/// What holds a text.
+/// The entities, events and requests that contain a text.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct TextHolder {
@@ -121,7 +123,9 @@ struct TextQuery {
 }
 
 impl TextQuery {
-    /// Searches a body and the texts beside it. A hit is widened to its word, so `token=f` would spell out a secret.
+    /// Searches a body and the texts beside it.
+    ///
+    /// A hit is widened to its whole word, so a search for `token=f` would reveal a secret. Such words are masked.
     fn find(&self, body: &[u8], beside: &str) -> SearchHits {
         let find =
             |body: &[u8]| SearchHits::find(&[body, b"\n", beside.as_bytes()].concat(), &self.text);
@@ -137,9 +141,9 @@ impl TextQuery {
     }
 }
 
-/// Reads all stored content, and finds what holds `text`. `progress` gets the number of rows so far.
+/// Reads all stored content, and finds what contains `text`. `progress` gets the number of rows so far.
 ///
-/// No hit shows the value of one of the `secret_fields`, or of a preset's.
+/// No hit shows the value of one of the `secret_fields`, or of a preset's secret fields.
 pub async fn search(
     store: &Store,
     text: &str,
@@ -150,15 +154,16 @@ pub async fn search(
         text: text.to_owned(),
         secret_fields,
     });
+
     let mut events = BTreeMap::<i64, SearchHits>::new();
     let mut damaged = BTreeSet::new();
     let mut rows = 0;
-    for place in &PLACES {
+    for table in &CONTENT_TABLES {
         let mut after = Some(0);
         while let Some(from) = after {
             let page = store
                 .read(SearchPage {
-                    place,
+                    table,
                     after: from,
                     query: query.clone(),
                 })
@@ -172,6 +177,7 @@ pub async fn search(
             progress(rows);
         }
     }
+
     let mut found = store
         .read(FindEntitiesOfText {
             events,
@@ -179,6 +185,7 @@ pub async fn search(
         })
         .await?;
     found.damaged = damaged;
+
     let kept = store.read(ReadKept).await?;
     found.kept_requests = kept
         .iter()
@@ -197,7 +204,7 @@ struct SearchedRow {
 }
 
 struct SearchPage {
-    place: &'static ContentTable,
+    table: &'static ContentTable,
     after: i64,
     query: Arc<TextQuery>,
 }
@@ -213,11 +220,12 @@ impl Transaction for SearchPage {
             seq,
             texts,
             body,
-        } = self.place;
+        } = self.table;
         let sql = format!(
             "select t.{id} as row_id, {seq} as event_seq, t.{}, {body} from {from} where t.{id} > ? order by t.{id} limit {PAGE_LEN}",
             texts.join(", t.")
         );
+
         conn.query(&sql, &[self.after.into()], |row| {
             let stored = if *body == NO_BODY {
                 None
@@ -225,7 +233,7 @@ impl Transaction for SearchPage {
                 StoredBody::read(row)?
             };
             let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
-            // The damage may have turned another person's address into this one.
+            // A damaged body is not searched. The damage may have turned another person's address into this one.
             let body = stored.and_then(StoredBody::intact).unwrap_or_default();
             let mut beside = Vec::new();
             for name in *texts {
@@ -272,6 +280,7 @@ impl Transaction for FindEntitiesOfText {
         })
         .await
         .step(STEP)?;
+
         let seqs: Vec<i64> = self.events.keys().copied().collect();
         for event in EventToErase::by_seq(conn, &seqs).await? {
             let hits = self.events[&event.seq].clone();

@@ -1,4 +1,4 @@
-//! The transactions that mark, empty and rename entities and their events.
+//! The transactions of an erasure. They store erasure marks, remove content, and replace ids with their masks.
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use sekali_db::error::{Error, Result, StepContext as _};
@@ -39,10 +39,10 @@ impl Transaction for ObtainKey {
     }
 }
 
-/// Stores marks. Each is a mask with its highest version.
+/// Stores erasure marks. Each is a mask with its highest version.
 pub(super) struct SaveMarks {
     pub(super) marks: Vec<(String, Option<i64>)>,
-    /// Events up to this time are erased on arrival.
+    /// Events up to this time, in milliseconds UTC, are erased on arrival.
     pub(super) erased_at: Option<i64>,
 }
 
@@ -63,14 +63,14 @@ impl Transaction for SaveMarks {
     }
 }
 
-/// Erases events. Each comes with whether its ids are masked, too.
+/// Erases events. The flag of each says whether its ids are masked, too.
 pub(super) struct EraseEvents {
     pub(super) key: ErasureKey,
     pub(super) events: Vec<(EventToErase, bool)>,
 }
 
 impl Transaction for EraseEvents {
-    /// Those that a worker has at the moment.
+    /// The events that were skipped, because a worker is processing them.
     type Output = Vec<EventToErase>;
     const STEP: &'static str = "erase events";
 
@@ -115,7 +115,9 @@ async fn mask(conn: &mut Conn<'_>, key: &ErasureKey, event: &EventToErase) -> Re
     const RENAME: &str = "update webhook_inbox set entity_id = ?, event_id = ? where seq = ?";
     const UNLIST: &str =
         "delete from webhook_missing where source = ? and scope = ? and event_id = ?";
-    let (entity, masked) = (&event.about, key.entity(&event.about));
+
+    let entity = &event.about;
+    let masked = key.entity(entity);
     let event_id = key.event_of(entity, &event.event_id);
     conn.execute(
         RENAME,
@@ -127,6 +129,7 @@ async fn mask(conn: &mut Conn<'_>, key: &ErasureKey, event: &EventToErase) -> Re
     )
     .await
     .step(STEP)?;
+
     let mut values = vec![Value::Text(&masked.entity_id)];
     values.extend(columns(entity));
     values.extend([event.version.unwrap_or(-1), event.seq].map(Value::Int));
@@ -134,6 +137,7 @@ async fn mask(conn: &mut Conn<'_>, key: &ErasureKey, event: &EventToErase) -> Re
         "update webhook_positions set entity_id = ? where {OF_ENTITY} and source_version = ? and seq = ?"
     );
     conn.execute(&sql, &values).await.step(STEP)?;
+
     if event_id != event.event_id {
         conn.execute(
             UNLIST,
@@ -152,12 +156,13 @@ pub(super) struct HideEntity {
 }
 
 impl Transaction for HideEntity {
-    /// Whether it is hidden. It is not if a new event has arrived.
+    /// Whether the entity is hidden. It is not if a new event has arrived.
     type Output = bool;
     const STEP: &'static str = "hide an entity";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        let (key, entity) = (&self.key, &self.events.entity);
+        let key = &self.key;
+        let entity = &self.events.entity;
         overwrite_deleted(conn).await?;
         revive(conn, key, entity).await?;
         if conn
@@ -167,6 +172,7 @@ impl Transaction for HideEntity {
         {
             unhandled::forget(conn, entity).await?;
         }
+
         if HasOtherEvents(entity.clone()).run(conn).await? {
             return Ok(false);
         }
@@ -174,6 +180,7 @@ impl Transaction for HideEntity {
             clear(conn, event.seq).await?;
             mask(conn, key, &event).await?;
         }
+
         copy_entity(conn, entity, &key.entity(entity), |id| {
             key.event_of(entity, id)
         })

@@ -7,7 +7,7 @@ use sekali_db::error::{Error, Result};
 use sekali_model::erased::{MIN_NAME_LEN, is_word};
 use sekali_status::matching::is_whole;
 
-/// A shorter number may as well be an amount.
+/// The fewest digits of a distinctive id. A shorter number may as well be an amount.
 const MIN_NUMBER_LEN: usize = 9;
 
 /// Returns whether an id is unlikely to be in a body by chance.
@@ -42,7 +42,8 @@ impl Words {
 
     /// Returns the text without the words, or `None` if it has none of them.
     pub(super) fn scrub(&self, text: &str) -> Option<String> {
-        let (mut scrubbed, mut copied) = (String::new(), 0);
+        let mut scrubbed = String::new();
+        let mut copied = 0;
         for found in self.find(text) {
             // `cus_12.pdf` still names the customer, but a longer address is another person's.
             if text[found.clone()].contains('@') && !is_whole(text, &found) {

@@ -9,7 +9,7 @@ use sekali_model::error::storable;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::{Reason, Status};
 
-/// Writes a note, and corrects the messages that name the handler as not run.
+/// Writes a note, and corrects the messages whose summary lists the handler as not run.
 pub(super) struct NoteRun {
     pub(super) seq: i64,
     pub(super) status: Status,
@@ -46,6 +46,7 @@ impl Transaction for NoteRun {
         const SUMMARIES: &str = "select seq, error_message from webhook_outbox \
             where inbox_seq = ? and destination = ? and processing_status = 'processed' and error_message is not null";
         const CORRECT: &str = "update webhook_outbox set error_message = ? where seq = ? and error_message is not null";
+
         let of_event = [self.seq.into(), Value::Text(&self.destination)];
         let summaries = conn.query(SUMMARIES, &of_event, |row| {
             Ok((row.get::<i64>("seq")?, row.get::<String>("error_message")?))
@@ -57,7 +58,8 @@ impl Transaction for NoteRun {
                     .step(Self::STEP)?;
             }
         }
-        let now = conn.now_ms().await.step(Self::STEP)?;
+
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let Self {
             handler,
             destination,
@@ -71,7 +73,7 @@ impl Transaction for NoteRun {
         };
         let text =
             format!("sent to the handler {handler} of {destination} alone, which {result}; {by}");
-        let mut note = operator_attempt(self.seq, now, self.status, Reason::Replayed);
+        let mut note = operator_attempt(self.seq, now_ms, self.status, Reason::Replayed);
         note.message = Some(storable(&text));
         insert_attempts(conn, &[note]).await
     }

@@ -1,23 +1,23 @@
-//! Decides from an event's receipts whether one handler is to run for it. Pure.
+//! Decides from an event's receipts whether one handler has to run for it. It does no I/O.
 
 use std::collections::BTreeSet;
 
 use sekali_engine::apply::side_paths::resend::ResendObstacle;
 use sekali_model::handled::HandlerReport;
 
-/// What the user has said about the handlers that receipts name, and that are gone.
+/// What the user has said about handlers that appear in receipts, but are no longer registered.
 #[derive(Clone, Debug, Default)]
 pub struct FormerNames {
-    /// The handler's own earlier names. Their events count as done.
+    /// The replayed handler's earlier names. Their events count as done.
     pub renamed_from: Vec<String>,
-    /// The handlers that did other work.
+    /// The handlers that were removed, and did other work than the replayed one.
     pub removed: Vec<String>,
 }
 
 /// Why the handler does not run for an event of its types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeftOut {
-    /// A receipt names it.
+    /// A receipt names the handler.
     Done,
     /// A receipt names one of its earlier names.
     DoneUnderFormerName,
@@ -35,17 +35,17 @@ pub enum LeftOut {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum ReplayVerdict {
-    /// The handler is to run, unless it is one of those that are gone under a new name.
+    /// The handler has to run. `gone` has the unregistered handlers that have had the event. One may be this handler, renamed.
     Run {
         gone: BTreeSet<String>,
     },
-    /// It has run, and calls of tasks are pending.
+    /// The handler has run, and calls of tasks are pending.
     FinishCalls,
     LeftOut(LeftOut),
 }
 
 impl ReplayVerdict {
-    /// Judges the answers about an event's first receipt, and about those of its forced replays.
+    /// Decides by the event's first receipt, and by those of its forced replays.
     pub(super) fn of(
         handler: &str,
         first: &HandlerReport,
@@ -53,9 +53,13 @@ impl ReplayVerdict {
         former: &FormerNames,
         is_registered: impl Fn(&str) -> bool,
     ) -> Self {
-        let receipts = forced.iter().chain([first]).filter(|one| one.duplicate);
+        let receipts = forced
+            .iter()
+            .chain([first])
+            .filter(|receipt| receipt.duplicate);
         let named: BTreeSet<&String> = receipts.flat_map(HandlerReport::finished).collect();
         let is_in = |names: &[String]| names.iter().any(|name| name == handler);
+
         if first.has_finished(handler) && !first.pending.is_empty() {
             Self::FinishCalls
         } else if named.iter().any(|name| *name == handler) {
