@@ -59,6 +59,7 @@ impl Applications {
         let host = uri.host().unwrap_or_default();
         let authority = uri.authority().map_or(host, http::uri::Authority::as_str);
         let policy = FetchPolicy::hosts([authority])?.allow_http();
+
         // A literal IP address or `localhost` is the operator's explicit choice, so it may be private.
         let is_literal =
             host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
@@ -67,6 +68,7 @@ impl Applications {
         } else {
             policy
         };
+
         let mut request = http::Request::new(Full::new(call.body));
         *request.method_mut() = http::Method::POST;
         *request.headers_mut() = call.headers;
@@ -75,6 +77,7 @@ impl Applications {
             .call(&call.url, &Arc::new(policy), request)
             .await
             .map_err(|error| sekali_model::error::chain(&error))?;
+
         let (parts, body) = answer.into_parts();
         let header = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
             Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))

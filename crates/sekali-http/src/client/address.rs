@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Returns whether an address is on the public internet. Senders must not be able to reach any other.
+/// Returns whether an address is on the public internet. A sender must not be able to make Sekali call any other address.
 pub(super) fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => is_public_v4(address),
@@ -13,10 +13,14 @@ pub(super) fn is_public(address: IpAddr) -> bool {
 
 fn is_public_v4(address: Ipv4Addr) -> bool {
     let [a, b, c, _] = address.octets();
+
+    // The reserved ranges that the standard library has no stable test for: 100.64.0.0/10 (carrier-grade NAT), 198.18.0.0/15
+    // (benchmarks), 192.0.0.0/24 (protocol assignments) and 192.88.99.0/24 (6to4 relays).
     let is_shared = a == 100 && b & 0xc0 == 64;
     let is_benchmark = a == 198 && b & 0xfe == 18;
     let is_protocol = [a, b, c] == [192, 0, 0];
     let is_relay = [a, b, c] == [192, 88, 99];
+
     !(a == 0
         || a >= 224
         || address.is_loopback()
@@ -36,7 +40,9 @@ fn is_public_v6(address: Ipv6Addr) -> bool {
         is_public_v4(Ipv4Addr::new(a, b, c, d))
     };
     match [a, b, c, d, e, f] {
+        // IPv4-mapped and NAT64.
         [0, 0, 0, 0, 0, 0xffff] | [0x64, 0xff9b, 0, 0, 0, 0] => embedded_is_public(g, h),
+        // 6to4.
         [0x2002, ..] => embedded_is_public(b, c),
         // Protocol assignments (including Teredo) and documentation ranges.
         [0x2001, 0..0x200, ..] | [0x2001, 0xdb8, ..] | [0x3fff, 0..0x1000, ..] => false,

@@ -129,34 +129,38 @@ impl KeyCache {
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        freshness: MaxAge,
+        max_age: MaxAge,
         may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
-        if let Some(cached) = self.lookup(request, now_ms, freshness) {
+        if let Some(cached) = self.lookup(request, now_ms, max_age) {
             return cached;
         }
+
         let waiter = self.add_waiter(request);
         let _guard = waiter.fetch_lock.lock().await;
         // The previous lock holder may have fetched it.
-        if let Some(cached) = self.lookup(request, now_ms, freshness) {
+        if let Some(cached) = self.lookup(request, now_ms, max_age) {
             return cached;
         }
+
         let Ok(_permit) = self.permits.try_acquire() else {
             return Err(FetchError::Throttled);
         };
         if !may_fetch() {
             return Err(FetchError::Throttled);
         }
+
         let answer = self.fetch.fetch(request.clone()).await;
         self.record(request, now_ms, &answer);
         answer
     }
 
+    /// Returns the cached document or failure that answers a request, or `None` if it needs a fetch.
     fn lookup(
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        freshness: MaxAge,
+        max_age: MaxAge,
     ) -> Option<Result<Bytes, FetchError>> {
         let mut state = self.lock();
         if let Some(document) = state.documents.get(request) {
@@ -166,7 +170,7 @@ impl KeyCache {
                 document.tried_at_ms,
                 now_ms,
             );
-            match (freshness, &document.failure) {
+            match (max_age, &document.failure) {
                 (MaxAge::Refreshed, Some(error)) if tried_recently => {
                     return Some(Err(error.clone()));
                 }
@@ -179,11 +183,17 @@ impl KeyCache {
                 _ => {}
             }
         }
+
         let failure = state.failures.get(request)?;
         let is_fresh = is_within(self.lifetimes.keep_failure, failure.at_ms, now_ms);
-        is_fresh.then(|| Err(failure.error.clone()))
+        if is_fresh {
+            Some(Err(failure.error.clone()))
+        } else {
+            None
+        }
     }
 
+    /// Caches the result of a fetch. After a failure, an earlier document stays usable until it expires.
     fn record(&self, request: &FetchRequest, now_ms: i64, answer: &Result<Bytes, FetchError>) {
         let mut state = self.lock();
         match answer {
@@ -203,6 +213,7 @@ impl KeyCache {
                     document.tried_at_ms = now_ms;
                     document.failure = Some(error.clone());
                 }
+
                 let error = error.clone();
                 let at_ms = now_ms;
                 state

@@ -22,7 +22,10 @@ use super::FetchError;
 use super::address::is_public;
 use super::stream::Stream;
 
-/// If another connection becomes idle first, the pool finishes this one in the background, beyond any request's timeout.
+/// The time limit of a TLS handshake.
+///
+/// A request's own timeout is not enough. If another connection becomes idle first, the request uses that one, and the pool
+/// finishes the new connection in the background.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How connections are opened.
@@ -41,12 +44,14 @@ impl Connector {
         let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+
         let addresses = self.resolve(host, port).await?;
         let socket = self.connect(addresses).await.map_err(connect_error)?;
         socket.set_nodelay(true).map_err(connect_error)?;
         if !is_tls {
             return Ok(Stream::new(socket));
         }
+
         let name = ServerName::try_from(host.to_owned()).map_err(connect_error)?;
         timeout(HANDSHAKE_TIMEOUT, self.tls.connect(name, socket))
             .await

@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limits on the requests of one client.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
-    /// The time from the call to the last byte of the answer.
+    /// The timeout of a document's fetch, from the call to the last byte of the answer.
     pub within: Duration,
     /// The size limit of a response body.
     pub max_body_bytes: usize,
@@ -94,9 +94,11 @@ impl FetchClient {
         mut request: OutgoingRequest,
     ) -> Result<ReceivedResponse, FetchError> {
         let target = policy.target(url)?;
+
         // The semaphore is never closed.
         let _permit = self.permits.acquire().await.map_err(FetchError::exchange)?;
         set_target(&mut request, &target)?;
+
         let transport = if policy.allows_private() {
             &self.any_address
         } else {
@@ -129,6 +131,7 @@ fn outgoing(request: &FetchRequest) -> OutgoingRequest {
     let is_json = body.is_some();
     let mut outgoing = http::Request::new(Full::new(body.unwrap_or_default()));
     *outgoing.method_mut() = method;
+
     let headers = outgoing.headers_mut();
     headers.insert(header::ACCEPT, HeaderValue::from_static("*/*"));
     if is_json {

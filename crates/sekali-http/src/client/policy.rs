@@ -53,26 +53,35 @@ impl FetchPolicy {
 
     /// Parses a URL and checks that the policy allows it.
     pub(crate) fn target(&self, url: &str) -> Result<CheckedUrl, FetchError> {
-        self.read(url).ok_or(FetchError::HostNotAllowed)
+        self.parse_if_allowed(url).ok_or(FetchError::HostNotAllowed)
     }
 
-    fn read(&self, url: &str) -> Option<CheckedUrl> {
+    fn parse_if_allowed(&self, url: &str) -> Option<CheckedUrl> {
         let is_plain = url.len() <= MAX_URL_LEN && url.bytes().all(|byte| byte.is_ascii_graphic());
-        let uri: Uri = is_plain.then(|| url.parse().ok())??;
+        if !is_plain {
+            return None;
+        }
+        let uri: Uri = url.parse().ok()?;
+
         let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
         let is_http = self.allow_http && uri.scheme() == Some(&Scheme::HTTP);
         if !is_tls && !is_http {
             return None;
         }
+
+        // The authority must be exactly the host and the port. This refuses user info, an empty port and a port with leading zeros.
         let host = uri.host()?.to_ascii_lowercase();
         let port = uri.port_u16();
         let authority = port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
-        // This refuses user info, an empty port and a port with leading zeros.
         if !uri.authority()?.as_str().eq_ignore_ascii_case(&authority) {
             return None;
         }
+
         let is_allowed = self.hosts.iter().any(|pattern| pattern.allows(&host, port));
-        is_allowed.then(|| CheckedUrl {
+        if !is_allowed {
+            return None;
+        }
+        Some(CheckedUrl {
             is_tls,
             port: port.unwrap_or(if is_tls { 443 } else { 80 }),
             host,
@@ -89,12 +98,12 @@ impl FetchPolicy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CheckedUrl {
     pub(super) is_tls: bool,
-    /// In lower case. An IPv6 address has its brackets.
+    /// The host in lower case. An IPv6 address has its brackets.
     pub(super) host: String,
     pub(super) port: u16,
     /// The host, with the port if the URL has one.
     pub(super) authority: String,
-    /// With the query.
+    /// The path and the query.
     pub(super) path: String,
 }
 
@@ -113,7 +122,7 @@ impl CheckedUrl {
     }
 }
 
-/// A host, with `*` for any label.
+/// An allowed host and port. The host's labels may have the wildcards `*` and `?`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct HostPattern {
     host: String,
@@ -127,12 +136,14 @@ impl HostPattern {
                 "{text} is not a valid host pattern; write sns.*.amazonaws.com, without https://"
             )
         };
+
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if !text.ends_with(']') => {
                 (host, Some(port.parse::<u16>().map_err(|_| problem())?))
             }
             _ => (text, None),
         };
+
         let is_name = host.split('.').all(|label| {
             let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"-_*?".contains(&byte);
             !label.is_empty() && label.bytes().all(is_part)
@@ -141,10 +152,12 @@ impl HostPattern {
             .strip_prefix('[')
             .and_then(|host| host.strip_suffix(']'))
             .is_some_and(|host| host.parse::<std::net::Ipv6Addr>().is_ok());
+
         // A trailing `*` would match domains of other owners.
         if !(is_name || is_address) || host.ends_with('*') || port == Some(0) {
             return Err(problem());
         }
+
         Ok(Self {
             host: host.to_ascii_lowercase(),
             port,

@@ -25,6 +25,7 @@ pub fn tls_connector(further_roots: Option<&[u8]>) -> Result<TlsConnector, Strin
             return Err("there is no certificate in the file".into());
         }
     }
+
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?

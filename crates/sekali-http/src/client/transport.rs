@@ -71,23 +71,23 @@ impl Transport {
     /// Sends a request on a pooled connection. The server gets it at most once.
     pub async fn send(&self, request: OutgoingRequest) -> Result<ReceivedResponse, FetchError> {
         let sent = self.exchange(&self.pooled, request).await;
-        sent.map_err(|unanswered| unanswered.error)
+        sent.map_err(|failure| failure.error)
     }
 
     /// Sends a request on a pooled connection, and once more on a new one if a reused connection fails before the
-    /// response. A server may close an idle connection at any time. The price is that it may get the request twice.
+    /// response. A server may close an idle connection at any time. The price is that the server may get the request twice.
     pub(super) async fn send_or_resend(
         &self,
         request: OutgoingRequest,
     ) -> Result<ReceivedResponse, FetchError> {
         match self.exchange(&self.pooled, request.clone()).await {
             Ok(response) => Ok(response),
-            Err(unanswered) if unanswered.was_reused => self.send_and_close(request).await,
-            Err(unanswered) => Err(unanswered.error),
+            Err(failure) if failure.was_reused => self.send_and_close(request).await,
+            Err(failure) => Err(failure.error),
         }
     }
 
-    /// Sends a request on a connection of its own.
+    /// Sends a request on a new connection, which is closed afterwards.
     pub(super) async fn send_and_close(
         &self,
         mut request: OutgoingRequest,
@@ -95,7 +95,7 @@ impl Transport {
         let close = HeaderValue::from_static("close");
         request.headers_mut().insert(header::CONNECTION, close);
         let sent = self.exchange(&self.unpooled, request).await;
-        sent.map_err(|unanswered| unanswered.error)
+        sent.map_err(|failure| failure.error)
     }
 
     async fn exchange(
@@ -106,6 +106,8 @@ impl Transport {
         let connection = capture_connection(&mut request);
         let (parts, body) = await_head(client, request, &connection).await?.into_parts();
         let body = read(body, self.max_body_bytes).await;
+
+        // The pool has no age limit, but it does not reuse a poisoned connection.
         let is_old =
             state_of(&connection).is_some_and(|state| state.opened_at.elapsed() >= self.max_age);
         if is_old && let Some(connection) = &*connection.connection_metadata() {
@@ -123,10 +125,13 @@ async fn await_head(
 ) -> Result<http::Response<Incoming>, RequestFailure> {
     let started = Instant::now();
     let mut response = client.request(request);
-    // It is dropped before `response`, whose drop wakes the connection's task.
+
+    // If this future is dropped while it waits, the guard marks the connection as abandoned. The guard is declared after `response`,
+    // so it is dropped first. That order matters, because dropping `response` wakes the connection's task.
     let abandon = AbandonOnDrop(connection);
     let response = (&mut response).await;
     std::mem::forget(abandon);
+
     let state = state_of(connection);
     match response {
         Ok(response) => {
@@ -145,6 +150,7 @@ async fn await_head(
     }
 }
 
+/// Marks a request's connection as abandoned if the request is cancelled. See [`StreamState::is_abandoned`].
 struct AbandonOnDrop<'c>(&'c CaptureConnection);
 
 impl Drop for AbandonOnDrop<'_> {
@@ -160,6 +166,7 @@ fn state_of(connection: &CaptureConnection) -> Option<Arc<StreamState>> {
     StreamState::of(connection.connection_metadata().as_ref()?)
 }
 
+/// Reads a response's body, up to a size limit. Trailers are skipped.
 async fn read(mut body: Incoming, max_body_bytes: usize) -> Result<Bytes, FetchError> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {

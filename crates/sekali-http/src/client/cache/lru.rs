@@ -4,8 +4,9 @@ use std::collections::HashMap;
 
 use super::FetchRequest;
 
-/// Eviction scans all entries. There are so few that this is cheap compared with a fetch.
+/// A cache by request. Eviction scans all entries, but there are so few that this is cheap compared with a fetch.
 pub(super) struct LruMap<V> {
+    /// Each value with the logical time of its last use.
     entries: HashMap<FetchRequest, (u64, V)>,
     max_len: usize,
     /// A logical clock, since two uses may fall into the same millisecond.
