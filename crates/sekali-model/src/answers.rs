@@ -35,7 +35,14 @@ impl Answers {
     #[doc(hidden)]
     pub fn of(config: &AnswerRules, preset: &AnswerRules) -> Self {
         let status = config.status.or(preset.status);
-        let known = status.filter(|_| preset.status.is_some()).unwrap_or(200);
+
+        // A preset's status is the one that its provider demands, so known events get it too. Otherwise they get 200.
+        let known = if preset.status.is_some() {
+            status.unwrap_or(200)
+        } else {
+            200
+        };
+
         Self {
             accepted: status.unwrap_or(202),
             known,
@@ -135,6 +142,7 @@ struct StoredAnswerHead {
 }
 
 impl StoredAnswer {
+    /// The prefix that [`Self::to_early_bytes`] writes.
     const EARLY: &[u8] = b"early ";
 
     /// Returns whether the status is a 2xx.
@@ -181,6 +189,7 @@ impl StoredAnswer {
             event_id: Some(event_id),
             message: reason.map_or(status.sentence(), Reason::sentence),
         };
+
         let (body, content_type) = match &answers.body {
             Some(custom) => {
                 let kind = answers.content_type.as_deref().unwrap_or("text/plain");
@@ -192,11 +201,13 @@ impl StoredAnswer {
                 "application/json",
             ),
         };
+
         let headers = if body.is_empty() {
             Vec::new()
         } else {
             vec![("content-type".to_owned(), content_type.to_owned())]
         };
+
         let status = answers.status(Outcome::Processed);
         Self {
             status,
@@ -218,8 +229,10 @@ impl StoredAnswer {
         serde_json::to_vec(&stored).unwrap_or_default()
     }
 
-    /// Encodes a refusal whose event still has effects to run. In the usual form it would say that they have run, so this one
-    /// is unreadable to [`Self::from_bytes`], and an older node asks the application again.
+    /// Encodes an application's refusal that is stored before the event's effects have run.
+    ///
+    /// An answer in the usual form says that the effects have run. So this form has a prefix that [`Self::from_bytes`] cannot
+    /// read, and an older node asks the application again.
     #[doc(hidden)]
     pub fn to_early_bytes(&self) -> Vec<u8> {
         [Self::EARLY, &self.to_bytes()].concat()

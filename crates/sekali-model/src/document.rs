@@ -35,12 +35,12 @@ impl Document {
         self.parsed.borrow_owner()
     }
 
-    /// Returns its value.
+    /// Returns the parsed value.
     pub fn json(&self) -> &Json<'_> {
         self.parsed.borrow_dependent()
     }
 
-    /// Returns the memory that its arrays and objects take. For a usual webhook, that is three times its length.
+    /// Returns the memory that the parsed arrays and objects take. For a usual webhook, that is three times the body's length.
     pub fn tree_bytes(&self) -> usize {
         self.tree_bytes
     }

@@ -1,4 +1,4 @@
-//! Editions: one line in a configuration that chooses the defaults which older files could not be given.
+//! Editions. A configuration opts into newer defaults with one line, so that existing files keep their behavior.
 
 use serde::Deserialize;
 

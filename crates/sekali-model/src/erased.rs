@@ -5,7 +5,9 @@ use std::ops::Range;
 /// The start of a mask, the keyed hash that replaces an erased id.
 pub const MASK_PREFIX: &str = "erased:";
 
-/// Returns whether a text has `word` with no letter or digit next to it. `order-12:3` has `12`, and `evt_9121` does not.
+/// Returns whether a text contains `word` with no letter or digit next to it.
+///
+/// Example: `order-12:3` contains the word `12`, and `evt_9121` does not.
 fn has_word(text: &str, word: &str) -> bool {
     !word.is_empty()
         && text
@@ -19,7 +21,7 @@ pub fn is_word(text: &str, part: Range<usize>) -> bool {
         && !text[part.end..].starts_with(char::is_alphanumeric)
 }
 
-/// Shorter ids and parts of ids name nobody. `12` is also a count, or an event's number.
+/// The shortest id, or part of an id, that can identify a person. A shorter one such as `12` may also be a count or an event's number.
 pub const MIN_NAME_LEN: usize = 5;
 
 /// Splits an id that a mapping has joined from several values, such as a message and its recipient.
@@ -27,7 +29,7 @@ pub fn parts(id: &str) -> impl Iterator<Item = &str> {
     id.split(':').filter(|part| !part.is_empty())
 }
 
-/// Returns whether a text has an id, or a part of it that is long enough to name somebody.
+/// Returns whether a text contains an id as a word, or a part of the id that is long enough to identify a person.
 pub fn mentions(text: &str, id: &str) -> bool {
     parts(id)
         .filter(|part| part.len() >= MIN_NAME_LEN)

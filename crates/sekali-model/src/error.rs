@@ -1,4 +1,4 @@
-//! Why an effect failed, and how errors are written. The errors that can hold a driver's are in `sekali_db`.
+//! Why an effect failed, and how errors are formatted. The error types that can wrap a database driver's error are in `sekali_db`.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -33,10 +33,10 @@ pub struct EntityKey {
 }
 
 impl EntityKey {
-    /// Returns what is compared, with `None` for an empty part.
+    /// Returns the parts that are compared, with `None` for an empty part.
     ///
-    /// The tenant and the type are often empty. With AVX-512, glibc's `memcmp` is very slow for an empty `String`, because that points
-    /// to an unmapped page. Comparing `None` does not call it.
+    /// This is for speed. The tenant and the type are often empty. With AVX-512, glibc's `memcmp` is very slow for an empty `String`,
+    /// because its pointer is in an unmapped page. Comparing `None` does not call `memcmp`.
     fn parts(&self) -> [Option<&str>; 4] {
         [
             &*self.source,
@@ -50,7 +50,7 @@ impl EntityKey {
 
 impl PartialEq for EntityKey {
     fn eq(&self, other: &Self) -> bool {
-        // The id is the part that usually differs.
+        // Compare from the end, because the id is the part that usually differs.
         self.parts().iter().rev().eq(other.parts().iter().rev())
     }
 }
@@ -147,7 +147,7 @@ pub struct NewEvent {
     pub is_signed: bool,
     /// Which effects it may run.
     pub allowed_effects: AllowedEffects,
-    /// The form of its key, if it is forwarded.
+    /// The form of its `Idempotency-Key`, if it is forwarded.
     pub key_form: IdempotencyKeyForm,
     /// Allowed headers as a JSON object.
     pub headers: String,
@@ -163,7 +163,7 @@ pub struct NewEvent {
     pub traceparent: Option<String>,
     /// Its initial state.
     pub initial_state: InitialState,
-    /// Names the field that makes it a dead letter, if one does.
+    /// If an invalid field makes the event a dead letter, the message that names that field.
     pub problem: Option<String>,
     /// The detail code of that problem, if it has one.
     pub detail: Option<Detail>,
@@ -188,16 +188,22 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Splits an id such as `tx:expire:202@suffix` around its code, if the same event can have another one there.
+    /// Returns the parts of an event id before and after its code, if the same event can also have another code.
+    ///
+    /// Example: `tx:expire:202@suffix` has the code `202`, and its parts are `tx:expire` and `@suffix`. Ids with equal parts name
+    /// the same event. Returns `None` if the source's ids have no codes, or if the code tells events of this type apart.
     #[doc(hidden)]
     pub fn around_code<'i>(&self, event_type: &str, id: &'i str) -> Option<(&'i str, &'i str)> {
         let coded_types = self.fingerprinter.coded_types.as_ref()?;
         let (main, suffix) = id.split_at(id.find(['@', '#']).unwrap_or(id.len()));
         let (stem, _) = main.rsplit_once(':')?;
-        coded_types
-            .iter()
-            .all(|own| own != event_type)
-            .then_some((stem, suffix))
+
+        let code_identifies_event = coded_types.iter().any(|coded| coded == event_type);
+        if code_identifies_event {
+            None
+        } else {
+            Some((stem, suffix))
+        }
     }
 }
 
@@ -218,6 +224,8 @@ pub fn webhook_id(id: &str) -> String {
 
 /// Appends a suffix that distinguishes events with the same id. The id stays in front, because stored events are looked
 /// up by it.
+///
+/// A suffix that is too long, or has an `@` or a control character, is replaced by the start of its hash.
 pub fn with_suffix(id: String, suffix: &str) -> String {
     let room = MAX_KEY_BYTES.saturating_sub(id.len() + 1).min(64);
     if suffix.len() <= room
@@ -252,20 +260,19 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Returns the id that an earlier release would have given the event, if it may differ.
+    /// Returns the event id without its last suffix, if the preset adds suffixes. An earlier release stored the event under that id.
     pub fn former_id(&self) -> Option<&str> {
         let has_suffixes = self
             .source
             .id_rules
             .iter()
             .any(|rule| rule.event_id_suffix.is_some());
-        Some(
-            self.event
-                .event_id
-                .rsplit_once('@')
-                .filter(|_| has_suffixes)?
-                .0,
-        )
+        if !has_suffixes {
+            return None;
+        }
+
+        let (former_id, _suffix) = self.event.event_id.rsplit_once('@')?;
+        Some(former_id)
     }
 
     /// Returns the event's entity, if it has one.
@@ -317,7 +324,7 @@ pub struct ClaimedEvent {
     pub bypasses_equal_version: bool,
     /// Which effects it may run.
     pub allowed_effects: AllowedEffects,
-    /// The form of its key, if it is forwarded.
+    /// The form of its `Idempotency-Key`, if it is forwarded.
     pub key_form: IdempotencyKeyForm,
     /// The token of its own lease, or `None` if the lease is on its chunk.
     pub token: Option<String>,
@@ -386,20 +393,24 @@ impl ClaimedEvent {
         }
     }
 
-    /// Returns its id as effects read it. A webhook that admission has stored under [`webhook_id`] keeps its sender's id.
+    /// Returns the event id as effects read it. If admission has stored the event under [`webhook_id`], this is the sender's id.
     pub fn id_for_effects(&self) -> &str {
         let id = &self.position.event_id;
-        id.strip_suffix(WEBHOOK_SUFFIX)
-            .filter(|_| !self.bypasses_equal_version)
-            .unwrap_or(id)
+        if self.bypasses_equal_version {
+            return id;
+        }
+        id.strip_suffix(WEBHOOK_SUFFIX).unwrap_or(id)
     }
 
     /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and not erased it.
     #[doc(hidden)]
     pub fn accepted(delivery: &Delivery, receipt: &Receipt) -> Option<Self> {
-        let seq = receipt.seq.filter(|_| {
-            receipt.outcome == Outcome::Accepted && receipt.reason != Some(Reason::ErasedByOperator)
-        })?;
+        let seq = receipt.seq?;
+        let is_erased = receipt.reason == Some(Reason::ErasedByOperator);
+        if receipt.outcome != Outcome::Accepted || is_erased {
+            return None;
+        }
+
         Some(Self::new(
             &delivery.event,
             &delivery.source.id,

@@ -1,4 +1,4 @@
-//! What admission decides about an event for good: its origin, the effects that it may run, and the form of its key.
+//! The facts about an event that admission fixes permanently: its origin, the effects that it may run, and the form of its idempotency key.
 //!
 //! Each fact has a column in the inbox. The usual value is stored as null, so that an ordinary webhook needs no wider row.
 
@@ -38,9 +38,9 @@ pub enum EventOrigin {
     Reconciled,
     /// Only its id is known, from the table of an earlier handler.
     Imported,
-    /// It was made of an object that was read from the provider's API.
+    /// It was created from an object that was read from the provider's API.
     Api,
-    /// It was made of an object in an operator's file.
+    /// It was created from an object in an operator's file.
     File,
 }
 
@@ -49,13 +49,13 @@ column_codes!(EventOrigin { Webhook, Reconciled = "reconciled", Imported = "impo
 /// Which of its source's effects an event may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowedEffects {
-    /// All that match it.
+    /// All effects that match the event.
     All,
-    /// Only those that the order protects. The event is an imported object, or was reconciled without an id.
+    /// Only the effects whose writes are protected by the order. The event is an imported object, or was reconciled without an id.
     Rows,
-    /// Those, and the `latest` handlers of applications. The event is an imported object.
+    /// The effects of `Rows`, and the `latest` handlers of applications. The event is an imported object.
     RowsAndLatest,
-    /// None. The event is a notice, for which an object is fetched.
+    /// No effects. The event is a notice, for which an object is fetched.
     None,
 }
 
@@ -63,7 +63,8 @@ column_codes!(AllowedEffects { All, Rows = "rows", RowsAndLatest = "rows_and_lat
 
 /// The form of a forwarded event's `Idempotency-Key`.
 ///
-/// An application that committed under one key would do its work again under another, so later settings do not change it.
+/// An event keeps its form even if the settings change later. An application that has committed its work under one key would do
+/// that work again under another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdempotencyKeyForm {
     /// The event id.

@@ -1,13 +1,17 @@
 //! Fingerprints show whether two deliveries of one event id have the same content although their bytes differ.
 //!
-//! A fingerprint is the SHA-256 of the canonical JSON without the source's volatile paths. Keys are sorted bytewise and
-//! strings are decoded. Numbers never pass through a float, so `1` and `1.0` differ.
+//! A fingerprint is the SHA-256 of the canonical JSON without the source's volatile paths, which are the fields that a sender
+//! changes between retries. Keys are sorted bytewise and strings are decoded. Numbers never pass through a float, so `1` and
+//! `1.0` differ.
 //!
-//! It includes a revision of the volatile paths. A stored fingerprint with another revision is recomputed from the
-//! payload.
+//! Example: `/attempt` is volatile, and `{"id":7,"total":5,"attempt":1}` is stored. A retry with `{"attempt":2, "total":5, "id":7}`
+//! has the same fingerprint, so it is a duplicate. A delivery with `"total":6` has another one, so it is a variant.
+//!
+//! A fingerprint includes a revision, which identifies the rule and the volatile paths. If a stored fingerprint has another
+//! revision than the source, it is recomputed from the stored payload.
 
 use ring::digest::{Context, Digest, SHA256, digest};
-use sekali_verify::{Json, Pointer};
+use sekali_verify::{Json, Pointer, Text};
 use serde::Deserialize;
 
 /// A SHA-256 digest.
@@ -34,7 +38,7 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// Returns the form in which it is stored: revision, then digest.
+    /// Returns the stored form: the revision, then the digest.
     pub fn to_bytes(self) -> [u8; 36] {
         let mut bytes = [0; 36];
         bytes[..4].copy_from_slice(&self.revision);
@@ -69,9 +73,10 @@ pub struct Fingerprinter {
     rule: FingerprintRule,
     volatile: Vec<Pointer>,
     revision: [u8; 4],
-    /// Set if ids end in a code that may differ for one event. It lists the types for which that code matters.
+    /// Set if the source's event ids end in `:CODE`, and one event can have different codes, as in its webhook and in the provider's
+    /// API. It lists the exceptions: the event types for which another code means another event.
     ///
-    /// It is here because `Sender` is released, and cannot get a field.
+    /// This belongs to `Sender`, but that type is released and cannot get another field.
     #[doc(hidden)]
     pub coded_types: Option<Vec<String>>,
 }
@@ -79,9 +84,10 @@ pub struct Fingerprinter {
 impl Fingerprinter {
     /// Creates a fingerprinter that ignores the `volatile` fields.
     pub fn new(rule: FingerprintRule, volatile: Vec<Pointer>) -> Self {
+        // The last bit of the revision is the rule, so that a raw fingerprint is never compared with a canonical one.
         let mut revision = volatile_revision(&volatile);
-        // The rule is part of the revision: a raw fingerprint is never compared with a canonical one.
         revision[3] = (revision[3] & 0xfe) | u8::from(rule == FingerprintRule::Raw);
+
         Self {
             rule,
             volatile,
@@ -98,7 +104,7 @@ impl Fingerprinter {
                 let mut hasher = CanonicalHasher {
                     sha: Context::new(&SHA256),
                     buffer: Vec::with_capacity(2 * FLUSH_BYTES),
-                    order: Vec::with_capacity(128),
+                    sorted_members: Vec::with_capacity(128),
                 };
                 hasher.write(json, &volatile);
                 hasher.finish()
@@ -132,67 +138,84 @@ fn volatile_revision(paths: &[Pointer]) -> [u8; 4] {
 /// The encoding is hashed in pieces of this size, which stay in the processor's cache.
 const FLUSH_BYTES: usize = 2048;
 
+/// Hashes the canonical encoding of a JSON value. Fingerprints are stored, so that encoding must not change.
 struct CanonicalHasher {
     sha: Context,
+    /// The part of the encoding that is not hashed yet.
     buffer: Vec<u8>,
-    /// The members of all open objects, each as the [`prefix`] of its key and its index.
-    order: Vec<(u64, usize)>,
+    /// The members of all open objects, each as the [`sort_prefix`] of its key and its index. Nested objects share this stack, so
+    /// that they need no allocation each.
+    sorted_members: Vec<(u64, usize)>,
 }
 
 impl CanonicalHasher {
-    /// Encodes a value unambiguously: every part has a tag and a length.
+    /// Encodes a value unambiguously: every part has a tag and a length. The `volatile` paths start at this value.
     fn write(&mut self, json: &Json<'_>, volatile: &[&[String]]) {
         match json {
             Json::Null => self.put(b'z', b""),
-            Json::Bool(value) => self.put(if *value { b't' } else { b'f' }, b""),
+            Json::Bool(true) => self.put(b't', b""),
+            Json::Bool(false) => self.put(b'f', b""),
             Json::Number(text) => self.put(b'n', text.as_bytes()),
             Json::String(text) => self.put(b's', text.as_bytes()),
-            Json::Array(items) => {
-                self.put(b'a', &items.len().to_le_bytes());
-                for (index, item) in items.iter().enumerate() {
-                    let inner = below(volatile, |step| step == index.to_string());
-                    if inner.iter().any(|rest| rest.is_empty()) {
-                        self.put(b'v', b"")
-                    } else {
-                        self.write(item, &inner)
-                    }
-                }
-            }
-            Json::Object(members) => {
-                let first = self.order.len();
-                let key_of = |index: usize| members[index].0.as_bytes();
-                self.order
-                    .extend((0..members.len()).map(|index| (prefix(key_of(index)), index)));
-                self.order[first..].sort_by(|(one, a), (other, b)| {
-                    one.cmp(other).then_with(|| key_of(*a).cmp(key_of(*b)))
-                });
-                self.put(b'o', b"");
-                for place in first..self.order.len() {
-                    let (key, value) = &members[self.order[place].1];
-                    let inner = below(volatile, |step| {
-                        key.as_str().map_or_else(
-                            || step == String::from_utf8_lossy(key.as_bytes()),
-                            |key| step == key,
-                        )
-                    });
-                    if inner.iter().any(|rest| rest.is_empty()) {
-                        continue;
-                    }
-                    self.put(b'k', key.as_bytes());
-                    self.write(value, &inner);
-                }
-                self.put(b'e', b"");
-                self.order.truncate(first);
+            Json::Array(items) => self.write_array(items, volatile),
+            Json::Object(members) => self.write_object(members, volatile),
+        }
+    }
+
+    /// Encodes an array. A volatile item is replaced by a placeholder, so that the other items keep their indexes.
+    fn write_array(&mut self, items: &[Json<'_>], volatile: &[&[String]]) {
+        self.put(b'a', &items.len().to_le_bytes());
+        for (index, item) in items.iter().enumerate() {
+            let inner_paths = paths_below(volatile, |step| step == index.to_string());
+            let is_volatile = inner_paths.iter().any(|path| path.is_empty());
+            if is_volatile {
+                self.put(b'v', b"");
+            } else {
+                self.write(item, &inner_paths);
             }
         }
     }
 
+    /// Encodes an object with its members sorted by key. A volatile member is left out, so it may also be absent.
+    fn write_object(&mut self, members: &[(Text<'_>, Json<'_>)], volatile: &[&[String]]) {
+        // The sort is stable, so members with the same key keep their order.
+        let start = self.sorted_members.len();
+        let key_of = |index: usize| members[index].0.as_bytes();
+        self.sorted_members
+            .extend((0..members.len()).map(|index| (sort_prefix(key_of(index)), index)));
+        self.sorted_members[start..].sort_by(|(a_prefix, a_index), (b_prefix, b_index)| {
+            a_prefix
+                .cmp(b_prefix)
+                .then_with(|| key_of(*a_index).cmp(key_of(*b_index)))
+        });
+
+        self.put(b'o', b"");
+        for slot in start..self.sorted_members.len() {
+            let (_, index) = self.sorted_members[slot];
+            let (key, value) = &members[index];
+            let inner_paths = paths_below(volatile, |step| match key.as_str() {
+                Some(key) => step == key,
+                None => step == String::from_utf8_lossy(key.as_bytes()),
+            });
+            let is_volatile = inner_paths.iter().any(|path| path.is_empty());
+            if !is_volatile {
+                self.put(b'k', key.as_bytes());
+                self.write(value, &inner_paths);
+            }
+        }
+        self.put(b'e', b"");
+
+        self.sorted_members.truncate(start);
+    }
+
+    /// Appends one part of the encoding: its tag, its length in four bytes, and its bytes.
     #[inline]
     fn put(&mut self, tag: u8, bytes: &[u8]) {
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let [a, b, c, d] = len.to_le_bytes();
         self.buffer.extend_from_slice(&[tag, a, b, c, d]);
         self.buffer.extend_from_slice(bytes);
+
         if self.buffer.len() > FLUSH_BYTES {
             self.sha.update(&self.buffer);
             self.buffer.clear();
@@ -206,7 +229,7 @@ impl CanonicalHasher {
 }
 
 /// Returns a number that sorts like the first eight bytes of a key. Most keys differ there.
-fn prefix(key: &[u8]) -> u64 {
+fn sort_prefix(key: &[u8]) -> u64 {
     if let Some(start) = key.first_chunk() {
         return u64::from_be_bytes(*start);
     }
@@ -214,9 +237,10 @@ fn prefix(key: &[u8]) -> u64 {
     padded.fold(0, |number, byte| number << 8 | u64::from(byte))
 }
 
-/// Returns the remainders of the volatile paths that start with a key. An empty one means that the key itself is
-/// volatile.
-fn below<'a>(volatile: &[&'a [String]], is_key: impl Fn(&str) -> bool) -> Vec<&'a [String]> {
+/// Returns the remainders of the volatile paths that start with a key. An empty one means that the key itself is volatile.
+///
+/// Example: of `/meta/sent` and `/attempt`, `/sent` remains below the key `meta`.
+fn paths_below<'a>(volatile: &[&'a [String]], is_key: impl Fn(&str) -> bool) -> Vec<&'a [String]> {
     if volatile.is_empty() {
         return Vec::new();
     }

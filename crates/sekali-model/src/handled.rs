@@ -10,29 +10,29 @@ use crate::pattern::matches_pattern;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct HandlerReport {
-    /// Whether the event had a receipt. `ran` and `late` are then the stored ones.
+    /// Whether the event already had a receipt. `ran` and `late` then come from that receipt.
     pub duplicate: bool,
     /// The handlers whose work is committed.
     pub ran: Vec<String>,
-    /// The `latest` handlers that have had a newer event.
+    /// The `latest` handlers that did not run, because they had already received a newer event.
     pub late: Vec<String>,
     /// The matching handlers whose `when` was false.
     pub skipped: Vec<String>,
-    /// The matching handlers that the event's receipt lacks, if it names others.
+    /// The matching handlers that are not in the event's receipt, if that receipt names other handlers.
     pub missed: Vec<String>,
     /// The matching handlers that did not get a fetched object, because its effect does not allow that.
     pub withheld: Vec<String>,
-    /// The task of each call that the request has finished.
+    /// The task's name for each call that this request has finished.
     pub tasks: Vec<String>,
-    /// The task of each call that has not run yet.
+    /// The task's name for each call that has not run yet.
     pub pending: Vec<String>,
-    /// The handlers that wrote beside their transaction, without saying so.
+    /// The handlers that wrote outside of their transaction without declaring it.
     pub beside: Vec<String>,
     /// The handlers that used `outside`.
     pub outside: Vec<String>,
-    /// The sources that have handlers, if the event's has none.
+    /// The sources that have handlers. Only set if the event's source has none.
     pub sources: Vec<String>,
-    /// The types that the source's handlers name, if none of them ran.
+    /// The event types that the source's handlers are registered for. Only set if none of them ran.
     pub types: Vec<String>,
     /// All handlers, if the request asked for them. A library of 0.1.2 never lists them.
     pub handlers: Option<Vec<Registration>>,
@@ -41,7 +41,7 @@ pub struct HandlerReport {
 }
 
 impl HandlerReport {
-    /// Lists the handlers that have had the event: those that ran, and those that found it late.
+    /// Lists the handlers that are done with the event: those that ran, and those for which it was late.
     pub fn finished(&self) -> impl Iterator<Item = &String> {
         self.ran.iter().chain(&self.late)
     }
@@ -52,7 +52,7 @@ impl HandlerReport {
     }
 }
 
-/// A handler with the events that it takes. One handler may be registered several times, for further types.
+/// A handler and the events that it handles. One handler may be registered several times, for further types.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The handler's name, which no other handler of its source has.
@@ -66,7 +66,7 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Returns whether it takes events of this source and type.
+    /// Returns whether the handler is registered for events of this source and type.
     pub fn matches(&self, source: &str, event_type: &str) -> bool {
         let mut patterns = self.types.iter();
         self.source == source && patterns.any(|pattern| matches_pattern(pattern, event_type))
@@ -83,7 +83,7 @@ pub enum HandlerKind {
     Latest,
     /// After the commit.
     After,
-    /// A kind of a newer library, which must not make its answers unreadable.
+    /// A kind that only a newer library knows. Without this variant, that library's answers could not be parsed.
     #[serde(other)]
     Other,
 }

@@ -11,6 +11,7 @@ const MAX_VALUE_BYTES: usize = 4096;
 /// The headers to store, and which of them are credentials.
 #[derive(Clone, Debug, Default)]
 pub struct KeptHeaders {
+    /// The names in alphabetical order, each with whether it is a credential.
     names: Vec<(HeaderName, bool)>,
 }
 
@@ -43,29 +44,33 @@ impl KeptHeaders {
             let Some(value) = headers.get(name) else {
                 continue;
             };
+
             let value = if *is_credential {
                 format!("sha256:{}", hex::encode(Sha256::digest(value.as_bytes()))).into()
             } else {
                 String::from_utf8_lossy(value.as_bytes())
             };
             let value = &value[..value.floor_char_boundary(MAX_VALUE_BYTES)];
+
             text.extend_from_slice(if text.len() == 1 { b"\"" } else { b",\"" });
             text.extend_from_slice(name.as_ref());
             text.extend_from_slice(b"\":");
             // Serializing a string cannot fail.
             let _ = serde_json::to_writer(&mut text, value);
         }
+
         text.push(b'}');
         String::from_utf8(text).unwrap_or_default()
     }
 
-    /// Decodes stored headers like [`decode`]. The names that it knows need no memory of their own.
+    /// Decodes stored headers like [`decode`], with fewer allocations: the names of the kept headers are shared, not copied.
     #[doc(hidden)]
     pub fn decode(&self, text: &str) -> Option<HeaderMap> {
         let bytes = Bytes::copy_from_slice(text.as_bytes());
         let Ok(Json::Object(kept)) = Json::parse(&bytes) else {
             return text.is_empty().then(HeaderMap::new);
         };
+
         let pair = |(name, value): &(Text<'_>, Json<'_>)| {
             let name = match self
                 .names
@@ -83,6 +88,7 @@ impl KeptHeaders {
             };
             Some((name, value.ok()?))
         };
+
         let mut headers = HeaderMap::try_with_capacity(kept.len()).ok()?;
         for (name, value) in kept.iter().filter_map(pair) {
             headers.insert(name, value);
@@ -91,7 +97,7 @@ impl KeptHeaders {
     }
 }
 
-/// Decodes stored headers. Damaged ones count as none, so code that acts on an event calls [`decode`] first.
+/// Decodes stored headers, and returns no headers if they are damaged. Code that acts on an event must check with [`decode`] first.
 pub fn read(text: &str) -> HeaderMap {
     decode(text).unwrap_or_default()
 }
@@ -103,7 +109,7 @@ pub fn decode(text: &str) -> Option<HeaderMap> {
 
 /// Returns whether a header or parameter with this name may carry a credential.
 pub fn is_credential(name: &str) -> bool {
-    const MARKS: [&str; 8] = [
+    const KEYWORDS: [&str; 8] = [
         "authorization",
         "cookie",
         "token",
@@ -113,9 +119,11 @@ pub fn is_credential(name: &str) -> bool {
         "api-key",
         "hmac",
     ];
+
     // `signature-input` only lists what is signed, and its nonce may be the event id.
-    let is_mark = |mark: &&str| name.contains(*mark) && name != "signature-input";
-    MARKS.iter().any(is_mark) || name.ends_with("-key") && !name.ends_with("idempotency-key")
+    let has_keyword =
+        KEYWORDS.iter().any(|keyword| name.contains(keyword)) && name != "signature-input";
+    has_keyword || (name.ends_with("-key") && !name.ends_with("idempotency-key"))
 }
 
 #[cfg(test)]

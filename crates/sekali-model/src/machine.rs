@@ -4,7 +4,7 @@
 //! is not reachable yet, or it is no longer reachable. A late event must never restore a state that the entity has left
 //! permanently.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The states of an entity and the transitions between them.
 #[derive(Clone, Debug)]
@@ -39,8 +39,9 @@ pub struct Race {
 }
 
 impl Machine {
-    /// Validates the transitions and creates the machine. The error is worded to follow the setting's name.
+    /// Validates the transitions and creates the machine. The error is meant to be printed after the setting's name.
     pub fn new(initial: &str, steps: &BTreeMap<String, Vec<String>>) -> Result<Self, String> {
+        // A final state is only named as a target, but needs an entry too.
         let mut next: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (from, to) in steps {
             if to.contains(from) {
@@ -53,11 +54,13 @@ impl Machine {
                 next.entry(state.clone()).or_default();
             }
         }
+
         if let Some(name) = next.keys().find(|name| name.is_empty() || name.len() > 64) {
             return Err(format!(
                 "the state name {name:?} must be 1 to 64 bytes long"
             ));
         }
+
         let machine = Self {
             initial: initial.to_owned(),
             next,
@@ -67,9 +70,10 @@ impl Machine {
                 "no transition starts at the initial state {initial}"
             ));
         }
+
         let unreachable = machine.next.keys().find(|state| {
             let state = state.as_str();
-            state != initial && !machine.leads(initial, state)
+            state != initial && !machine.is_reachable(initial, state)
         });
         match unreachable {
             Some(state) => Err(format!("no transitions lead from {initial} to {state}")),
@@ -92,15 +96,27 @@ impl Machine {
         self.next.contains_key(state)
     }
 
-    /// Checks a transition.
+    /// Decides whether an entity in the state `from` may go to the state `to`.
+    ///
+    /// Example: the transitions are `pending` → `paid`, `pending` → `expired` and `paid` → `refunded`.
+    ///
+    /// - The refund of a `pending` order is [`Step::Early`]. Its payment's event may still be on the way.
+    /// - A second payment event of a `paid` order is [`Step::Reached`].
+    /// - The payment event of a `refunded` order is [`Step::Closed`], so the order stays refunded.
     pub fn judge(&self, from: &str, to: &str) -> Step {
         if from == to {
             return Step::Reached;
         }
-        match self.next.get(from) {
-            Some(next) if next.contains(to) => Step::Allowed,
-            Some(_) if self.leads(from, to) => Step::Early,
-            _ => Step::Closed,
+        let Some(successors) = self.next.get(from) else {
+            return Step::Closed;
+        };
+
+        if successors.contains(to) {
+            Step::Allowed
+        } else if self.is_reachable(from, to) {
+            Step::Early
+        } else {
+            Step::Closed
         }
     }
 
@@ -112,17 +128,18 @@ impl Machine {
             .map(|(from, _)| from.as_str())
     }
 
-    /// Returns whether `to` is reachable from `from`.
-    fn leads(&self, from: &str, to: &str) -> bool {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![from]);
-        while let Some(state) = open.pop() {
-            let next = self.next.get(state).into_iter().flatten();
-            for state in next.map(String::as_str) {
-                if state == to {
+    /// Returns whether one or more transitions lead from `from` to `to`.
+    fn is_reachable(&self, from: &str, to: &str) -> bool {
+        let mut seen = BTreeSet::new();
+        let mut to_visit = vec![from];
+        while let Some(state) = to_visit.pop() {
+            let successors = self.next.get(state).into_iter().flatten();
+            for successor in successors.map(String::as_str) {
+                if successor == to {
                     return true;
                 }
-                if seen.insert(state) {
-                    open.push(state);
+                if seen.insert(successor) {
+                    to_visit.push(successor);
                 }
             }
         }
@@ -131,38 +148,52 @@ impl Machine {
 
     /// Finds the pairs of events whose order of arrival decides the final state. Each pair is listed once, for the
     /// state closest to the initial one.
+    ///
+    /// Example: a `pending` order can become `paid` or `expired`, and no transition leads from either to the other. If the provider
+    /// sends both events, the one that arrives first wins. That is a race.
     pub fn races(&self) -> Vec<Race> {
-        let (mut races, mut reported) = (Vec::new(), BTreeSet::new());
-        let (mut seen, mut open) = (BTreeSet::new(), std::collections::VecDeque::new());
-        open.push_back(self.initial.as_str());
-        seen.insert(self.initial.as_str());
-        while let Some(from) = open.pop_front() {
-            let next: Vec<&str> = self.next[from].iter().map(String::as_str).collect();
+        let mut races = Vec::new();
+        let mut reported_pairs = BTreeSet::new();
+
+        // The search is breadth-first, so that it meets each pair first in the state closest to the initial one.
+        let mut seen = BTreeSet::from([self.initial.as_str()]);
+        let mut to_visit = VecDeque::from([self.initial.as_str()]);
+        while let Some(from) = to_visit.pop_front() {
+            let successors: Vec<&str> = self.next[from].iter().map(String::as_str).collect();
+
             // An event for the current state does nothing now, but may be a transition back later.
-            let targets: Vec<&str> = next.iter().copied().chain([from]).collect();
-            for (index, one) in targets.iter().enumerate() {
-                for other in &targets[index + 1..] {
+            let targets: Vec<&str> = successors.iter().copied().chain([from]).collect();
+            for (index, first) in targets.iter().enumerate() {
+                for second in &targets[index + 1..] {
                     let ends = [
-                        self.final_state(from, [one, other]),
-                        self.final_state(from, [other, one]),
+                        self.final_state(from, [first, second]),
+                        self.final_state(from, [second, first]),
                     ];
-                    if ends[0] != ends[1] && reported.insert([*one, *other]) {
+                    let order_matters = ends[0] != ends[1];
+                    if order_matters && reported_pairs.insert([*first, *second]) {
                         races.push(Race {
                             from: from.to_owned(),
-                            to: [(*one).to_owned(), (*other).to_owned()],
+                            to: [(*first).to_owned(), (*second).to_owned()],
                             ends: ends.map(str::to_owned),
                         });
                     }
                 }
             }
-            open.extend(next.into_iter().filter(|state| seen.insert(state)));
+
+            for successor in successors {
+                if seen.insert(successor) {
+                    to_visit.push_back(successor);
+                }
+            }
         }
         races
     }
 
-    /// Returns the final state after two events. An early event waits for the other.
+    /// Returns the final state after two events, given by their target states in the order of arrival. An early event waits for
+    /// the other.
     fn final_state<'m>(&self, from: &'m str, events: [&'m str; 2]) -> &'m str {
-        let (mut state, mut waiting) = (from, Vec::from(events));
+        let mut state = from;
+        let mut waiting = Vec::from(events);
         while let Some(index) = waiting
             .iter()
             .position(|to| self.judge(state, to) != Step::Early)
@@ -276,7 +307,7 @@ mod tests {
             // A machine must not have unreachable states.
             let mut steps: BTreeMap<String, Vec<String>> = steps.collect();
             let whole = Machine { initial: name(0), next: steps.iter().map(|(from, to)| (from.clone(), to.iter().cloned().collect())).collect() };
-            steps.retain(|state, _| *state == name(0) || whole.leads("s0", state));
+            steps.retain(|state, _| *state == name(0) || whole.is_reachable("s0", state));
             let Ok(machine) = Machine::new("s0", &steps) else { return Ok(()) };
             let states: Vec<&str> = machine.states().collect();
             let mut tried = BTreeSet::new();

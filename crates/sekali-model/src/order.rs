@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Starts the event id of an imported object. The stored order has only positions, so it cannot ask the inbox.
+/// The start of an imported object's event id.
+///
+/// The stored order has only positions, and cannot ask the inbox where an event came from. So the id itself has to show it.
 pub const IMPORT_PREFIX: &str = "(import)";
 
 /// An event's position in its entity's order.
@@ -12,32 +14,36 @@ pub struct Position {
     pub version: Option<i64>,
     /// When it happened, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// The rank of its type at equal times.
+    /// The rank of the event's type. Of two events with the same version and time, the one with the higher rank is newer.
     pub rank: i64,
     /// The event's id.
     pub event_id: String,
 }
 
 impl Position {
-    /// Returns whether its event is an imported object, which no sender has sent.
+    /// Returns whether the event is an imported object, which no sender has sent.
     #[doc(hidden)]
     pub fn is_import(&self) -> bool {
         self.event_id.starts_with(IMPORT_PREFIX)
     }
 
-    /// Returns whether it has a version or a time.
+    /// Returns whether the event has a version or a time to be ordered by.
     #[doc(hidden)]
     pub fn is_placed(&self) -> bool {
-        self.version.or(self.occurred_at).is_some()
+        self.version.is_some() || self.occurred_at.is_some()
     }
 
-    /// Returns the position of this event if it directly follows `last`.
+    /// Returns the position that this event gets if it is ordered directly after `last`. It takes the version and time of `last`.
+    ///
+    /// Example: an update has the time 10:00. Then a deletion arrives that has no time. The entity's position stays at 10:00, so
+    /// a late update of 09:59 is still older.
     #[doc(hidden)]
     pub fn behind(&self, last: &Self) -> Self {
         Self {
+            version: last.version,
+            occurred_at: last.occurred_at,
             rank: self.rank.max(last.rank),
             event_id: self.event_id.clone(),
-            ..*last
         }
     }
 }

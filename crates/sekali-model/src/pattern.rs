@@ -2,15 +2,19 @@
 
 /// Returns whether `text` matches a pattern in which `*` matches zero or more characters.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
-    let same = pattern
+    // Everything before the first `*` must be equal.
+    let prefix_len = pattern
         .bytes()
         .zip(text.bytes())
         .take_while(|(wanted, found)| wanted == found && *wanted != b'*')
         .count();
-    if pattern.as_bytes().get(same) != Some(&b'*') {
-        return same == pattern.len() && same == text.len();
+    if pattern.as_bytes().get(prefix_len) != Some(&b'*') {
+        return prefix_len == pattern.len() && prefix_len == text.len();
     }
-    let (mut parts, mut rest) = (pattern[same + 1..].split('*'), &text[same..]);
+
+    // The parts between the stars must follow in order, and the part after the last star must end the text.
+    let mut parts = pattern[prefix_len + 1..].split('*');
+    let mut rest = &text[prefix_len..];
     let last = parts.next_back().unwrap_or_default();
     for part in parts {
         match rest.find(part) {
@@ -26,6 +30,8 @@ pub fn patterns_overlap(one: &str, other: &str) -> bool {
     fn ends(pattern: &str) -> Option<(&str, &str)> {
         Some((pattern.split_once('*')?.0, pattern.rsplit_once('*')?.1))
     }
+
+    // If both have a `*`, their middles can be hidden in each other's wildcards. So only the starts and the ends can conflict.
     match ends(one).zip(ends(other)) {
         Some(((head, tail), (other_head, other_tail))) => {
             (head.starts_with(other_head) || other_head.starts_with(head))
@@ -35,7 +41,7 @@ pub fn patterns_overlap(one: &str, other: &str) -> bool {
     }
 }
 
-/// Returns whether two names may mean one table. A name without a schema fits any schema.
+/// Returns whether two names may refer to the same table. A name without a schema matches any schema.
 pub fn is_same_table(one: &str, other: &str) -> bool {
     let mut parts = one.rsplit('.').zip(other.rsplit('.'));
     parts.all(|(one, other)| one.eq_ignore_ascii_case(other))

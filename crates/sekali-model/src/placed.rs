@@ -1,31 +1,32 @@
-//! What a message to an application's handlers has beyond other messages.
+//! The extra fields of a message that goes to an application's handlers.
 
-/// An event's place for an application's handlers, and why it is sent again, if it is.
+/// An event's position as an application's handlers get it, and why the event is sent again, if it is.
 #[derive(Clone, Debug, Default)]
 pub struct HandlerPosition {
     /// The text of its sort key.
     pub sort_key: String,
-    /// The time of a forced replay, which gives the event another receipt.
+    /// The time of a forced replay, which gives the event another receipt in the application.
     pub replayed_at: Option<i64>,
     /// Whether the event is sent again because a tie was revised. Only `latest` handlers run then.
     pub is_latest_only: bool,
 }
 
-/// The stored sort key of an event that a library orders together with those of other entities, as the payment attempts of one order.
+/// The stored sort key of an event that is ordered together with the events of other entities, such as the payment attempts of
+/// one order. Its text is `position~id~time`.
 ///
-/// A node of 0.1.2 sends all of it as the position within the event's own entity.
+/// A node of 0.1.2 does not know this form. It sends the whole text as the position within the event's own entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedOrder<'k> {
-    /// The event's place in that order.
+    /// The event's position within the shared order.
     pub position: &'k str,
     /// A digest that identifies the order.
     pub id: &'k str,
-    /// The event's place among those of other orders and entities.
+    /// The event's position among the events of other orders and entities.
     pub time: &'k str,
 }
 
 impl<'k> SharedOrder<'k> {
-    /// Returns `None` for the key of an event that is ordered within its entity.
+    /// Parses a stored sort key. Returns `None` if its event is ordered only within its own entity.
     pub fn parse(sort_key: &'k str) -> Option<Self> {
         let (position, rest) = sort_key.split_once('~')?;
         let (id, time) = rest.split_once('~')?;

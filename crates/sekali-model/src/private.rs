@@ -28,7 +28,7 @@ const MAX_VALUES: usize = 1_000;
 /// Calls `change` on the values at these paths. A `*` in a path matches every member and item.
 pub fn at_each<'j>(json: &mut Json<'j>, paths: &[Pointer], mut change: impl FnMut(&mut Json<'j>)) {
     for path in paths {
-        at(json, path.tokens(), &mut change);
+        visit_path(json, path.tokens(), &mut change);
     }
 }
 
@@ -44,16 +44,17 @@ pub fn at_each_and_former<'j>(
     for path in paths {
         let tokens = path.tokens();
         for (depth, name) in tokens.iter().enumerate() {
-            at(json, &tokens[..depth], &mut |parent: &mut Json<'j>| {
-                former(parent, name, &tokens[depth..], &mut change)
+            visit_path(json, &tokens[..depth], &mut |parent: &mut Json<'j>| {
+                visit_former_values(parent, name, &tokens[depth..], &mut change)
             });
         }
-        at(json, tokens, &mut change);
+        visit_path(json, tokens, &mut change);
     }
 }
 
-/// Looks into the members of `parent` that hold former values. `rest` is the path from `parent` on, and starts with `name`.
-fn former<'j>(
+/// Calls `change` on the copies of a value in those members of `parent` that hold former values. `rest` is the value's path from
+/// `parent`, and `name` is the first step of that path.
+fn visit_former_values<'j>(
     parent: &mut Json<'j>,
     name: &str,
     rest: &[String],
@@ -64,15 +65,19 @@ fn former<'j>(
     };
     let is_object = members
         .iter()
-        .any(|(own, value)| own.as_str() == Some(name) && matches!(value, Json::Object(_)));
-    for (own, value) in members {
-        let Some(own) = own.as_str().filter(|own| holds_former_values(own)) else {
+        .any(|(key, value)| key.as_str() == Some(name) && matches!(value, Json::Object(_)));
+
+    for (key, value) in members {
+        let Some(key) = key.as_str().filter(|key| holds_former_values(key)) else {
             continue;
         };
-        // It may stand for `parent`, or for its member `name`.
-        at(value, rest, change);
-        if rest.len() > 1 || is_object || own.to_lowercase().ends_with(&name.to_lowercase()) {
-            at(value, &rest[1..], change);
+
+        // The member may be a former version of `parent`, as `changes` is in `/changes/title`.
+        visit_path(value, rest, change);
+
+        // Or it may be a former version of the member `name`, as `old_email` is of `email`.
+        if rest.len() > 1 || is_object || key.to_lowercase().ends_with(&name.to_lowercase()) {
+            visit_path(value, &rest[1..], change);
         }
     }
 }
@@ -86,19 +91,20 @@ pub fn holds_former_values(name: &str) -> bool {
             .any(|start| name.starts_with(start))
 }
 
-/// Replaces the values at private paths, their former values, and each longer text that repeats one of them.
+/// Hides the values at private paths and their former values. If such a value is a distinctive string, its copies elsewhere are hidden too.
 #[doc(hidden)]
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
     let hidden = || Json::String(Text::Borrowed(HIDDEN));
     let mut texts = BTreeSet::new();
     at_each_and_former(json, paths, |value| {
-        // The parts of a private object, such as its country, say nothing by themselves.
+        // Only strings are searched for elsewhere. The parts of a private object, such as its country, reveal nothing by themselves.
         if let Json::String(text) = std::mem::replace(value, hidden())
             && text.as_bytes().len() >= DISTINCTIVE_BYTES
         {
             texts.insert(text.as_bytes().to_vec());
         }
     });
+
     if !texts.is_empty() {
         walk(json, &mut |_, value| {
             if matches!(value, Json::String(text) if texts.contains(text.as_bytes())) {
@@ -148,8 +154,10 @@ pub fn without_secrets_if_present<'b>(body: &'b [u8], names: &[String]) -> Cow<'
     }
 }
 
+/// Returns the body with its secret fields hidden, and adds their values to `found`.
 fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> Vec<u8> {
     let is_secret = |name: &str| names.iter().any(|secret| secret == name);
+
     if let Ok(mut json) = Json::parse(body) {
         walk(&mut json, &mut |name, value| {
             if name.is_some_and(is_secret) {
@@ -161,6 +169,7 @@ fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> 
         });
         return json.to_string().into_bytes();
     }
+
     let pairs: Vec<Vec<u8>> = body
         .split(|byte| *byte == b'&')
         .map(|pair| match form_urlencoded::parse(pair).next() {
@@ -174,7 +183,8 @@ fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> 
             _ => pair.to_vec(),
         })
         .collect();
-    // It is neither JSON nor a plain form, so the secret may be anywhere.
+
+    // If no field was found, the body is neither JSON nor a plain form. The secret may then be anywhere in it.
     if found.is_empty() {
         HIDDEN.into()
     } else {
@@ -182,7 +192,8 @@ fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> 
     }
 }
 
-fn at<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut Json<'j>)) {
+/// Calls `change` on the values at one path, in which `*` matches every member and item.
+fn visit_path<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut Json<'j>)) {
     let Some((first, rest)) = tokens.split_first() else {
         return change(json);
     };
@@ -190,13 +201,13 @@ fn at<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut J
         Json::Object(members) => {
             let is_match = |name: &Text<'_>| first == "*" || name.as_str() == Some(first);
             for (_, value) in members.iter_mut().filter(|(name, _)| is_match(name)) {
-                at(value, rest, change);
+                visit_path(value, rest, change);
             }
         }
         Json::Array(items) => {
             for (index, item) in items.iter_mut().enumerate() {
                 if first == "*" || *first == index.to_string() {
-                    at(item, rest, change);
+                    visit_path(item, rest, change);
                 }
             }
         }
@@ -218,12 +229,14 @@ impl Private {
         if paths.is_empty() {
             return Self::default();
         }
+
         let mut values = BTreeSet::new();
         let json = Json::parse(body);
         let parsed = json.map(|mut json| {
             at_each_and_former(&mut json, paths, |value| collect(&mut values, value));
         });
         values.remove("");
+
         Self {
             // Searching for too many values would delay other events.
             hides_all: parsed.is_err() || values.len() > MAX_VALUES,
@@ -242,7 +255,7 @@ impl Private {
         self
     }
 
-    /// Returns an error as it is stored with the event.
+    /// Redacts and truncates an error message, so that it can be stored with the event.
     #[doc(hidden)]
     pub fn to_stored(&self, message: &str) -> String {
         crate::error::storable(&self.left_out_of(message))
@@ -253,6 +266,7 @@ impl Private {
         if self.hides_all {
             return HIDDEN.to_owned();
         }
+
         let message = &message[..message.floor_char_boundary(MAX_SEARCHED_BYTES)];
         let folded = CaseFoldedText::new(message);
         let mut quoted = Vec::new();
@@ -262,19 +276,23 @@ impl Private {
                 CaseFoldedText::new(&value[..value.floor_char_boundary(MAX_SEARCHED_BYTES)]);
             quoted.extend(quotes(&folded.text, &value.text).map(|quote| folded.original(&quote)));
         }
+
+        // Overlapping quotes become one placeholder.
         quoted.sort_unstable_by_key(|quote| quote.start);
-        let (mut redacted, mut from) = (String::new(), 0);
+        let mut redacted = String::new();
+        let mut copied_to = 0;
         for quote in quoted {
-            if quote.start >= from {
-                redacted += &message[from..quote.start];
+            if quote.start >= copied_to {
+                redacted += &message[copied_to..quote.start];
                 redacted += HIDDEN;
             }
-            from = from.max(quote.end);
+            copied_to = copied_to.max(quote.end);
         }
-        redacted + &message[from..]
+        redacted + &message[copied_to..]
     }
 }
 
+/// Adds the strings and numbers in a value to `found`. A string is added both with its JSON escapes and without them.
 fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
     match json {
         Json::Null | Json::Bool(_) => {}
@@ -283,6 +301,7 @@ fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
             let written = json.to_string();
             found.insert(written[1..written.len() - 1].to_owned());
             found.extend(text.as_str().map(str::to_owned));
+
             // The string may be an embedded document that the source decodes.
             let decoded = BASE64_STANDARD.decode(text.as_bytes()).ok();
             for inner in [Some(text.as_bytes()), decoded.as_deref()] {
@@ -419,8 +438,12 @@ mod tests {
             .into_iter()
             .collect::<Result<_, _>>()
             .unwrap();
-        let body = br#"{"id":"4711","secret":"a \"word\"","all":[{"card":"4242"},{"card":7}],"whole":{"name":"Ann Example","text":"a private text of many words","raw":"{\"town\":\"Exampleville\"}"}}"#;
-        let private = Private::of(body, &paths);
+        let body = concat!(
+            r#"{"id":"4711","secret":"a \"word\"","all":[{"card":"4242"},{"card":7}],"#,
+            r#""whole":{"name":"Ann Example","text":"a private text of many words","#,
+            r#""raw":"{\"town\":\"Exampleville\"}"}}"#,
+        );
+        let private = Private::of(body.as_bytes(), &paths);
         for (message, expected) in [
             (
                 r#"cannot calculate "a \"word\"" + 1"#,

@@ -1,7 +1,7 @@
 //! Every code that explains a decision: one spelling in SQL, JSON, metrics, logs and answers.
 //!
 //! [`Outcome`] is the result of a delivery, [`Status`] is the state of an event, and [`Reason`] explains either.
-//! [`ValueProblemDetail`] tells apart the cases that share a reason. A code never changes its meaning and is never reused.
+//! [`Detail`] tells apart the cases that share a reason. A code never changes its meaning and is never reused.
 //! Its sentence is shown to users and may be improved at any time.
 
 /// Declares a closed set of codes, each with its spelling and its sentence.
@@ -110,7 +110,7 @@ impl Status {
         matches!(self, Self::Received | Self::Processing | Self::Failed)
     }
 
-    /// Returns whether the last try failed and another follows. That includes an event that is held until its table fits.
+    /// Returns whether the last attempt failed and another follows. That includes an event that is held until its effect matches its table again.
     #[doc(hidden)]
     pub fn awaits_retry(self, reason: Option<Reason>) -> bool {
         self == Self::Failed || (self == Self::Received && reason == Some(Reason::EffectFailed))

@@ -1,7 +1,7 @@
-//! The stored error of a request that an application did not take.
+//! The stored error of a request that an application did not accept.
 //!
-//! The verdict reads these errors again to name a cause, also those that earlier releases have stored. So each is written and
-//! parsed here, and its wording must not change.
+//! The health checks parse these errors to name a cause, including the errors that earlier releases have stored. So each one is
+//! formatted and parsed here, and its wording must not change.
 
 use std::fmt;
 
@@ -25,18 +25,18 @@ const CLOCK: &str = "; the application's clock is ";
 /// Follows a handler's error if other handlers have committed. Their names come next.
 pub const ALREADY_RAN: &str = "; already ran";
 
-/// Why a request was not taken.
+/// Why an application did not accept a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestError<'t> {
     /// The host's address is private, and that is not allowed.
     PrivateAddress,
-    /// The TLS handshake failed. The system's own words may follow.
+    /// The TLS handshake failed. The underlying error may follow.
     Tls,
-    /// No connection could be opened, or it broke. The system's own words may follow.
+    /// No connection could be opened, or it broke. The underlying error may follow.
     Connection,
     /// No answer came within this time.
     Timeout(&'t str),
-    /// An answer was no success.
+    /// The application answered with a status that is not a success.
     Answered {
         /// Its status.
         status: u16,
@@ -45,7 +45,7 @@ pub enum RequestError<'t> {
         /// The application's clock, if its answer shows that it is far off.
         clock: Option<ClockOffset>,
     },
-    /// A request for handlers got an answer that no library wrote.
+    /// A request for handlers got an answer that does not come from one of Sekali's libraries.
     NotFromHandlers {
         /// Its status.
         status: u16,
@@ -54,11 +54,11 @@ pub enum RequestError<'t> {
         /// What to check.
         advice: &'t str,
     },
-    /// The library refused the request, in these words.
+    /// The library refused the request, with this message.
     Refused(&'t str),
-    /// The library cannot use its database, for this error.
+    /// The library cannot use its database, because of this error.
     NoReceipts(&'t str),
-    /// A handler gave the event up.
+    /// A handler rejected the event permanently.
     Rejected {
         /// Its name, if that is known.
         handler: Option<&'t str>,
@@ -75,10 +75,13 @@ pub enum RequestError<'t> {
 }
 
 impl<'t> RequestError<'t> {
-    /// Reads an error that is stored with this reason. Users name their handlers, so only the reason tells a handler called
-    /// `connection` from a connection that failed.
+    /// Parses an error that is stored with this reason.
+    ///
+    /// The text alone can be ambiguous, because users name their handlers. Only the reason shows whether "connection failed" is
+    /// about the network or about a handler called `connection`.
     pub fn parse(reason: Reason, error: &'t str) -> Option<Self> {
         let named = |handler: &'t str| Some(handler).filter(|name| *name != APPLICATION);
+
         if let Some(answer) = error.strip_prefix(ANSWERED) {
             Self::parse_answer(answer)
         } else if let Some(limit) = error.strip_prefix(TIMEOUT) {
@@ -108,7 +111,7 @@ impl<'t> RequestError<'t> {
         }
     }
 
-    /// `answer` starts with the status.
+    /// Parses the rest of an error that starts with [`ANSWERED`]. That rest starts with the status code.
     fn parse_answer(answer: &'t str) -> Option<Self> {
         let (status, rest) = answer.split_at_checked(3)?;
         let status = status.parse().ok()?;
@@ -121,7 +124,7 @@ impl<'t> RequestError<'t> {
             });
         }
 
-        // A long error is cut off, and then lacks its last quote.
+        // A long error is truncated when it is stored, and then lacks its closing quote.
         let (rest, clock) = ClockOffset::split_off(rest);
         let quoted = rest.strip_prefix(": '").unwrap_or_default();
         let body = quoted.strip_suffix('\'').unwrap_or(quoted);
@@ -174,7 +177,7 @@ impl fmt::Display for RequestError<'_> {
     }
 }
 
-/// How many seconds an application's clock is ahead. It is written as the end of an error, by the libraries too.
+/// How many seconds an application's clock is ahead. Sekali and the libraries both append it to an error's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockOffset(pub i64);
 

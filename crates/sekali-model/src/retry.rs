@@ -1,4 +1,4 @@
-//! Retry delays: capped exponential backoff with full jitter. Pure.
+//! Retry delays: capped exponential backoff with full jitter. The caller supplies the random number, so all functions are pure.
 
 use std::time::Duration;
 
@@ -31,8 +31,11 @@ impl Default for Retry {
 impl Retry {
     /// Returns the delay after the `attempt`-th failure (from 1), or `None` when attempts are used up.
     ///
-    /// `jitter` is a random number from 0 to 1. The delay is spread evenly from 100 ms to min(cap, base × 2^(attempt −
-    /// 1)).
+    /// `jitter` is a random number from 0 to 1. The delay is spread evenly from 100 ms to min(cap, base × 2^(attempt − 1)), so
+    /// that events which failed together are not all retried together.
+    ///
+    /// Example: with the defaults, the first failure is retried after at most 1 s, and the third after at most 4 s. The twelfth is
+    /// not retried.
     pub fn after(&self, attempt: u32, jitter: f64) -> Option<Duration> {
         if attempt >= self.max_attempts {
             return None;
@@ -46,24 +49,32 @@ impl Retry {
             first: self.base,
             cap: self.cap,
         };
-        let ceiling = backoff.delay(attempt.saturating_sub(1)).max(MIN_DELAY);
-        MIN_DELAY + (ceiling - MIN_DELAY).mul_f64(jitter.clamp(0.0, 1.0))
+        let earlier_delays = attempt.saturating_sub(1);
+        let longest = backoff.delay(earlier_delays).max(MIN_DELAY);
+
+        MIN_DELAY + (longest - MIN_DELAY).mul_f64(jitter.clamp(0.0, 1.0))
     }
 }
 
 /// How long an event waits for a row that it needs, unless its source says otherwise.
 pub const WAIT_FOR_ROW: Duration = Duration::from_hours(24);
 
-/// Returns the pause before a missing row is looked for again, or `None` once `limit` is reached. The pauses roughly
-/// double: 1 s, 2 s, 4 s.
+/// Returns the pause before a missing row is looked for again, or `None` once the event has waited for `limit`.
+///
+/// Each pause is one second longer than the whole wait so far. So the pauses roughly double, without a count of attempts.
+///
+/// Example: the row is looked for at 0 s, 1 s, 3 s and 7 s, and later once a minute. The last pause ends at `limit`.
 pub fn pause_of_wait(waited: Duration, limit: Duration) -> Option<Duration> {
     const FIRST_PAUSE: Duration = Duration::from_secs(1);
     const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-    (waited < limit).then(|| {
-        (waited + FIRST_PAUSE)
-            .min(LONGEST_PAUSE)
-            .min(limit - waited)
-    })
+
+    if waited >= limit {
+        return None;
+    }
+
+    let pause = (waited + FIRST_PAUSE).min(LONGEST_PAUSE);
+    let time_left = limit - waited;
+    Some(pause.min(time_left))
 }
 
 #[cfg(test)]

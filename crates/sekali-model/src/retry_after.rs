@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::fmt::rfc2822;
 use sekali_verify::{NumberUnit, parse_any};
 
-/// A smaller number is a delay, not a Unix time. This one is in 2001.
+/// The earliest Unix time, which is in 2001. A smaller number is a delay.
 const EARLIEST_MS: i64 = 1_000_000_000_000;
 
 /// The forms that a value may have.
@@ -19,21 +19,22 @@ pub enum Syntax {
 
 /// Parses the value of `Retry-After` or a similar header. A time in the past means no delay.
 ///
-/// The server's own clock decides when a time is reached. So `now_ms` counts only if the response has no valid `date`.
+/// The value may be a point in time on the server's clock. It is therefore compared with the response's `date` header, and with
+/// `now_ms` only if that header is missing or invalid.
 pub fn parse(value: &str, date: Option<&str>, now_ms: i64, syntax: Syntax) -> Option<Duration> {
     let value = value.trim();
     let is_seconds = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
     if syntax == Syntax::Standard && is_seconds {
         return Some(Duration::from_secs(value.parse().unwrap_or(u64::MAX)));
     }
-    let delay_ms = match milliseconds(value, syntax)? {
-        ms if syntax == Syntax::Lenient && ms < EARLIEST_MS => ms,
-        at_ms => {
-            at_ms
-                - date
-                    .and_then(|date| milliseconds(date.trim(), syntax))
-                    .unwrap_or(now_ms)
-        }
+
+    let value_ms = milliseconds(value, syntax)?;
+    let is_delay = syntax == Syntax::Lenient && value_ms < EARLIEST_MS;
+    let delay_ms = if is_delay {
+        value_ms
+    } else {
+        let server_now_ms = date.and_then(|date| milliseconds(date.trim(), syntax));
+        value_ms - server_now_ms.unwrap_or(now_ms)
     };
     Some(Duration::from_millis(delay_ms.try_into().unwrap_or(0)))
 }

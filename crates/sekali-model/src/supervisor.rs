@@ -1,7 +1,7 @@
 //! Keeps long-lived tasks running.
 //!
-//! Every loop that the process needs goes through here. A task that returns is done, and one that panics is started again. A task
-//! for a single request or batch needs no supervisor: its sender retries, or its lease runs out.
+//! Every loop that the process needs runs under a supervisor. A task that returns is done, and a task that panics is started again.
+//! A task for a single request or batch needs no supervisor, because the sender retries or the lease expires.
 
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const PAUSES: Backoff = Backoff {
 /// A run of this length resets the backoff.
 const HEALTHY_AFTER: Duration = Duration::from_secs(30);
 
-/// Restarts tasks that panic. Clones share it.
+/// Restarts tasks that panic. Clones share the count of vital tasks that are down.
 #[derive(Clone, Default)]
 pub struct Supervisor {
     /// The vital tasks that wait for their restart.
@@ -58,7 +58,7 @@ impl Supervisor {
         tokio::spawn(self.clone().keep(task, move || run(state.clone())))
     }
 
-    /// Runs a task until it returns.
+    /// Runs a task until it returns, and restarts it after each panic.
     pub async fn keep<F: Future<Output = ()>>(
         self,
         task: &'static str,
@@ -70,13 +70,15 @@ impl Supervisor {
             if AssertUnwindSafe(start()).catch_unwind().await.is_ok() {
                 return;
             }
+
             if began.elapsed() > HEALTHY_AFTER {
                 restarts = 0;
             }
             let pause = PAUSES.delay(restarts);
             restarts += 1;
+
             let _down = self.down.enter(usize::from(self.is_vital));
-            // The log itself may be what panics.
+            // The logger itself may be what panics, and that must not end this loop.
             let _ = std::panic::catch_unwind(|| {
                 tracing::error!(
                     target: "sekali::supervisor",

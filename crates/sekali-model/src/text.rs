@@ -27,7 +27,7 @@ pub fn duration(ms: i64) -> String {
     }
 }
 
-/// Formats a count with its noun, which gets an "s" unless there is one.
+/// Formats a count with its noun, as in "1 event" and "2 events".
 pub fn counted(count: impl ToString, noun: &str) -> String {
     let count = count.to_string();
     let plural = if count == "1" { "" } else { "s" };

@@ -1,7 +1,7 @@
-//! How long a fault must last until Sekali reports it, and how often Sekali looks for one.
+//! How long a fault must last until Sekali reports it, and how often Sekali checks for faults.
 //!
-//! These times depend on each other, so a test of the binary can only shorten all of them by one factor. They change
-//! what people are told, never what is stored or applied. Leases, timeouts and retries do not belong here.
+//! These times depend on each other, so a test of the binary can only shorten all of them by one factor. They affect
+//! what is reported, never what is stored or applied. Leases, timeouts and retries do not belong here.
 
 use std::num::NonZeroU32;
 use std::sync::OnceLock;
@@ -13,17 +13,17 @@ use crate::clock::millis;
 pub const HEARTBEAT: Timing = Timing::seconds(10);
 /// A node is gone after two missed heartbeats. A shorter time without a server is a restart, and not an outage.
 pub const GONE_AFTER: Timing = Timing::seconds(25);
-/// How long one event has to stay its source's oldest before the workers' error is recorded on it.
+/// How long an event must remain the oldest of its source before the workers' error is recorded on it.
 pub const STUCK_AFTER: Timing = Timing::seconds(15);
-/// How long events may be due without any attempt ending.
+/// How long events may be due without any attempt finishing, before that counts as a stall.
 pub const STALLED_AFTER: Timing = Timing::seconds(20);
-/// Younger events and messages do not count as failing. With the default delays, they have had five attempts by then.
+/// The age from which an event or message counts as failing. With the default delays, it has had five attempts by then.
 pub const FAILING_AFTER: Timing = Timing::seconds(20);
 /// A destination that has failed for this long is a problem.
 pub const UNREACHABLE_AFTER: Timing = Timing::seconds(20);
-/// A failure to store is over once nothing has failed for this long, and a probe succeeds.
+/// An outage of the store is over once nothing has failed for this long, and a probe succeeds.
 pub const CALM_AFTER: Timing = Timing::seconds(5);
-/// A shorter failure to store is not recorded, if it refused no delivery.
+/// The shortest outage of the store that is recorded although no delivery was refused.
 pub const MIN_OUTAGE: Timing = Timing::seconds(10);
 /// The shortest time between two requests that ask one application for its handlers.
 pub const LIST_HANDLERS: Timing = Timing::seconds(5);

@@ -1,6 +1,6 @@
 //! Warnings: settings that can be used but carry a risk.
 //!
-//! Each kind is declared once, in `codes`. Commands ask that declaration what to search for and what to show.
+//! Each kind is declared once, in `codes`. That declaration decides which searches a command runs, and which warnings it shows.
 //! `CONTRIBUTING.md` has the steps to add one.
 
 use std::fmt;
@@ -21,7 +21,7 @@ pub struct Warning {
     pub code: WarningCode,
     /// What may go wrong and what to do about it.
     pub message: String,
-    /// The name of the effect that it is about, by which `check.accept` can single it out.
+    /// The name of the effect that the warning is about. With it, `check.accept` can accept the warning for this effect only.
     pub effect: Option<String>,
 }
 
@@ -35,7 +35,7 @@ impl Warning {
         }
     }
 
-    /// Names the effect that it is about.
+    /// Sets the effect that the warning is about.
     #[must_use]
     pub fn about(self, effect: &str) -> Self {
         Self {
@@ -44,7 +44,7 @@ impl Warning {
         }
     }
 
-    /// Puts the id of its source in front of the message.
+    /// Prefixes the message with the id of a source.
     #[doc(hidden)]
     #[must_use]
     pub fn of_source(self, id: &str) -> Self {
@@ -62,7 +62,7 @@ impl fmt::Display for Warning {
 }
 
 impl WarningCode {
-    /// Returns whether `check --strict` fails on it.
+    /// Returns whether `check --strict` fails on this warning.
     #[doc(hidden)]
     pub fn is_strict(self, edition: Edition) -> bool {
         match self.spec().strict {
@@ -74,19 +74,19 @@ impl WarningCode {
 }
 
 impl WarningCommand {
-    /// Returns whether it shows warnings with this code.
+    /// Returns whether this command shows warnings with this code.
     pub fn shows(self, code: WarningCode) -> bool {
         code.spec().shown_by.contains(&self)
     }
 
-    /// Returns whether it shows any of the warnings that a search finds.
+    /// Returns whether this command runs a search. It does if it shows any of the warnings that the search finds.
     pub fn runs(self, search: WarningSearch) -> bool {
         WarningCode::ALL
             .iter()
             .any(|code| code.spec().found_by == search && self.shows(*code))
     }
 
-    /// Returns those of the warnings that it shows.
+    /// Keeps the warnings that this command shows.
     pub fn select(self, found: &[Warning]) -> impl Iterator<Item = &Warning> {
         found.iter().filter(move |warning| self.shows(warning.code))
     }
@@ -96,7 +96,7 @@ impl WarningCommand {
 mod tests {
     use super::*;
 
-    /// A command never calls the other searches, so it would ignore such a declaration.
+    /// Each command can call only some searches. It would silently miss a warning that another search finds.
     #[test]
     fn each_command_is_able_to_run_its_searches() {
         use WarningCommand::{Check, Doctor, Reload, Serve};

@@ -1,11 +1,11 @@
-//! Text without letter case, in which a search finds a value however an application has spelled it.
+//! Case folding, so that a search finds a private value in whichever letter case an application has quoted it.
 
 use std::ops::Range;
 
 /// Lowering `İ` leaves this combining dot behind, except in a Turkish locale.
 const DOT_ABOVE: char = '\u{307}';
 
-/// A text in one letter case, with the way back to the original.
+/// A case-folded text, with a map from its bytes back to those of the original.
 ///
 /// Folding changes lengths: `Straße` and `STRASSE` both become `strasse`. JSON's escapes are decoded first, since
 /// `\u00c9` and `\u00e9` are two cases of one letter.
@@ -17,10 +17,12 @@ pub(super) struct CaseFoldedText {
 
 impl CaseFoldedText {
     pub(super) fn new(original: &str) -> Self {
-        let (mut text, mut origins, mut start) = (String::new(), Vec::new(), 0);
+        let mut text = String::new();
+        let mut origins = Vec::new();
+        let mut start = 0;
         while let Some((letter, len)) = first_letter(&original[start..]) {
             let end = start + len;
-            // Only the way through upper case joins `ß` with `ss`, and `ς` with `σ`.
+            // Lower case alone is not enough. Only a detour through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
             let folded = letter
                 .to_lowercase()
                 .flat_map(char::to_uppercase)
@@ -38,7 +40,7 @@ impl CaseFoldedText {
     }
 }
 
-/// Returns the first letter of a text, and the number of bytes that spell it.
+/// Returns the first letter of a text, and its length in bytes. The letter may be written as one or two JSON escapes.
 fn first_letter(text: &str) -> Option<(char, usize)> {
     const ESCAPE_LEN: usize = r"\u00e9".len();
     let unit = |index: usize| {

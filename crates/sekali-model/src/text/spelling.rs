@@ -5,7 +5,7 @@ pub fn typos(one: &str, other: &str) -> usize {
     strsim::damerau_levenshtein(&one.to_lowercase(), &other.to_lowercase())
 }
 
-/// Returns the known name with the fewest typos. Of several, it is the first.
+/// Returns the known name with the fewest typos. If several are equally near, returns the first.
 pub fn nearest<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
     known.into_iter().min_by_key(|known| typos(name, known))
 }

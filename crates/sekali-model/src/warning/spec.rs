@@ -1,14 +1,14 @@
-//! What the declaration of a warning says.
+//! The parts of a warning's declaration.
 
-/// All that commands and the reference know about one code.
+/// The declaration of one warning code, from which the commands and the reference work.
 #[derive(Debug)]
 pub struct WarningSpec {
-    /// Which form of `check --strict` fails for it.
+    /// Which form of `check --strict` fails on the warning.
     pub strict: Strictness,
-    /// The search that finds it, and with that what it [needs](WarningSearch::needs). If the file alone shows some cases, `EffectSet` may
-    /// find those too.
+    /// The search that finds the warning, which also says what [has to be read](WarningSearch::needs). If the config file alone
+    /// shows some cases, [`WarningSearch::Effects`] may find those too.
     pub found_by: WarningSearch,
-    /// The commands that show it.
+    /// The commands that show the warning.
     pub shown_by: &'static [WarningCommand],
     /// What it means, in Markdown.
     pub meaning: &'static str,
@@ -18,8 +18,8 @@ pub struct WarningSpec {
 
 /// Which form of `check --strict` fails for a warning.
 ///
-/// People start with `check --strict && serve`, so a new code must not stop a file that worked. That is why the first two
-/// sets are frozen.
+/// Users start Sekali with `check --strict && serve`, so a new code must not stop a configuration that worked before an upgrade.
+/// That is why no further codes get `Always` or `FromEdition2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
     /// Plain `--strict` fails for it. These are the codes of 0.1.1, and `guess`, which only a newer `init` can cause.
@@ -43,7 +43,7 @@ pub enum WarningCommand {
     Reload,
 }
 
-/// Finds several kinds of warning at once. A command runs it only if it shows one of them.
+/// A check that finds several kinds of warning at once. A command runs it only if it shows one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WarningSearch {
     /// Reads single settings: `Config::warnings` in `sekali-node`.
@@ -80,7 +80,7 @@ pub enum SearchInput {
 }
 
 impl WarningSearch {
-    /// Returns what it has to read.
+    /// Returns what the search has to read.
     pub fn needs(self) -> SearchInput {
         match self {
             Self::Settings | Self::Effects => SearchInput::File,
