@@ -1,4 +1,4 @@
-//! Describes the API with which a provider lists what it sent. `docs/reference/own-provider.md` explains the keys.
+//! Describes the API from which a provider's sent events can be listed. `docs/reference/own-provider.md` explains the keys.
 //!
 //! This is only data. The engine makes the requests. In a template, `{name}` is a setting or a bound of the time
 //! window, and `{/pointer}` is a value of the listed item.
@@ -23,10 +23,10 @@ pub struct Api {
     /// How the key is sent.
     #[serde(default)]
     pub auth: Auth,
-    /// Which key is needed, with the least permission that is enough.
+    /// Tells users which API key is needed, with the smallest sufficient permission.
     #[serde(default)]
     pub permission: String,
-    /// What the provider cannot promise.
+    /// The known limitations of the API, for users.
     #[serde(default)]
     pub limits: Vec<String>,
     /// The names of the settings, each with a description for users.
@@ -35,7 +35,7 @@ pub struct Api {
     /// Headers of every request.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    /// How far back the log goes.
+    /// How long the provider keeps entries in the log.
     pub keeps: Span,
     /// How long an event may take to appear in the log.
     pub lag: Option<Span>,
@@ -123,9 +123,9 @@ pub struct Log {
     /// Pairs of templates. An item is skipped unless each pair is equal.
     #[serde(default)]
     pub only: BTreeMap<String, String>,
-    /// The event id, for an item without a payload.
+    /// Where an item has the event id, if it has no payload.
     pub id: Option<Pointer>,
-    /// The tenant, for an item without a payload.
+    /// Where an item has the tenant, if it has no payload.
     pub tenant: Option<Pointer>,
     /// A request whose response has the item's payload and headers. It is only made for missing events.
     pub detail: Option<Call>,
@@ -196,7 +196,7 @@ pub enum Paging {
     },
 }
 
-/// How to ask for a signed delivery again.
+/// How to ask the provider to send a signed delivery again.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -205,6 +205,6 @@ pub struct Resend {
     pub request: Call,
     /// The minimum time between two such requests.
     pub interval: Option<Span>,
-    /// The log in which to find the event's delivery first, if the request needs a value of that item.
+    /// The log in which the event's delivery is looked up first, if the request needs a value from that log entry.
     pub log: Option<Log>,
 }

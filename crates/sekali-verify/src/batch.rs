@@ -106,20 +106,26 @@ pub fn elements(
         found: Vec::new(),
         way: Vec::new(),
     };
+
     // Skip a byte order mark, as the parser does.
     if body.starts_with(b"\xef\xbb\xbf") {
         search.at = 3;
     }
+
     let active: Vec<&[PatternStep]> = patterns.iter().map(|pattern| &pattern.steps[..]).collect();
     search.value(&active)?;
     Ok(search.is_batch.then_some(search.found))
 }
 
+/// The state of one scan through a body.
 struct ElementSearch<'b> {
     body: &'b [u8],
+    /// The offset of the next byte.
     at: usize,
+    /// Whether a pattern has reached an array, even an empty one.
     is_batch: bool,
     found: Vec<Element>,
+    /// The path to the current value, as in [`Element::way`].
     way: Vec<usize>,
 }
 
@@ -134,7 +140,9 @@ impl ElementSearch<'_> {
             Some(b'[') if descends => self.array(active)?,
             _ => self.skip_value(),
         }
+
         let is_element = active.iter().any(|steps| steps.is_empty());
+        // Patterns can match at several depths. Only the innermost matches are elements.
         let has_inner = self
             .found
             .last()
@@ -155,6 +163,7 @@ impl ElementSearch<'_> {
         self.at += 1;
         let mut position = 0;
         let found_before = self.found.len();
+
         loop {
             self.skip_whitespace();
             match self.peek() {
@@ -165,18 +174,25 @@ impl ElementSearch<'_> {
                 }
                 _ => break,
             }
+
             let start = self.at;
             self.skip_value();
             let key = Json::parse(&self.body[start..self.at]).ok();
             let key = key.as_ref().and_then(Json::as_str);
             self.skip_whitespace();
             self.at += 1; // the colon
-            let matches = |step: &PatternStep| matches!(step, PatternStep::Key(name) if Some(name.as_str()) == key);
+            let matches = |step: &PatternStep| match step {
+                PatternStep::Key(name) => Some(name.as_str()) == key,
+                PatternStep::Each => false,
+            };
             self.child(active, position, matches)?;
             position += 1;
         }
+
         self.at += 1;
-        if position > MAX_SIBLINGS && self.found.len() > found_before {
+
+        let encloses_elements = self.found.len() > found_before;
+        if position > MAX_SIBLINGS && encloses_elements {
             Err(TooManyElements)
         } else {
             Ok(())
@@ -186,6 +202,7 @@ impl ElementSearch<'_> {
     fn array(&mut self, active: &[&[PatternStep]]) -> Result<(), TooManyElements> {
         let is_list = |steps: &&[PatternStep]| matches!(steps.first(), Some(PatternStep::Each));
         self.is_batch |= active.iter().any(is_list);
+
         self.at += 1;
         let mut position = 0;
         loop {
@@ -199,10 +216,12 @@ impl ElementSearch<'_> {
                 }
             }
         }
+
         self.at += 1;
         Ok(())
     }
 
+    /// Scans a member or an item, with the patterns whose next step `matches` it.
     fn child(
         &mut self,
         active: &[&[PatternStep]],

@@ -1,4 +1,4 @@
-//! The names that public items had in 0.1.0. Old programs still compile.
+//! The names that public items had in 0.1.0, so that old programs still compile.
 //!
 //! Traits and enums are re-exported, because a type alias can neither be implemented nor have its variants imported. Rust
 //! ignores `#[deprecated]` on a re-export, so those give no warning.
@@ -11,7 +11,7 @@ pub type Prover = crate::Verifier;
 /// The former name of [`crate::EntityNaming`].
 #[deprecated(note = "use `EntityNaming`")]
 pub type Things = crate::EntityNaming;
-// An alias would lack their constructors.
+// These are re-exported too, because a type alias would lack their constructors.
 pub use crate::{CannotVerify as CannotProve, ValueSources as Places};
 
 impl crate::Scheme {

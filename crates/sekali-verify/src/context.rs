@@ -50,6 +50,7 @@ impl<'o> VerificationContext<'o, '_> {
                 .into_iter()
                 .collect()
         };
+
         Ok(match field {
             RequestField::Header(name) => request
                 .headers
@@ -154,9 +155,11 @@ impl<'o> VerificationContext<'o, '_> {
         parts.iter().map(|part| self.piece(part, inputs)).collect()
     }
 
+    /// Returns the bytes of one part of the signed text.
     fn piece(&self, part: &Part, inputs: SigningInputs<'_>) -> Result<Bytes, SignatureProblem> {
         let request = &self.lazy.request;
         let body = request.body;
+
         Ok(match part {
             Part::Literal(text) => text.clone(),
             Part::Timestamp => Bytes::copy_from_slice(inputs.timestamp),
@@ -212,6 +215,7 @@ impl<'o> VerificationContext<'o, '_> {
         })
     }
 
+    /// Returns the value of a field that must be present. A blank header counts as missing.
     fn required(&self, field: &RequestField) -> Result<Bytes, SignatureProblem> {
         let value = self.value(field)?.ok_or(SignatureProblem::Missing)?;
         if value.trim_ascii().is_empty() && matches!(field, RequestField::Header(_)) {
@@ -230,9 +234,11 @@ impl<'o> VerificationContext<'o, '_> {
             .map(<[u8]>::trim_ascii)
             .map(|name| HeaderName::from_bytes(name).map_err(|_| malformed))
             .collect::<Result<_, _>>()?;
+
         if !headers.needed.iter().all(|name| names.contains(name)) {
             return Err(malformed);
         }
+
         let mut text = Vec::with_capacity(256);
         for name in names {
             let value = self.required(&RequestField::Header(name.clone()))?;
@@ -244,6 +250,7 @@ impl<'o> VerificationContext<'o, '_> {
         Ok(text)
     }
 
+    /// Builds the text of [`Part::Lines`]. At least one of the members must be present.
     fn lines(&self, keys: &[String]) -> Result<String, SignatureProblem> {
         let mut text = String::with_capacity(256);
         for key in keys {
@@ -256,6 +263,7 @@ impl<'o> VerificationContext<'o, '_> {
                 }
             }
         }
+
         if text.is_empty() {
             Err(SignatureProblem::Missing)
         } else {
@@ -273,13 +281,16 @@ pub(crate) fn with_and_without_port(url: &str) -> Vec<String> {
     let (prefix, target) = split_authority(url);
     let scheme_end = prefix.find("://").map_or(0, |found| found + 3);
     let (scheme, authority) = prefix.split_at(scheme_end);
+
     let (user, host) = match authority.rfind('@') {
         Some(at) => authority.split_at(at + 1),
         None => ("", authority),
     };
+
     let port = host.rfind(':').filter(|colon| {
         host[*colon..].len() > 1 && host[colon + 1..].bytes().all(|byte| byte.is_ascii_digit())
     });
+
     let other = match port {
         Some(colon) => format!("{scheme}{user}{}{target}", &host[..colon]),
         None if scheme == "http://" => format!("{scheme}{user}{host}:80{target}"),
@@ -304,6 +315,7 @@ fn unescaped(url: &str) -> String {
         ("2c", ","),
         ("3b", ";"),
     ];
+
     let mut parts = url.split('%');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -342,7 +354,8 @@ fn sorted(form: &Pairs<'_>) -> String {
 /// Removes the whitespace between JSON tokens.
 fn minified(json: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(json.len());
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     for &byte in json {
         if in_string {
             in_string = is_escaped || byte != b'"';
@@ -382,6 +395,7 @@ fn encoded_target(target: &str) -> String {
         .remove(b'+')
         .remove(b'$')
         .remove(b'#');
+
     let escaped = match target.split_once('?') {
         Some((path, "")) => path.to_owned(),
         Some((path, query)) => format!("{path}?{}", utf8_percent_encode(query, QUERY)),

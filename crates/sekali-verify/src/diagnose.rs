@@ -80,13 +80,14 @@ pub fn diagnose(
     now_ms: i64,
     documents: &dyn KeyDocuments,
 ) -> Diagnosis {
-    let case = DiagnosisInput {
+    let input = DiagnosisInput {
         suspect,
         request: *request,
         now_ms,
         documents,
     };
-    let outcome = case.try_with(suspect.schemes, suspect.secrets, request, now_ms);
+
+    let outcome = input.try_with(suspect.schemes, suspect.secrets, request, now_ms);
     let Some(rejection) = outcome else {
         return Diagnosis {
             code: "verified",
@@ -94,18 +95,20 @@ pub fn diagnose(
             findings: Vec::new(),
         };
     };
+
     let findings = match &rejection {
         Rejection::Stale(stale) => {
             let seconds = stale.drift_ms() / 1000;
             vec![finding(
                 "clock",
                 format!(
-                    "the signature is valid, but was created {seconds} s before the request arrived: check both clocks, or increase the tolerance"
+                    "the signature is valid, but was created {seconds} s before the request arrived: \
+                     check both clocks, or increase the tolerance"
                 ),
             )]
         }
         Rejection::Timestamp(_) | Rejection::KeyNeeded(_) => Vec::new(),
-        Rejection::Signature(_) => case.findings(),
+        Rejection::Signature(_) => input.findings(),
     };
     Diagnosis {
         code: rejection.code(),
@@ -114,6 +117,7 @@ pub fn diagnose(
     }
 }
 
+/// The request that is diagnosed, with all that is needed to verify it.
 struct DiagnosisInput<'a> {
     suspect: &'a Suspect<'a>,
     request: Request<'a>,
@@ -167,6 +171,7 @@ impl DiagnosisInput<'_> {
         self.verifies(self.suspect.schemes, self.suspect.secrets, &request)
     }
 
+    /// Reports a missing signature or timestamp header, unless some scheme may not need it.
     fn missing_headers(&self) -> Vec<Finding> {
         let headers = self.request.headers;
         let mut missing: Vec<&HeaderName> = Vec::new();
@@ -180,6 +185,7 @@ impl DiagnosisInput<'_> {
         }
         missing.dedup();
         let all_missing = missing.len() >= self.suspect.schemes.len();
+
         let similar: Vec<&str> = headers
             .keys()
             .filter(|name| {
@@ -190,13 +196,16 @@ impl DiagnosisInput<'_> {
             .map(HeaderName::as_str)
             .collect();
         let hint = if similar.is_empty() {
-            "no other header looks like a signature: check that the secret is set at the provider and that no proxy drops the header".to_owned()
+            "no other header looks like a signature: check that the secret is set at the provider \
+             and that no proxy drops the header"
+                .to_owned()
         } else {
             format!(
                 "the request has {}: check that the source uses the right preset",
                 similar.join(", ")
             )
         };
+
         let name = |name: &&HeaderName| format!("the header {name} is missing; {hint}");
         match missing.first() {
             Some(first) if all_missing => vec![finding("header_missing", name(first))],
@@ -204,6 +213,7 @@ impl DiagnosisInput<'_> {
         }
     }
 
+    /// Checks whether the body was changed on its way.
     fn bodies(&self) -> Vec<Finding> {
         bodies::variants(self.request.body)
             .into_iter()
@@ -213,6 +223,7 @@ impl DiagnosisInput<'_> {
             .collect()
     }
 
+    /// Checks whether the sender signed another URL.
     fn urls(&self) -> Vec<Finding> {
         let changed = urls::variants(&self.request);
         let verifies = |url: &String| {
@@ -232,6 +243,7 @@ impl DiagnosisInput<'_> {
             .collect()
     }
 
+    /// Checks whether the request was meant for another source.
     fn other_sources(&self) -> Vec<Finding> {
         let verifies = |secret: &Secret| {
             self.verifies(
@@ -256,11 +268,13 @@ impl DiagnosisInput<'_> {
         )]
     }
 
+    /// Checks whether the request comes from another provider, or the source has the wrong preset.
     fn other_presets(&self) -> Vec<Finding> {
         let is_same = |preset: &Preset| {
-            let is_known = |scheme: &Scheme| self.suspect.schemes.iter().any(|own| own == scheme);
+            let is_known = |scheme: &Scheme| self.suspect.schemes.contains(scheme);
             preset.schemes.iter().any(is_known)
         };
+
         let verifies = |preset: &&Preset| {
             let signs_text = preset
                 .schemes
@@ -270,6 +284,7 @@ impl DiagnosisInput<'_> {
                 && !is_same(preset)
                 && self.verifies(&preset.schemes, self.suspect.secrets, &self.request)
         };
+
         let names: Vec<&str> = Preset::all()
             .filter(verifies)
             .map(|preset| preset.name)

@@ -17,7 +17,7 @@ use crate::rejection::Rejection;
 use crate::request::split_authority;
 use crate::scheme::{KeyUrl, OutsideKeys};
 
-/// Describes the document that holds a request's key.
+/// Describes the document that holds a request's key. `kid` is the key id of a token, or empty.
 pub(crate) fn document(
     rules: &OutsideKeys,
     context: &VerificationContext<'_, '_>,
@@ -31,15 +31,18 @@ pub(crate) fn document(
             String::from_utf8(value.into_owned()).map_err(|_| untrusted)?
         }
     };
+
+    // The URL and the key id may come from a request that is not verified yet.
     let has_suffix = rules
         .path_suffix
         .as_deref()
         .is_none_or(|suffix| url.ends_with(suffix));
-    // With a query, a sender could give one document any number of URLs.
+    // A URL from the request must have no query or fragment. Otherwise a sender could give one document any number of URLs.
     let is_plain = matches!(rules.url, KeyUrl::Fixed(_)) || !url.contains(['?', '#']);
     if !is_plain || !has_suffix || !is_allowed(&url, &rules.hosts) || !is_valid_key_id(kid) {
         return Err(untrusted);
     }
+
     let mut settings = context.settings.clone();
     settings.insert("kid", kid);
     let member = |(name, text): (&String, &String)| Some((name.clone(), settings.expand(text)?));
@@ -47,8 +50,9 @@ pub(crate) fn document(
         None
     } else {
         let members: Option<Vec<_>> = rules.post.iter().map(member).collect();
-        Some(object(&members.ok_or(untrusted)?))
+        Some(json_object(&members.ok_or(untrusted)?))
     };
+
     Ok(KeyDocument {
         url,
         hosts: rules.hosts.clone(),
@@ -62,7 +66,7 @@ fn is_valid_key_id(kid: &str) -> bool {
     kid.len() <= 256 && kid.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-fn object(members: &[(String, String)]) -> String {
+fn json_object(members: &[(String, String)]) -> String {
     use crate::json::{Json, Text};
     let text = |text: &str| Text::Unescaped(text.to_owned());
     Json::Object(
@@ -134,10 +138,11 @@ pub(crate) fn certified_key(
         .map_err(|_| untrusted())?;
     let (leaf, rest) = chain.split_first().ok_or_else(untrusted)?;
     let leaf = EndEntityCert::try_from(leaf).map_err(|_| untrusted())?;
+
     if documents.checks_certificates() {
         let is_named = leaf
             .valid_dns_names()
-            .any(|name| rules.names.iter().any(|wanted| is_name(wanted, name)));
+            .any(|name| rules.names.iter().any(|wanted| matches_name(wanted, name)));
         let is_trusted = match verify_chain(&leaf, rest, documents, now_ms) {
             Ok(()) => true,
             // The key usage and validity checks succeeded. Only the issuer is missing.
@@ -148,6 +153,7 @@ pub(crate) fn certified_key(
             return Err(untrusted());
         }
     }
+
     Ok(leaf.subject_public_key_info().to_vec())
 }
 
@@ -180,7 +186,7 @@ fn verify_chain(
 }
 
 /// Compares a certificate's name with `host.example` or `*.example`.
-fn is_name(wanted: &str, name: &str) -> bool {
+fn matches_name(wanted: &str, name: &str) -> bool {
     match wanted.strip_prefix("*.") {
         Some(domain) => name.len().checked_sub(domain.len()).is_some_and(|at| {
             at > 1 && name[..at].ends_with('.') && name[at..].eq_ignore_ascii_case(domain)
@@ -279,18 +285,18 @@ mod tests {
 
     #[test]
     fn wildcard_names_match_only_subdomains() {
-        assert!(is_name(
+        assert!(matches_name(
             "*.paypal.com",
             "messageverificationcerts.paypal.com"
         ));
-        assert!(is_name("sns.amazonaws.com", "sns.amazonaws.com"));
+        assert!(matches_name("sns.amazonaws.com", "sns.amazonaws.com"));
         for name in [
             "paypal.com",
             "evilpaypal.com",
             ".paypal.com",
             "paypal.com.evil.test",
         ] {
-            assert!(!is_name("*.paypal.com", name), "{name}");
+            assert!(!matches_name("*.paypal.com", name), "{name}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Handshakes: provider requests that are not events, such as a challenge to echo or a subscription to confirm.
 //!
 //! A handshake is declared as data: how to recognize it, which conditions it must meet, and the reply. This module
-//! makes no network calls. It returns any URL to call or text to show to the caller.
+//! makes no network calls. If there is a URL to call or a text to show, it returns that to the caller.
 
 use std::collections::BTreeMap;
 
@@ -30,12 +30,18 @@ pub struct Handshake {
     pub name: String,
     methods: Vec<Method>,
     is_verified: bool,
+    /// The conditions by which a request is recognized as this handshake.
     when: Vec<Condition>,
+    /// The conditions that the request must meet to be answered.
     require: Vec<Condition>,
+    /// The status code if it does not meet them.
     refuse: u16,
+    /// The field in which the request carries the key that it is signed with.
     self_key: Option<RequestField>,
     reply: ReplyDeclaration,
+    /// The field that has a confirmation URL, and the hosts that this URL may have.
     confirm: Option<(RequestField, Vec<String>)>,
+    /// The field whose value is shown to the operator.
     show: Option<RequestField>,
 }
 
@@ -98,6 +104,7 @@ impl TryFrom<HandshakeDeclaration> for Handshake {
     fn try_from(declared: HandshakeDeclaration) -> Result<Self, String> {
         let to_field =
             |field: FieldDeclaration| field.into_field().map_err(|error| error.to_string());
+
         let mut methods = declared
             .methods
             .iter()
@@ -107,10 +114,12 @@ impl TryFrom<HandshakeDeclaration> for Handshake {
         if methods.is_empty() {
             methods.push(Method::POST);
         }
+
         let is_post = methods.contains(&Method::POST);
         if is_post && declared.when.is_empty() {
             return Err("a POST handshake needs `when`, or it would match every event".to_owned());
         }
+
         let confirm = match declared.confirm {
             Some(confirm) => Some((to_field(confirm.url)?, confirm.hosts)),
             None => None,
@@ -160,7 +169,7 @@ impl Handshake {
 
     /// Returns whether the handshake delivers the secret. If so, a source may start without one.
     pub fn brings_secret(&self) -> bool {
-        self.self_key.is_some() || !self.is_verified && self.show.is_some()
+        self.self_key.is_some() || (!self.is_verified && self.show.is_some())
     }
 
     /// Returns whether answering requires a secret.
@@ -237,23 +246,26 @@ impl Verifier {
     ) -> Result<Reply, Rejection> {
         let lazy = LazyRequest::new(*request);
         let context = self.context(&lazy);
+
         if let Some(field) = &handshake.self_key {
             let key = context.value(field)?.ok_or(SignatureProblem::Missing)?;
             self.with_key(&key)?.verify(request, now_ms, documents)?;
+
             // An attacker can also sign with a self-chosen key. Once a secret is configured, it must match too.
-            if self
+            let has_secret = self
                 .keyed_schemes
                 .iter()
-                .any(|keyed| !keyed.keys.is_empty())
-            {
+                .any(|keyed| !keyed.keys.is_empty());
+            if has_secret {
                 self.verify(request, now_ms, documents)?;
             }
         }
-        if !handshake
+
+        let meets_requirements = handshake
             .require
             .iter()
-            .all(|condition| context.holds(condition))
-        {
+            .all(|condition| context.holds(condition));
+        if !meets_requirements {
             return Ok(Reply {
                 status: handshake.refuse,
                 headers: HeaderMap::new(),
@@ -263,6 +275,7 @@ impl Verifier {
                 show: None,
             });
         }
+
         let mut reply = self.build_reply(&handshake.reply, &context)?;
         let text = |field: &RequestField| -> Option<String> {
             String::from_utf8(context.value(field).ok()??.into_owned()).ok()
@@ -309,6 +322,7 @@ impl Verifier {
                 headers.insert(name, value);
             }
         }
+
         let (body, default_type) = match &reply.json {
             Some(members) => (self.reply_json(members, context)?, Some("application/json")),
             None => {
@@ -323,10 +337,12 @@ impl Verifier {
                 )
             }
         };
+
         let content_type = reply.content_type.as_deref().or(default_type);
         if let Some(Ok(value)) = content_type.map(HeaderValue::from_str) {
             headers.insert(http::header::CONTENT_TYPE, value);
         }
+
         Ok(Reply {
             status: reply.status,
             headers,
@@ -351,6 +367,7 @@ impl Verifier {
         Ok(Json::Object(members?).to_string().into_bytes())
     }
 
+    /// Returns the bytes of one part of a reply. A [`Part::Mac`] is signed with the last key of the first scheme.
     fn reply_piece(
         &self,
         part: &Part,
@@ -365,6 +382,7 @@ impl Verifier {
             let piece = context.pieces(std::slice::from_ref(part), inputs)?.pop();
             return Ok(piece.unwrap_or_default());
         };
+
         let text = context.pieces(std::slice::from_ref(&**inner), inputs)?;
         let keyed = self
             .keyed_schemes

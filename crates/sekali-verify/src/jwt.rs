@@ -33,6 +33,7 @@ pub(crate) struct JwtHeader {
 }
 
 impl Jwt {
+    /// Splits a compact token into its three parts and decodes them.
     pub(crate) fn split(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let (signed, signature) = text.rsplit_once('.')?;
@@ -55,7 +56,7 @@ impl Jwt {
         })
     }
 
-    /// Returns the certificates in its header, each in base64.
+    /// Returns the certificate chain in the token's header (`x5c`), each certificate in base64.
     pub(crate) fn certificates(&self) -> Option<Vec<String>> {
         let header = Json::parse(&self.header).ok()?;
         let Json::Array(all) = find(&header, "x5c")? else {
@@ -92,6 +93,7 @@ impl Jwt {
                     .is_ok()
             }
             ("ES256", "EC") if member(key, "crv") == Some("P-256") => {
+                // An uncompressed point is the byte 4, followed by both coordinates.
                 self.verify_with_point(&[vec![4], part("x")?, part("y")?].concat())
             }
             _ => false,
@@ -127,22 +129,26 @@ pub(crate) fn check_claims(
     body: &[u8],
 ) -> Result<(), SignatureProblem> {
     let wrong = SignatureProblem::WrongSignature;
+
     let issuer = member(claims, "iss");
     if !rules.issuers.is_empty() && !rules.issuers.iter().any(|wanted| issuer == Some(wanted)) {
         return Err(wrong);
     }
+
     if let Some(audience) = &rules.audience {
         let wanted = settings.expand(audience).ok_or(wrong)?;
         if !has_audience(claims, &wanted) {
             return Err(wrong);
         }
     }
+
     for (name, text) in &rules.claims {
         let wanted = settings.expand(text).ok_or(wrong)?;
         if member(claims, name) != Some(&wanted) {
             return Err(wrong);
         }
     }
+
     if let Some(name) = &rules.body_hash {
         let hash = hex::encode(Sha256::digest(body));
         let given = member(claims, name).ok_or(wrong)?;

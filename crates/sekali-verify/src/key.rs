@@ -29,8 +29,11 @@ pub(crate) enum VerifyingKey {
     HmacSha256(ring::hmac::Key),
     HmacSha384(Hmac<Sha384>),
     HmacSha512(Hmac<Sha512>),
+    /// The secret itself, for a plain hash, a token or a JWT with HS256.
     Plain(Bytes),
+    /// The bits of a public key.
     Public(Vec<u8>),
+    /// A JSON Web Key Set.
     Jwks(Bytes),
 }
 
@@ -46,6 +49,7 @@ impl VerifyingKey {
             },
             None => text,
         };
+
         let bytes = match scheme.key {
             KeyForm::Text => text.to_vec(),
             KeyForm::Hex | KeyForm::PublicHex => hex::decode(text).ok()?,
@@ -63,6 +67,7 @@ impl VerifyingKey {
         if bytes.is_empty() {
             return None;
         }
+
         Some(match scheme.algorithm {
             Algorithm::HmacMd5 => Self::HmacMd5(keyed(&bytes)),
             Algorithm::HmacSha1 => Self::HmacSha1(keyed(&bytes)),
@@ -135,6 +140,7 @@ impl VerifyingKey {
                 .iter()
                 .any(|signature| key.verify(&text, signature).is_ok());
         }
+
         let Some(expected) = self.sign(algorithm, text) else {
             return false;
         };
@@ -223,9 +229,11 @@ fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
         }
         _ => return None,
     };
-    (*first == tag)
-        .then(|| rest.split_at_checked(len))
-        .flatten()
+
+    if *first != tag {
+        return None;
+    }
+    rest.split_at_checked(len)
 }
 
 #[cfg(test)]

@@ -131,7 +131,7 @@ impl<'de> Deserialize<'de> for EventIds {
     expecting = "a field (\"/a/b\", \"header:Name\"), a list of them, or { previous = \"/a\", current = \"/b\" }"
 )]
 pub enum Sequence {
-    /// A value that rises from event to event.
+    /// A value that increases from event to event.
     Rises(ValueSources),
     /// Events include their previous values. An event follows the one whose current values match them.
     Follows(Change),

@@ -30,8 +30,8 @@ const QUERY_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC
 pub(crate) struct MessageSignature {
     pub(crate) base: Bytes,
     pub(crate) signature: Vec<u8>,
-    pub(crate) created_s: Option<i64>,
-    pub(crate) expires_s: Option<i64>,
+    pub(crate) created_secs: Option<i64>,
+    pub(crate) expires_secs: Option<i64>,
     /// Whether the signature covers `Content-Digest`.
     pub(crate) has_digest: bool,
 }
@@ -48,7 +48,10 @@ pub(crate) fn signatures(
     if inputs.len() > MAX_SIGNATURES {
         return Err(SignatureProblem::TooMany);
     }
-    let (mut found, mut problem) = (Vec::new(), SignatureProblem::Malformed);
+
+    // A signature that does not meet the rules is skipped. If none is left, the last problem is reported.
+    let mut found = Vec::new();
+    let mut problem = SignatureProblem::Malformed;
     for (label, input) in &inputs {
         let (ListEntry::InnerList(input), Some(ListEntry::Item(signature))) =
             (input, signatures.get(label))
@@ -58,18 +61,20 @@ pub(crate) fn signatures(
         let BareItem::ByteSequence(signature) = &signature.bare_item else {
             continue;
         };
+
         let checked = check(input, rules, algorithm, settings);
         match checked.and_then(|()| base(request, input)) {
             Ok(base) => found.push(MessageSignature {
                 base,
                 signature: signature.clone(),
-                created_s: number(input, "created"),
-                expires_s: number(input, "expires"),
+                created_secs: number(input, "created"),
+                expires_secs: number(input, "expires"),
                 has_digest: covers(input, "content-digest"),
             }),
             Err(other) => problem = other,
         }
     }
+
     if found.is_empty() {
         Err(problem)
     } else {
@@ -94,16 +99,24 @@ fn check(
     {
         return Err(SignatureProblem::Malformed);
     }
-    let is = |name: &str, wanted: &str| text(input, name) == Some(wanted);
-    let key_id = rules.key_id.as_deref().map(|text| settings.expand(text));
-    if let Some(wanted) = key_id
-        && !wanted.is_some_and(|wanted| is("keyid", &wanted))
-    {
-        return Err(SignatureProblem::UntrustedKey);
+
+    let has_text = |name: &str, wanted: &str| text(input, name) == Some(wanted);
+    if let Some(template) = &rules.key_id {
+        let has_key_id = settings
+            .expand(template)
+            .is_some_and(|key_id| has_text("keyid", &key_id));
+        if !has_key_id {
+            return Err(SignatureProblem::UntrustedKey);
+        }
     }
-    if rules.tag.as_deref().is_some_and(|tag| !is("tag", tag)) {
+    if rules
+        .tag
+        .as_deref()
+        .is_some_and(|tag| !has_text("tag", tag))
+    {
         return Err(SignatureProblem::Malformed);
     }
+
     match text(input, "alg") {
         Some(name) if name != registered_name(algorithm) => Err(SignatureProblem::UntrustedKey),
         _ => Ok(()),
@@ -137,12 +150,14 @@ pub(crate) fn base(request: &Request<'_>, input: &InnerList) -> Result<Bytes, Si
             text.push_str(piece);
         }
     }
+
     let parameters = vec![ListEntry::InnerList(input.clone())].serialize();
     text.push_str("\"@signature-params\": ");
     text.push_str(&parameters.ok_or(malformed)?);
     Ok(text.into())
 }
 
+/// Returns the value of one signed component: a part of the request line or the URL, or a header.
 fn component(request: &Request<'_>, item: &Item) -> Result<String, SignatureProblem> {
     let malformed = SignatureProblem::Malformed;
     let BareItem::String(name) = &item.bare_item else {
@@ -154,6 +169,7 @@ fn component(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
     if !item.params.is_empty() {
         return Err(malformed);
     }
+
     let (front, target) = split_authority(request.url);
     let (scheme, authority) = front.split_once("://").unwrap_or(("https", front));
     Ok(match name.as_str() {
@@ -196,11 +212,13 @@ fn host(scheme: &str, authority: &str) -> String {
     host.to_ascii_lowercase()
 }
 
+/// Returns the value of a `@query-param` component, whose only parameter must be `name`.
 fn parameter(request: &Request<'_>, item: &Item) -> Result<String, SignatureProblem> {
     let malformed = SignatureProblem::Malformed;
     let (Some(BareItem::String(name)), 1) = (item.params.get("name"), item.params.len()) else {
         return Err(malformed);
     };
+
     let encode = |text: &str| utf8_percent_encode(text, QUERY_ENCODE_SET).to_string();
     let pairs = form_urlencoded::parse(request.query().as_bytes())
         .map(|(name, value)| (encode(&name).into(), encode(&value).into()))
@@ -211,7 +229,8 @@ fn parameter(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
         .ok_or(SignatureProblem::Missing)
 }
 
-/// Returns whether `Content-Digest` matches the body (RFC 9530).
+/// Returns whether `Content-Digest` matches the body (RFC 9530). It must have a digest with a supported algorithm, and all
+/// such digests must match.
 pub(crate) fn digest_matches(request: &Request<'_>) -> Result<bool, SignatureProblem> {
     let digests = dictionary(request.headers, "content-digest")?;
     let mut is_known = false;

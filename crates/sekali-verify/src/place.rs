@@ -103,8 +103,8 @@ pub struct OneOrMany(pub Vec<String>);
 
 impl<'de> Deserialize<'de> for OneOrMany {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct PlaceVisitor;
-        impl<'de> de::Visitor<'de> for PlaceVisitor {
+        struct OneOrManyVisitor;
+        impl<'de> de::Visitor<'de> for OneOrManyVisitor {
             type Value = OneOrMany;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string or a list of strings")
@@ -120,7 +120,7 @@ impl<'de> Deserialize<'de> for OneOrMany {
                 Ok(OneOrMany(texts))
             }
         }
-        deserializer.deserialize_any(PlaceVisitor)
+        deserializer.deserialize_any(OneOrManyVisitor)
     }
 }
 

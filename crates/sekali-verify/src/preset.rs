@@ -337,7 +337,10 @@ pub fn signs_places(schemes: &[Scheme], sources: &[ValueSource]) -> bool {
     schemes.iter().all(|scheme| signs_in_order(scheme, sources))
 }
 
-/// A fallback is read only if the earlier values are missing. A signed header is never missing, so it ends the search.
+/// Returns whether one scheme signs every value source that may be read.
+///
+/// A fallback is read only if the earlier values are missing. A signed header is never missing, so it ends the search. A header
+/// that the scheme requires to be absent is never read, so it is skipped.
 fn signs_in_order(scheme: &Scheme, sources: &[ValueSource]) -> bool {
     for (index, source) in sources.iter().enumerate() {
         let leaves = ValueSources(vec![source.clone()]);
@@ -348,6 +351,7 @@ fn signs_in_order(scheme: &Scheme, sources: &[ValueSource]) -> bool {
             }
             leaf => scheme.signs_place(leaf),
         };
+
         match source {
             ValueSource::Header(name) if scheme.needs_absent(name) => {}
             ValueSource::Header(name) if scheme.signs_header(name) => return true,

@@ -71,7 +71,9 @@ impl<'a> Request<'a> {
                 .is_some_and(|kind| kind == "application/x-www-form-urlencoded")
         };
         let first = self.body.trim_ascii_start().first();
-        !matches!(first, Some(b'{' | b'[' | b'"' | b'<'))
+        let looks_like_document = matches!(first, Some(b'{' | b'[' | b'"' | b'<'));
+
+        !looks_like_document
             && (has_form_type() || *self.method == Method::GET)
             && self.body.iter().filter(|byte| **byte == b'&').count() < MAX_FIELDS
     }

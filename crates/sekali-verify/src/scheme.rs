@@ -33,7 +33,9 @@ use declaration::SchemeDeclaration;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "SchemeDeclaration")]
 pub struct Scheme {
+    /// The conditions that a request must meet for this scheme to be tried.
     pub(crate) when: Vec<Condition>,
+    /// The parts of the signed text, in order.
     pub(crate) signed: Arc<[Part]>,
     pub(crate) algorithm: Algorithm,
     pub(crate) key: KeyForm,
@@ -41,8 +43,11 @@ pub struct Scheme {
     pub(crate) key_prefix_needed: bool,
     pub(crate) signature: Signature,
     pub(crate) time: Option<Time>,
+    /// Whether the URL is tried both with and without its port.
     pub(crate) url_ports: bool,
+    /// The field that must have the SHA-256 of the body, in hex.
     pub(crate) body_hash: Option<RequestField>,
+    /// The elements of a batch, if each has its own signature.
     pub(crate) each: Option<Pattern>,
     pub(crate) jwt: Option<JwtRules>,
     pub(crate) keys: Option<OutsideKeys>,
@@ -60,9 +65,11 @@ impl Scheme {
     pub fn coverage(&self) -> Coverage {
         if let Some(rules) = &self.message {
             return rules.coverage();
-        } else if self.chain.is_some() {
+        }
+        if self.chain.is_some() {
             return Coverage::Fields;
         }
+
         let covers = |part: &Part| match part {
             Part::Body
             | Part::FormSorted
@@ -85,6 +92,7 @@ impl Scheme {
             | Part::QueryLowercase(_) => Coverage::Url,
             _ => Coverage::Nothing,
         };
+
         let hashes_body = self.body_hash.is_some()
             || self.jwt.as_ref().is_some_and(|jwt| jwt.body_hash.is_some());
         if hashes_body {
@@ -155,12 +163,11 @@ impl Scheme {
         let has_url = self.signed.iter().any(is_url)
             || self.message.as_ref().is_some_and(MessageRules::covers_url);
         let is_field = |pointer: &Pointer| {
-            let (needed, optional) = (
-                Part::Json(pointer.clone()),
-                Part::JsonOrEmpty(pointer.clone()),
-            );
+            let needed = Part::Json(pointer.clone());
+            let optional = Part::JsonOrEmpty(pointer.clone());
             self.signed.contains(&needed) || self.signed.contains(&optional)
         };
+
         match source {
             ValueSource::Header(name) | ValueSource::DecodedHeader(name) => self.signs_header(name),
             ValueSource::Query(_) => has_url,
@@ -174,8 +181,9 @@ impl Scheme {
             ValueSource::Body(path) => {
                 let is_line = |pointer: &Pointer| {
                     let name = pointer.tokens().first();
-                    self.signed.iter().any(|part| {
-                        matches!((part, name), (Part::Lines(keys), Some(name)) if keys.contains(name))
+                    self.signed.iter().any(|part| match (part, name) {
+                        (Part::Lines(keys), Some(name)) => keys.contains(name),
+                        _ => false,
                     })
                 };
                 self.covers_whole_body()
@@ -361,8 +369,11 @@ pub(crate) enum Predicate {
     Present,
     Absent,
     OneOf(Vec<String>),
+    /// The value equals the setting of this name.
     Setting(String),
+    /// The value is one of the words in the setting of this name, or one of those words is `*`.
     InSetting(String),
+    /// The value consists of hex digits, and its length is within these inclusive limits.
     Hex(usize, usize),
     NotHex(usize, usize),
 }

@@ -91,6 +91,7 @@ impl Verifier {
         if keyed_schemes.peek().is_none() {
             return Err(CannotSign::NotOurKey);
         }
+
         for keyed in keyed_schemes {
             let Some(signed) = self.sign_with(keyed, request.clone(), at_ms) else {
                 continue;
@@ -107,8 +108,11 @@ impl Verifier {
         self.prove(&signed.request(), at_ms, &NoDocuments).is_ok()
     }
 
+    /// Signs a request with one scheme. Returns `None` if the request cannot be given the form that the scheme needs.
     fn sign_with(&self, keyed: &KeyedScheme, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
         let scheme = &keyed.scheme;
+
+        // This id fills the signed fields that the request lacks. It comes from the body, so the same body gets the same id.
         let id = format!(
             "id_{}",
             hex::encode(&digest(&SHA256, &request.body).as_ref()[..12])
@@ -116,6 +120,7 @@ impl Verifier {
         if let Some(rules) = &scheme.message {
             return message::sign(keyed, rules, &self.settings, request, &id, at_ms);
         }
+
         let time = scheme
             .time
             .as_ref()
@@ -126,6 +131,7 @@ impl Verifier {
             settings: &self.settings,
         };
         draft.complete(&id, time.as_deref())?;
+
         let texts = match (&scheme.each, &scheme.jwt) {
             (_, Some(rules)) => {
                 let secret = keyed.keys.last()?.1.plain()?;
@@ -155,10 +161,12 @@ impl Verifier {
             }
             (None, None) => vec![self.signature(keyed, &draft.request, None, time.as_deref())?],
         };
+
         draft.insert_signatures(&keyed.label, &texts, time.as_deref())?;
         Some(draft.request)
     }
 
+    /// Computes the encoded signature of a request, or of one element of its batch, with the scheme's last key.
     fn signature(
         &self,
         keyed: &KeyedScheme,
@@ -173,6 +181,7 @@ impl Verifier {
             element,
             settings: &self.settings,
         };
+
         let inputs = SigningInputs {
             timestamp: time.unwrap_or_default().as_bytes(),
             url: &request.url,

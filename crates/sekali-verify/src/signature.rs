@@ -16,7 +16,11 @@ const MAX_ENTRIES: usize = 16;
 /// DocuSign numbers its headers up to 100, one for each active key.
 const MAX_NUMBERED: usize = 100;
 
-/// Collects the well-formed signatures of one request.
+/// Collects the well-formed signatures of one request. `label` is the scheme's label, with its settings filled in.
+///
+/// Entries with another label or a wrong encoding are skipped, so one usable entry is enough.
+///
+/// Example: with the label `v1=`, the header `t=1767225600,v1=…,v1=…,v0=…` yields two signatures.
 pub(crate) fn find(
     context: &VerificationContext<'_, '_>,
     signature: &Signature,
@@ -27,35 +31,58 @@ pub(crate) fn find(
         RequestField::Numbered(_) => MAX_NUMBERED,
         _ => MAX_ENTRIES,
     };
-    let mut found = Vec::with_capacity(1);
-    let (mut seen, mut is_missing, mut has_other_key) = (0, true, false);
+
+    let mut signatures = Vec::with_capacity(1);
+    let mut entry_count = 0;
+    let mut has_value = false;
+    let mut has_other_key = false;
     for value in context.values(&signature.spot)? {
         // A blank value counts as missing.
-        is_missing &= value.trim_ascii().is_empty();
+        if !value.trim_ascii().is_empty() {
+            has_value = true;
+        }
+
         for entry in entries(&signature.entries, &value) {
-            seen += 1;
-            if seen > limit {
+            entry_count += 1;
+            if entry_count > limit {
                 return Err(SignatureProblem::TooMany);
             }
-            has_other_key |= names_another_key(&signature.entries.label, entry);
-            let text = strip_label(entry, label, signature.entries.label_optional);
-            found.extend(text.and_then(|text| decode(signature.encoding, algorithm, text)));
+            if names_another_key(&signature.entries.label, entry) {
+                has_other_key = true;
+            }
+            if let Some(text) = strip_label(entry, label, signature.entries.label_optional)
+                && let Some(decoded) = decode(signature.encoding, algorithm, text)
+            {
+                signatures.push(decoded);
+            }
         }
     }
-    match found.len() {
-        _ if is_missing => Err(SignatureProblem::Missing),
-        0 if has_other_key => Err(SignatureProblem::UntrustedKey),
-        0 => Err(SignatureProblem::Malformed),
-        _ => Ok(found),
+
+    if !has_value {
+        return Err(SignatureProblem::Missing);
     }
+    if signatures.is_empty() {
+        return Err(if has_other_key {
+            SignatureProblem::UntrustedKey
+        } else {
+            SignatureProblem::Malformed
+        });
+    }
+    Ok(signatures)
 }
 
 /// Returns whether an entry has the label's format, whatever value replaces the label's `{setting}` placeholder.
-fn names_another_key(label: &str, entry: &[u8]) -> bool {
-    let Some((_, end)) = label.rsplit_once('}') else {
+///
+/// Example: the label is `{public_key}|`. An entry with a `|` names some key. If no entry has the configured one, the sender has
+/// used another key, which is a more useful error than a malformed signature.
+fn names_another_key(label_template: &str, entry: &[u8]) -> bool {
+    let Some((_, suffix)) = label_template.rsplit_once('}') else {
         return false;
     };
-    !end.is_empty() && entry.windows(end.len()).any(|part| part == end.as_bytes())
+    !suffix.is_empty()
+        && entry
+            .windows(suffix.len())
+            .any(|part| part == suffix.as_bytes())
 }
 
 /// Returns the value of the entries with the label, such as the `1` in `t=1,v1=…`, if they all agree. Persona repeats
@@ -64,12 +91,13 @@ pub(crate) fn labelled<'v>(format: &Entries, value: &'v [u8]) -> Option<&'v [u8]
     let mut texts =
         entries(format, value).filter_map(|entry| strip_label(entry, &format.label, false));
     let first = texts.next()?;
-    let is_one = format.label.is_empty() || texts.all(|text| text == first);
-    is_one.then_some(first)
+    let is_unambiguous = format.label.is_empty() || texts.all(|text| text == first);
+    if is_unambiguous { Some(first) } else { None }
 }
 
-fn entries<'v>(entries: &Entries, value: &'v [u8]) -> impl Iterator<Item = &'v [u8]> {
-    let is_separator = move |byte: &u8| entries.separator.as_bytes().contains(byte);
+/// Splits a field's value into its entries, trimmed and without the empty ones.
+fn entries<'v>(format: &Entries, value: &'v [u8]) -> impl Iterator<Item = &'v [u8]> {
+    let is_separator = move |byte: &u8| format.separator.as_bytes().contains(byte);
     value
         .split(is_separator)
         .map(<[u8]>::trim_ascii)
@@ -79,19 +107,20 @@ fn entries<'v>(entries: &Entries, value: &'v [u8]) -> impl Iterator<Item = &'v [
 /// Strips the label from an entry. Returns `None` if the entry lacks a required label.
 fn strip_label<'v>(entry: &'v [u8], label: &str, is_optional: bool) -> Option<&'v [u8]> {
     let label = label.as_bytes();
-    let Some((front, text)) = entry.split_at_checked(label.len()) else {
-        return is_optional.then_some(entry);
-    };
-    // HTTP authentication scheme names are case-insensitive (RFC 9110 §11.1).
-    let is_labelled = match label.last() {
-        Some(b' ') => front.eq_ignore_ascii_case(label),
-        _ => front == label,
-    };
-    if is_labelled {
-        Some(text)
-    } else {
-        is_optional.then_some(entry)
+    if let Some((prefix, text)) = entry.split_at_checked(label.len()) {
+        // A label that ends in a space, such as `Bearer `, is the name of an HTTP authentication scheme. Those are
+        // case-insensitive (RFC 9110 §11.1).
+        let has_label = if label.last() == Some(&b' ') {
+            prefix.eq_ignore_ascii_case(label)
+        } else {
+            prefix == label
+        };
+        if has_label {
+            return Some(text);
+        }
     }
+
+    if is_optional { Some(entry) } else { None }
 }
 
 /// Decodes a signature. Returns `None` if its encoding or length is wrong.
@@ -102,13 +131,15 @@ fn decode(encoding: Encoding, algorithm: Algorithm, text: &[u8]) -> Option<Vec<u
         Encoding::Base64url => BASE64_URL_SAFE_NO_PAD.decode(text).ok()?,
         Encoding::Text => text.to_vec(),
     };
-    let has_length = match algorithm.signature_bytes() {
+
+    let has_valid_length = match algorithm.signature_bytes() {
         Some(len) => bytes.len() == len,
         None => !bytes.is_empty(),
     };
-    has_length.then_some(bytes)
+    if has_valid_length { Some(bytes) } else { None }
 }
 
+/// Encodes a signature as its sender writes it.
 pub(crate) fn encode(encoding: Encoding, bytes: &[u8]) -> Vec<u8> {
     match encoding {
         Encoding::Hex => hex::encode(bytes).into_bytes(),

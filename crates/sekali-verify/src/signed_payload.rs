@@ -13,9 +13,10 @@ pub struct SignedPayload {
 }
 
 impl SignedPayload {
-    /// Returns the token's claims as JSON, with the claims of each nested token in its place.
+    /// Returns the token's claims as JSON, in which each nested token is replaced by its claims.
     ///
-    /// `check` sees each token before its claims are used. If it fails, or a token cannot be read, so does this.
+    /// `check` is called for each token before its claims are used, and its error is passed on. If a token cannot be read, the error
+    /// comes from `malformed`.
     pub(crate) fn decode<E>(
         &self,
         body: &[u8],
@@ -29,14 +30,17 @@ impl SignedPayload {
                 .ok_or_else(&malformed)?;
             check(&token).map(|()| token)
         };
+
         let body = Json::parse(body).map_err(|_| malformed())?;
-        let token = open(
-            body.get(&self.token)
-                .ok()
-                .flatten()
-                .ok_or_else(&malformed)?,
-        )?;
+        let token_text = body
+            .get(&self.token)
+            .ok()
+            .flatten()
+            .ok_or_else(&malformed)?;
+        let token = open(token_text)?;
         let mut claims = token.claims().ok_or_else(&malformed)?;
+
+        // Claims borrow from their token, so all nested tokens are opened before any is replaced.
         let mut nested = Vec::new();
         for pointer in &self.nested {
             if let Some(json) = claims
@@ -47,12 +51,13 @@ impl SignedPayload {
                 nested.push((pointer, open(json)?));
             }
         }
+
         for (pointer, token) in &nested {
-            let place = pointer
+            let slot = pointer
                 .tokens()
                 .iter()
                 .try_fold(&mut claims, |json, name| member(json, name));
-            *place.ok_or_else(&malformed)? = token.claims().ok_or_else(&malformed)?;
+            *slot.ok_or_else(&malformed)? = token.claims().ok_or_else(&malformed)?;
         }
         Ok(claims.to_string())
     }
@@ -73,7 +78,7 @@ impl Scheme {
 }
 
 impl Opening<'_> {
-    /// Takes the claims of the body's token as the document. A body without a token is its own document, as in a scenario.
+    /// Uses the claims of the body's token as the document. If the body has no token, as in a test scenario, it stays the document.
     #[doc(hidden)]
     #[must_use]
     pub fn with_claims(mut self, payload: &SignedPayload) -> Self {

@@ -20,12 +20,15 @@ impl FromStr for Span {
 
     fn from_str(text: &str) -> std::result::Result<Self, String> {
         let problem = || format!("{text} is not a duration; write 300s, 5m, 24h or 90d");
-        let (mut span, mut rest) = (Duration::ZERO, text.trim());
+
+        let mut span = Duration::ZERO;
+        let mut rest = text.trim();
         while !rest.is_empty() {
             let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
             let (number, unit) = rest.split_at(digits);
             let letters = unit.bytes().take_while(u8::is_ascii_alphabetic).count();
             let (unit, more) = unit.split_at(letters);
+
             let unit_ms: u64 = match unit {
                 "ms" => 1,
                 "s" => 1000,
@@ -34,6 +37,7 @@ impl FromStr for Span {
                 "d" => 86_400_000,
                 _ => return Err(problem()),
             };
+
             let number: u64 = number.parse().map_err(|_| problem())?;
             let part = number.checked_mul(unit_ms).map(Duration::from_millis);
             span = part
@@ -41,6 +45,7 @@ impl FromStr for Span {
                 .ok_or_else(problem)?;
             rest = more.trim_start();
         }
+
         if text.trim().is_empty() {
             Err(problem())
         } else {

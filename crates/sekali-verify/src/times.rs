@@ -46,7 +46,10 @@ fn parse_number(text: &str, unit: NumberUnit) -> Option<i128> {
     if whole.is_empty() || whole.len() > 18 || !is_decimal(whole) || !is_decimal(fraction) {
         return None;
     }
+
     let number: i128 = whole.parse().ok()?;
+
+    // The number of fraction digits that make a nanosecond. Finer fractions are refused, not rounded.
     let digits = match unit {
         NumberUnit::None => return None,
         NumberUnit::Seconds => 9,
@@ -57,6 +60,7 @@ fn parse_number(text: &str, unit: NumberUnit) -> Option<i128> {
     if cut.bytes().any(|digit| digit != b'0') {
         return None;
     }
+
     let fraction: i128 = format!("{kept:0<digits$}").parse().ok()?;
     let scale = 10_i128.pow(u32::try_from(digits).ok()?);
     Some(number * scale + fraction)
@@ -73,7 +77,11 @@ pub fn parse_time(text: &str) -> Option<i64> {
             offset.as_bytes(),
             [b'Z' | b'z'] | [b'+' | b'-', _, _, b':', _, _]
         );
-    parse_any(text, NumberUnit::None, None).filter(|_| is_rfc_3339)
+    if !is_rfc_3339 {
+        return None;
+    }
+
+    parse_any(text, NumberUnit::None, None)
 }
 
 /// Splits `.123Z` into `.123` and `Z`, cutting zeros after the ninth digit.

@@ -15,7 +15,7 @@ use crate::times::parse_time;
 /// 18 digits fit in 64 bits. A longer number is not a plausible time in any supported unit.
 const MAX_DIGITS: usize = 18;
 
-/// A time further from now than this is more likely a wrong unit than a late delivery.
+/// One year. If a time is further from now than this, a wrong unit is more likely than a late delivery.
 const PLAUSIBLE_MS: i128 = 366 * 24 * 60 * 60 * 1000;
 
 /// How far a signed time may be from the current time. Both limits are inclusive.
@@ -61,38 +61,61 @@ impl fmt::Display for StaleReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SignedTime {
     pub(crate) signed_at_ms: i64,
+    /// The signature's age. It is negative if the signed time is in the future.
     pub(crate) drift_ms: i64,
     /// `None` if the time is within the window.
     pub(crate) stale: Option<StaleReason>,
 }
 
 /// Parses a timestamp and checks it against the window.
+///
+/// The window limits how long a captured request can be replayed. A time outside of it is not an error here, because the caller
+/// may still answer such a request as a duplicate of a known event.
+///
+/// Example: the window is five minutes, and it is 12:00:00. A request signed at 11:55:00 is fresh, and one signed at 11:54:59 is
+/// [`StaleReason::Expired`].
 pub(crate) fn read(
     text: &[u8],
     unit: TimeUnit,
     window: Window,
     now_ms: i64,
 ) -> Result<SignedTime, TimestampProblem> {
-    let now = i128::from(now_ms);
     // With 128 bits, neither the unit conversion nor the subtraction can overflow.
-    let (signed_at, number) = match unit {
-        TimeUnit::UnixSeconds => parse_digits(text).map(|number| (number * 1000, Some(number)))?,
-        TimeUnit::UnixMillis => parse_digits(text).map(|number| (number, Some(number)))?,
-        TimeUnit::Rfc3339 => (parse_rfc3339(text)?, None),
+    let wide_now_ms = i128::from(now_ms);
+    let (signed_at_ms, number) = match unit {
+        TimeUnit::UnixSeconds => {
+            let seconds = parse_digits(text)?;
+            (seconds * 1000, Some(seconds))
+        }
+        TimeUnit::UnixMillis => {
+            let millis = parse_digits(text)?;
+            (millis, Some(millis))
+        }
+        TimeUnit::Rfc3339 => (parse_rfc3339_ms(text)?, None),
     };
-    let drift = now - signed_at;
-    let stale = if drift > i128::from(window.past_ms) {
+
+    let age_ms = wide_now_ms - signed_at_ms;
+    let stale = if age_ms > i128::from(window.past_ms) {
         Some(StaleReason::Expired)
-    } else if -drift > i128::from(window.future_ms) {
+    } else if -age_ms > i128::from(window.future_ms) {
         Some(StaleReason::InFuture)
     } else {
         None
     };
-    let seems_other = |number| fits_another_unit(number, now);
-    if stale.is_some() && drift.abs() > PLAUSIBLE_MS && number.is_some_and(seems_other) {
+
+    // A wrong unit needs another remedy than a wrong clock, so it has its own error.
+    //
+    // Example: the scheme expects seconds, and the sender writes 1767225600000. In seconds that is thousands of years
+    // ahead, but in milliseconds it is the start of 2026.
+    let is_implausible = stale.is_some() && age_ms.abs() > PLAUSIBLE_MS;
+    if is_implausible
+        && let Some(number) = number
+        && is_plausible_in_any_unit(number, wide_now_ms)
+    {
         return Err(TimestampProblem::Unit);
     }
-    let signed_at_ms = i64::try_from(signed_at).map_err(|_| TimestampProblem::OutOfRange)?;
+
+    let signed_at_ms = i64::try_from(signed_at_ms).map_err(|_| TimestampProblem::OutOfRange)?;
     Ok(SignedTime {
         signed_at_ms,
         drift_ms: now_ms.saturating_sub(signed_at_ms),
@@ -104,15 +127,16 @@ pub(crate) fn read(
 pub(crate) fn is_readable(text: &[u8], unit: TimeUnit) -> bool {
     match unit {
         TimeUnit::UnixSeconds | TimeUnit::UnixMillis => parse_digits(text).is_ok(),
-        TimeUnit::Rfc3339 => parse_rfc3339(text).is_ok(),
+        TimeUnit::Rfc3339 => parse_rfc3339_ms(text).is_ok(),
     }
 }
 
-fn parse_rfc3339(text: &[u8]) -> Result<i128, TimestampProblem> {
-    let nanos = std::str::from_utf8(text).ok().and_then(parse_time);
-    nanos
-        .map(|nanos| i128::from(nanos.div_euclid(1_000_000)))
-        .ok_or(TimestampProblem::NotATime)
+fn parse_rfc3339_ms(text: &[u8]) -> Result<i128, TimestampProblem> {
+    let time_ns = std::str::from_utf8(text)
+        .ok()
+        .and_then(parse_time)
+        .ok_or(TimestampProblem::NotATime)?;
+    Ok(i128::from(time_ns.div_euclid(1_000_000)))
 }
 
 fn parse_digits(text: &[u8]) -> Result<i128, TimestampProblem> {
@@ -127,11 +151,13 @@ fn parse_digits(text: &[u8]) -> Result<i128, TimestampProblem> {
         .fold(0, |number, digit| number * 10 + i128::from(digit - b'0')))
 }
 
-/// Tries all units. That includes the configured one, which the caller has already found implausible.
-fn fits_another_unit(number: i128, now: i128) -> bool {
+/// Returns whether a number is near the current time in seconds, milliseconds or microseconds.
+///
+/// The configured unit is among those. That does no harm, because the caller has already found it implausible.
+fn is_plausible_in_any_unit(number: i128, now_ms: i128) -> bool {
     [number * 1000, number, number / 1000]
         .iter()
-        .any(|other| (now - other).abs() <= PLAUSIBLE_MS)
+        .any(|time_ms| (now_ms - time_ms).abs() <= PLAUSIBLE_MS)
 }
 
 /// A correctly signed body whose timestamp is outside the window. Use it only to recognize a known event.
@@ -144,7 +170,7 @@ pub struct Stale {
 }
 
 impl Stale {
-    /// The body's signature must have been verified.
+    /// Wraps a body whose signature the caller has verified.
     pub(crate) fn new(body: Bytes, signed_time: SignedTime, reason: StaleReason) -> Self {
         Self {
             body,

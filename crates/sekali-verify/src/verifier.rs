@@ -1,7 +1,7 @@
 //! Verifies deliveries with one source's schemes and secrets.
 //!
-//! Keys are prepared once. Schemes are alternatives, and those whose conditions hold are tried in order. If all fail,
-//! the rejection comes from the scheme that got furthest.
+//! Keys are derived once, when the verifier is created. A source's schemes are alternatives, and those whose conditions hold are
+//! tried in order. If all fail, the rejection comes from the scheme that got furthest.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::key::VerifyingKey;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::request::{LazyRequest, Request};
-use crate::scheme::{Coverage, KeyForm, MessageRules, Part, Scheme};
+use crate::scheme::{Coverage, KeyForm, Part, Scheme};
 use crate::secret::Secret;
 use crate::settings::Settings;
 use crate::timestamp::Window;
@@ -48,7 +48,7 @@ pub struct Verifier {
     window: Window,
 }
 
-/// Also recognises an RSA key that was pasted without its first and last line.
+/// Returns whether a secret is PEM, or an RSA key that was pasted without the first and last line of its PEM.
 fn looks_like_public_key(secret: &Secret) -> bool {
     let text = String::from_utf8_lossy(secret.bytes());
     text.contains("-----BEGIN") || (text.starts_with("MII") && text.len() > 300)
@@ -57,7 +57,9 @@ fn looks_like_public_key(secret: &Secret) -> bool {
 /// A scheme with the keys that it derives from the secrets.
 pub(crate) struct KeyedScheme {
     pub(crate) scheme: Scheme,
+    /// The prefix of a signature's entry, with the source's settings filled in.
     pub(crate) label: String,
+    /// The secrets that this scheme can use, each with its key.
     pub(crate) keys: Vec<(Secret, VerifyingKey)>,
 }
 
@@ -82,45 +84,40 @@ impl Verifier {
         if schemes.is_empty() {
             return Err(CannotVerify::NoScheme);
         }
-        // A symmetric scheme must not use another scheme's public key as its secret, or an attacker could sign.
-        let is_public = |secret: &Secret| {
-            schemes
-                .iter()
-                .any(|scheme| scheme.key == KeyForm::PublicPem)
-                && looks_like_public_key(secret)
-        };
-        let key = |scheme: &Scheme, secret: &Secret| {
-            VerifyingKey::new(scheme, secret)
-                .filter(|_| scheme.is_asymmetric() || !is_public(secret))
-        };
-        let keyed = |scheme: &Scheme| {
-            let keys = secrets
-                .iter()
-                .filter_map(|secret| Some((secret.clone(), key(scheme, secret)?)));
-            Ok(KeyedScheme {
-                label: label(scheme, &settings)?,
-                keys: keys.collect(),
+
+        let mut keyed_schemes = Vec::with_capacity(schemes.len());
+        for scheme in schemes {
+            let label = expand_label(scheme, &settings)?;
+            let mut keys = Vec::new();
+            for secret in secrets {
+                if let Some(key) = derive_key(scheme, secret, schemes) {
+                    keys.push((secret.clone(), key));
+                }
+            }
+            keyed_schemes.push(KeyedScheme {
                 scheme: scheme.clone(),
-            })
-        };
-        let mut keyed_schemes = schemes
-            .iter()
-            .map(keyed)
-            .collect::<Result<Vec<_>, CannotVerify>>()?;
+                label,
+                keys,
+            });
+        }
+
         for (index, secret) in secrets.iter().enumerate() {
-            let is_used = keyed_schemes
+            let is_usable = schemes
                 .iter()
-                .any(|keyed| key(&keyed.scheme, secret).is_some());
-            if !is_used {
+                .any(|scheme| derive_key(scheme, secret, schemes).is_some());
+            if !is_usable {
                 return Err(CannotVerify::Secret(index + 1));
             }
         }
-        // A scheme without a key can never succeed, and its rejection could hide the real reason.
+
+        // A scheme without a key can never succeed, and its rejection could hide the real reason. If no scheme has a key, all are
+        // kept, because a handshake may still bring the secret.
         let has_key =
             |keyed: &KeyedScheme| !keyed.keys.is_empty() || keyed.scheme.has_outside_keys();
         if keyed_schemes.iter().any(has_key) {
             keyed_schemes.retain(has_key);
         }
+
         Ok(Self {
             keyed_schemes: keyed_schemes.into(),
             settings,
@@ -169,22 +166,10 @@ impl Verifier {
 
     /// Returns whether verification depends on the public URL that the sender called.
     pub fn signs_url(&self) -> bool {
-        let has_audience = self.settings.get("audience").is_some();
-        let signs = |scheme: &Scheme| {
-            let is_url = |part: &Part| matches!(part, Part::Url | Part::UrlUnescaped);
-            let names = |rules: &MessageRules| {
-                ["@target-uri", "@authority", "@scheme"]
-                    .iter()
-                    .any(|component| rules.covers(component))
-            };
-            let audience = scheme.jwt.as_ref().and_then(|jwt| jwt.audience.as_deref());
-            scheme.signed.iter().any(is_url)
-                || scheme.message.as_ref().is_some_and(names)
-                || audience.is_some_and(|text| {
-                    text.contains("{url}") || text.contains("{audience}") && !has_audience
-                })
-        };
-        self.keyed_schemes.iter().any(|keyed| signs(&keyed.scheme))
+        let has_audience_setting = self.settings.get("audience").is_some();
+        self.keyed_schemes
+            .iter()
+            .any(|keyed| needs_public_url(&keyed.scheme, has_audience_setting))
     }
 
     /// Returns whether any scheme fetches its keys from a URL.
@@ -195,8 +180,49 @@ impl Verifier {
     }
 }
 
-fn label(scheme: &Scheme, settings: &Settings) -> Result<String, CannotVerify> {
-    let label = &scheme.signature.entries.label;
+/// Derives a scheme's key from a secret. Returns `None` if the scheme cannot or must not use the secret.
+///
+/// Every secret is offered to each of the source's schemes. But a symmetric scheme must not use another scheme's public key as its
+/// secret. Everyone knows that key, so an attacker could compute a valid HMAC with it.
+fn derive_key(scheme: &Scheme, secret: &Secret, all_schemes: &[Scheme]) -> Option<VerifyingKey> {
+    let key = VerifyingKey::new(scheme, secret)?;
+    if scheme.is_asymmetric() {
+        return Some(key);
+    }
+
+    let source_takes_public_keys = all_schemes
+        .iter()
+        .any(|other| other.key == KeyForm::PublicPem);
+    if source_takes_public_keys && looks_like_public_key(secret) {
+        return None;
+    }
+    Some(key)
+}
+
+/// Returns whether a scheme signs the URL's scheme or host, or compares a token's audience with the URL.
+fn needs_public_url(scheme: &Scheme, has_audience_setting: bool) -> bool {
+    let text_has_url = scheme
+        .signed
+        .iter()
+        .any(|part| matches!(part, Part::Url | Part::UrlUnescaped));
+
+    let message_has_url = scheme.message.as_ref().is_some_and(|rules| {
+        ["@target-uri", "@authority", "@scheme"]
+            .iter()
+            .any(|component| rules.covers(component))
+    });
+
+    // Without the setting `audience`, the placeholder `{audience}` means the URL too.
+    let audience = scheme.jwt.as_ref().and_then(|jwt| jwt.audience.as_deref());
+    let audience_is_url = audience.is_some_and(|template| {
+        template.contains("{url}") || (template.contains("{audience}") && !has_audience_setting)
+    });
+
+    text_has_url || message_has_url || audience_is_url
+}
+
+/// Fills the settings into a scheme's label. Fails if the label or the signed text needs a setting that is missing.
+fn expand_label(scheme: &Scheme, settings: &Settings) -> Result<String, CannotVerify> {
     for part in scheme.signed.iter() {
         if let Part::Setting(name) = part
             && settings.get(name).is_none()
@@ -204,6 +230,8 @@ fn label(scheme: &Scheme, settings: &Settings) -> Result<String, CannotVerify> {
             return Err(CannotVerify::Setting(name.clone()));
         }
     }
+
+    let label = &scheme.signature.entries.label;
     if let Some(name) = Settings::names(label).find(|name| settings.get(name).is_none()) {
         return Err(CannotVerify::Setting(name.to_owned()));
     }
@@ -223,35 +251,46 @@ impl Verify for Verifier {
             element: None,
             settings: &self.settings,
         };
+
         let mut furthest: Option<Rejection> = None;
         for keyed in self.keyed_schemes.iter() {
-            if !keyed
+            let applies = keyed
                 .scheme
                 .when
                 .iter()
-                .all(|condition| context.holds(condition))
-            {
+                .all(|condition| context.holds(condition));
+            if !applies {
                 continue;
             }
+
             let attempt = SchemeAttempt {
                 keyed,
                 window: self.window,
                 now_ms,
                 documents,
             };
-            match attempt.run(&context) {
+            let rejection = match attempt.run(&context) {
                 Ok(proof) => return Ok(proof),
-                Err(rejection) => match &furthest {
-                    Some(before) if rank(before) >= rank(&rejection) => {}
-                    _ => furthest = Some(rejection),
-                },
+                Err(rejection) => rejection,
+            };
+
+            // The scheme that got furthest is most likely the one that the sender used. Of equal ones, the first counts.
+            //
+            // Example: one scheme misses its header, and another finds a wrong signature. The wrong signature is reported.
+            let got_further = furthest
+                .as_ref()
+                .is_none_or(|earlier| progress(&rejection) > progress(earlier));
+            if got_further {
+                furthest = Some(rejection);
             }
         }
+
         // If no scheme's conditions held, the request counts as malformed.
         Err(furthest.unwrap_or(SignatureProblem::Malformed.into()))
     }
 
     fn coverage(&self) -> Coverage {
+        // A sender may use any of the schemes, so only what the weakest one covers is certain.
         self.keyed_schemes
             .iter()
             .map(|keyed| keyed.scheme.coverage())
@@ -267,7 +306,7 @@ impl Verify for Verifier {
 }
 
 /// Ranks a rejection by how far verification got.
-fn rank(rejection: &Rejection) -> u8 {
+fn progress(rejection: &Rejection) -> u8 {
     match rejection {
         Rejection::KeyNeeded(_) => 6,
         Rejection::Stale(_) | Rejection::Timestamp(_) => 5,

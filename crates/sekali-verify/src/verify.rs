@@ -32,7 +32,10 @@ pub trait Verify: Send + Sync + fmt::Debug {
     /// Returns whether the signature covers a timestamp.
     fn signs_time(&self) -> bool;
 
-    /// Verifies a request.
+    /// Verifies a request's signature and its signed time.
+    ///
+    /// A correctly signed request whose time is outside the window may be a replay, so it never becomes a [`Verified`]. It may also
+    /// be a late retry, so [`Rejection::Stale`] keeps the body, by which the caller can recognize an event that it already has.
     fn verify(
         &self,
         request: &Request<'_>,
@@ -40,24 +43,24 @@ pub trait Verify: Send + Sync + fmt::Debug {
         documents: &dyn KeyDocuments,
     ) -> Result<Verified, Rejection> {
         let proof = self.prove(request, now_ms, documents)?;
-        match proof
-            .signed_time
-            .and_then(|signed_time| Some((signed_time, signed_time.stale?)))
+
+        if let Some(signed_time) = proof.signed_time
+            && let Some(reason) = signed_time.stale
         {
-            Some((signed_time, reason)) => {
-                Err(Stale::new(request.body.clone(), signed_time, reason).into())
-            }
-            None => Ok(Verified {
-                body: request.body.clone(),
-                proof: Some(proof),
-            }),
+            return Err(Stale::new(request.body.clone(), signed_time, reason).into());
         }
+
+        Ok(Verified {
+            body: request.body.clone(),
+            proof: Some(proof),
+        })
     }
 }
 
 /// The result of a successful signature check.
 #[derive(Clone)]
 pub struct Proof {
+    /// The signed bytes, in pieces, so that the body need not be copied.
     pub(crate) signed: Vec<Bytes>,
     pub(crate) coverage: Coverage,
     pub(crate) signed_time: Option<SignedTime>,
@@ -90,6 +93,7 @@ impl Proof {
 /// A body that passed verification, or whose source is configured as unsigned.
 pub struct Verified {
     body: Bytes,
+    /// `None` if the source is unsigned.
     proof: Option<Proof>,
 }
 
@@ -126,6 +130,7 @@ impl Verified {
             Some(proof) => proof.signed.iter().for_each(|piece| digest.update(piece)),
             None => digest.update(&self.body),
         }
+
         let mut hash = [0; 32];
         hash.copy_from_slice(digest.finish().as_ref());
         hash

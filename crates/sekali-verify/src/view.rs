@@ -71,6 +71,7 @@ impl Decode {
         } else {
             Vec::new()
         };
+
         let field = self.document.as_ref().and_then(|field| {
             let text = unique_value(&form, &field.form).ok()??;
             let bytes = if field.base64 {
@@ -80,6 +81,7 @@ impl Decode {
             };
             Some((field.xml, bytes))
         });
+
         let (document, xml) = match field {
             Some((true, bytes)) => (Cow::Borrowed(&[][..]), String::from_utf8(bytes).ok()),
             Some((false, bytes)) => (Cow::Owned(bytes), None),
@@ -104,7 +106,7 @@ impl Decode {
     }
 }
 
-/// Base64 in a form may be broken into lines.
+/// Decodes base64 that may be broken into lines, as it is in some forms.
 fn decode_lines(text: &str) -> Option<Vec<u8>> {
     let joined: String = text
         .chars()
@@ -140,12 +142,17 @@ impl Opening<'_> {
 #[derive(Clone, Copy)]
 pub struct View<'v> {
     headers: &'v HeaderMap,
+    /// The request, for its URL. `None` if the delivery was stored without one.
     url: Option<Request<'v>>,
     body: &'v [u8],
     opening: &'v Opening<'v>,
+    /// The JSON values from the document's root down to the event.
     lineage: &'v [&'v Json<'v>],
+    /// The event's index in its batch.
     index: usize,
+    /// The embedded document.
     inner: Option<&'v Json<'v>>,
+    /// Whether decoded headers may be quoted strings.
     unquotes: bool,
 }
 
@@ -255,6 +262,7 @@ impl<'v> View<'v> {
         Ok(path.find(document)?.map(|(_, value)| value))
     }
 
+    /// Returns the value that is this many levels above the event.
     fn above(&self, levels: usize) -> Option<&'v Json<'v>> {
         let last = self.lineage.len().checked_sub(1 + levels)?;
         self.lineage.get(last).copied()
@@ -263,6 +271,7 @@ impl<'v> View<'v> {
     /// Returns the string or number that a value source selects, or `None` if it is missing or null.
     pub fn scalar(&self, source: &ValueSource) -> Result<Option<Scalar<'v>>, Unreadable> {
         let text = |text: Option<Cow<'v, str>>| Ok(text.map(Scalar::Text));
+
         match source {
             ValueSource::Body(_) | ValueSource::Above(..) | ValueSource::Inner(_) => {
                 match self.json_at(source)? {
@@ -278,17 +287,7 @@ impl<'v> View<'v> {
                 .key(path)
                 .map(|key| key.map(|key| Scalar::Text(key.into()))),
             ValueSource::Header(name) => text(self.header(name)?.map(Cow::Borrowed)),
-            ValueSource::DecodedHeader(name) => {
-                let decode = |value: &'v str| match self.unquotes.then(|| unquote(value)).flatten()
-                {
-                    Some(inner) => percent_decode_str(&inner)
-                        .decode_utf8()
-                        .map(|text| Cow::Owned(text.into_owned())),
-                    None => percent_decode_str(value).decode_utf8(),
-                };
-                let decoded = self.header(name)?.map(decode).transpose();
-                text(decoded.map_err(|_| Unreadable::NoScalar)?)
-            }
+            ValueSource::DecodedHeader(name) => text(self.decoded_header(name)?),
             ValueSource::Form(name) => {
                 let value =
                     unique_value(&self.opening.form, name).map_err(|_| Unreadable::Repeated)?;
@@ -385,6 +384,24 @@ impl<'v> View<'v> {
         }
     }
 
+    /// Returns a header's value, percent-decoded. If quoted strings are allowed, the quotes are removed first.
+    fn decoded_header(&self, name: &HeaderName) -> Result<Option<Cow<'v, str>>, Unreadable> {
+        let Some(value) = self.header(name)? else {
+            return Ok(None);
+        };
+
+        let decoded = if self.unquotes
+            && let Some(unquoted) = unquote(value)
+        {
+            percent_decode_str(&unquoted)
+                .decode_utf8()
+                .map(|text| Cow::Owned(text.into_owned()))
+        } else {
+            percent_decode_str(value).decode_utf8()
+        };
+        decoded.map(Some).map_err(|_| Unreadable::NoScalar)
+    }
+
     fn query(&self, name: &str) -> Result<Option<Cow<'v, str>>, Unreadable> {
         let Some(request) = self.url else {
             return Ok(None);
@@ -398,6 +415,7 @@ impl<'v> View<'v> {
         }
     }
 
+    /// Evaluates [`ValueSource::Count`]: the number of the batch's first element, plus this element's index.
     fn count(&self, levels: usize, path: &Path) -> Result<Option<Scalar<'v>>, Unreadable> {
         let Some(document) = self.above(levels) else {
             return Ok(None);

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::json::{Json, Text};
 
+/// A finding's code, its message, and the body that would confirm it.
 type BodyVariant = (&'static str, &'static str, Bytes);
 
 const TRAILING_NEWLINE: &str =
@@ -20,6 +21,7 @@ const DECODED: &str = "the JSON escapes in the body were changed: verify the raw
 /// Lists candidates for the original body, the likeliest first.
 pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
     let mut all: Vec<BodyVariant> = Vec::new();
+
     let with = |end: &[u8]| Bytes::from([body, end].concat());
     for end in [&b"\n"[..], b"\r\n"] {
         all.push(("body_line_end", TRAILING_NEWLINE, with(end)));
@@ -31,6 +33,7 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
             ));
         }
     }
+
     let text = String::from_utf8_lossy(body);
     all.push((
         "body_line_ends",
@@ -39,6 +42,7 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
     ));
     let crlf = text.replace("\r\n", "\n").replace('\n', "\r\n");
     all.push(("body_line_ends", LINE_ENDINGS, crlf.into()));
+
     match body.strip_prefix(b"\xef\xbb\xbf") {
         Some(rest) => all.push(("body_mark", BYTE_ORDER_MARK, Bytes::copy_from_slice(rest))),
         None => all.push((
@@ -47,6 +51,7 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
             [b"\xef\xbb\xbf", &body[..]].concat().into(),
         )),
     }
+
     if let Ok(json) = Json::parse(body) {
         for style in JsonStyle::ALL {
             for escapes in Escapes::ALL {
@@ -58,6 +63,7 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
             }
         }
     }
+
     all.retain(|(_, _, changed)| changed != body);
     all
 }
@@ -71,7 +77,7 @@ struct JsonStyle {
 }
 
 impl JsonStyle {
-    /// JavaScript and Go, Python, and pretty printers.
+    /// The styles of JavaScript and Go, of Python, and of pretty printers with two and with four spaces.
     const ALL: [Self; 4] = [
         Self::of(0, "", ""),
         Self::of(0, " ", " "),
@@ -181,7 +187,7 @@ impl JsonPrinter {
     fn text(&mut self, text: &Text<'_>) {
         self.out.push('"');
         for character in String::from_utf8_lossy(text.as_bytes()).chars() {
-            let is_escaped = match (self.escapes, character) {
+            let needs_unicode_escape = match (self.escapes, character) {
                 (_, '"' | '\\') => {
                     self.out.push('\\');
                     false
@@ -208,7 +214,8 @@ impl JsonPrinter {
                 (Escapes::Html, '<' | '>' | '&') => true,
                 (_, character) => character.is_ascii_control(),
             };
-            if !is_escaped {
+
+            if !needs_unicode_escape {
                 self.out.push(character);
                 continue;
             }

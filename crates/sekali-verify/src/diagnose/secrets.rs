@@ -39,6 +39,7 @@ const FORMS: [(&str, KeyForm, bool, &str); 5] = [
 ];
 
 impl DiagnosisInput<'_> {
+    /// Checks whether the signature matches if no secret had expired.
     pub(super) fn expired_secrets(&self) -> Vec<Finding> {
         let all: Vec<Secret> = self
             .suspect
@@ -56,6 +57,7 @@ impl DiagnosisInput<'_> {
         }
     }
 
+    /// Checks whether the sender derives its key from the secret in another way. Reports only the first way that works.
     pub(super) fn secret_forms(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         for (code, form, strips_prefix, sentence) in FORMS {
@@ -81,25 +83,30 @@ impl DiagnosisInput<'_> {
                 }
             }
         }
+
         found.extend(self.secret_trailing_whitespace());
         found.truncate(1);
         found
     }
 
     fn secret_trailing_whitespace(&self) -> Option<Finding> {
-        let with = |end: &str| -> Vec<Secret> {
+        let with_ending = |end: &str| -> Vec<Secret> {
             self.suspect
                 .secrets
                 .iter()
                 .map(|secret| Secret::of_any_length(&[secret.reveal(), end.as_bytes()].concat()))
                 .collect()
         };
-        let verifies = |end: &&str| self.verifies(self.suspect.schemes, &with(end), &self.request);
-        ["\n", "\r\n", " "].iter().find(|end| verifies(end)).map(|_| {
-            finding(
-                "secret_blank",
-                "the provider's copy of the secret ends with a space or newline: enter it again at the provider",
-            )
-        })
+        let verifies =
+            |end: &&str| self.verifies(self.suspect.schemes, &with_ending(end), &self.request);
+        if !["\n", "\r\n", " "].iter().any(verifies) {
+            return None;
+        }
+
+        Some(finding(
+            "secret_blank",
+            "the provider's copy of the secret ends with a space or newline: \
+             enter it again at the provider",
+        ))
     }
 }

@@ -7,18 +7,20 @@ use crate::request::Request;
 use crate::scheme::{Algorithm, Encoding, RequestField, Scheme, TimeUnit};
 
 impl DiagnosisInput<'_> {
+    /// Checks whether the signature has another encoding or algorithm than the scheme says, or lacks its label.
     pub(super) fn signature_forms(&self) -> Vec<Finding> {
-        let all = |change: &dyn Fn(&Scheme) -> Scheme| -> Vec<Scheme> {
+        let changed_schemes = |change: &dyn Fn(&Scheme) -> Scheme| -> Vec<Scheme> {
             self.suspect.schemes.iter().map(change).collect()
         };
         let verifies =
             |schemes: &[Scheme]| self.verifies(schemes, self.suspect.secrets, &self.request);
+
         for (encoding, name) in [
             (Encoding::Hex, "hexadecimal"),
             (Encoding::Base64, "base64"),
             (Encoding::Base64url, "base64url"),
         ] {
-            let schemes = all(&|scheme: &Scheme| {
+            let schemes = changed_schemes(&|scheme: &Scheme| {
                 let mut scheme = scheme.clone();
                 scheme.signature.encoding = encoding;
                 scheme
@@ -30,13 +32,14 @@ impl DiagnosisInput<'_> {
                 )];
             }
         }
+
         for (algorithm, name) in [
             (Algorithm::HmacSha1, "HMAC-SHA1"),
             (Algorithm::HmacSha256, "HMAC-SHA256"),
             (Algorithm::HmacSha384, "HMAC-SHA384"),
             (Algorithm::HmacSha512, "HMAC-SHA512"),
         ] {
-            let schemes = all(&|scheme: &Scheme| Scheme {
+            let schemes = changed_schemes(&|scheme: &Scheme| Scheme {
                 algorithm,
                 ..scheme.clone()
             });
@@ -52,7 +55,8 @@ impl DiagnosisInput<'_> {
                 )];
             }
         }
-        let schemes = all(&|scheme: &Scheme| {
+
+        let schemes = changed_schemes(&|scheme: &Scheme| {
             let mut scheme = scheme.clone();
             scheme.signature.entries.label_optional = true;
             scheme
@@ -67,6 +71,7 @@ impl DiagnosisInput<'_> {
         }
     }
 
+    /// Checks whether the sender signed the timestamp in another unit than the header has.
     pub(super) fn timestamps(&self) -> Vec<Finding> {
         let changed = |digits: &dyn Fn(&str) -> Option<String>| -> Option<HeaderMap> {
             let mut headers = self.request.headers.clone();
@@ -81,12 +86,14 @@ impl DiagnosisInput<'_> {
             }
             Some(headers)
         };
+
         let to_seconds = |text: &str| {
             text.strip_suffix("000")
                 .map(str::to_owned)
                 .or_else(|| text.get(..10).map(str::to_owned))
         };
         let to_millis = |text: &str| Some(format!("{text}000"));
+
         let verifies = |headers: Option<HeaderMap>| {
             headers.is_some_and(|headers| {
                 let request = Request {
@@ -96,6 +103,7 @@ impl DiagnosisInput<'_> {
                 self.verifies(self.suspect.schemes, self.suspect.secrets, &request)
             })
         };
+
         let is_numeric = self
             .suspect
             .schemes

@@ -2,6 +2,7 @@
 
 use crate::request::{Request, split_authority};
 
+/// A finding's code, its advice, and the URL that would confirm it.
 type UrlVariant = (&'static str, &'static str, String);
 
 const SCHEME: &str =
@@ -16,11 +17,13 @@ pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
     let url = request.url;
     let (front, target) = split_authority(url);
     let mut all: Vec<UrlVariant> = Vec::new();
+
     let swapped = match front.strip_prefix("http://") {
         Some(authority) => format!("https://{authority}"),
         None => front.replacen("https://", "http://", 1),
     };
     all.push(("url_scheme", SCHEME, format!("{swapped}{target}")));
+
     for name in ["x-forwarded-host", "host"] {
         let value = request
             .headers
@@ -30,17 +33,21 @@ pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
             all.extend(value.map(|host| ("url_host", HOST, format!("{scheme}://{host}{target}"))));
         }
     }
+
+    // A proxy that changes the port or the path may change the scheme too, so both schemes are tried.
     for front in [front, &swapped] {
-        let without = front
+        let port_colon = front
             .rfind(':')
             .filter(|colon| !front[*colon..].starts_with("://"));
-        if let Some(colon) = without {
+        if let Some(colon) = port_colon {
             all.push(("url_port", PORT, format!("{}{target}", &front[..colon])));
         } else {
             for port in [443, 80] {
                 all.push(("url_port", PORT, format!("{front}:{port}{target}")));
             }
         }
+
+        // The path with and without a trailing slash.
         let (path, query) = match target.split_once('?') {
             Some((path, query)) => (path, format!("?{query}")),
             None => (target, String::new()),
@@ -55,6 +62,7 @@ pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
             PATH,
             format!("{front}{}{query}", path.trim_end_matches('/')),
         ));
+
         let original = request
             .headers
             .get("x-original-uri")
@@ -62,6 +70,7 @@ pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
             .and_then(|value| value.to_str().ok());
         all.extend(original.map(|path| ("url_path", PATH, format!("{front}{path}"))));
     }
+
     all.retain(|(_, _, other)| other != url);
     all
 }

@@ -4,7 +4,7 @@
 
 use super::{Json, JsonError, MAX_DEPTH, MAX_VALUES, Text};
 
-/// How many members the open objects of a webhook usually have together.
+/// The initial capacity of `Parser::members`, which is enough for a usual webhook.
 const USUAL_MEMBERS: usize = 128;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -16,6 +16,7 @@ pub(super) fn document(text: &[u8]) -> Result<Json<'_>, JsonError> {
     } else {
         0
     };
+
     let mut parser = Parser {
         text,
         at,
@@ -23,6 +24,7 @@ pub(super) fn document(text: &[u8]) -> Result<Json<'_>, JsonError> {
         values: 0,
         members: Vec::with_capacity(USUAL_MEMBERS),
     };
+
     parser.skip_whitespace();
     if parser.peek().is_none() {
         return Err(JsonError::Empty);
@@ -38,10 +40,13 @@ pub(super) fn document(text: &[u8]) -> Result<Json<'_>, JsonError> {
 /// A cursor in a document.
 pub(super) struct Parser<'a> {
     pub(super) text: &'a str,
+    /// The offset of the next byte.
     pub(super) at: usize,
     depth: usize,
+    /// The number of values so far.
     values: usize,
-    /// The members of all open objects. Each object takes its own at its end, so it allocates once.
+    /// A stack with the members of all open objects. When an object ends, its members are split off. So each object allocates once,
+    /// with the right size.
     members: Vec<(Text<'a>, Json<'a>)>,
 }
 
@@ -63,7 +68,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Counts the depth, so that no document can exhaust the stack.
+    /// Parses an array or an object with `container`, and limits the depth so that no document can exhaust the stack.
     fn nested(
         &mut self,
         container: fn(&mut Self) -> Result<Json<'a>, JsonError>,
@@ -84,6 +89,7 @@ impl<'a> Parser<'a> {
         if self.eat(b'}') {
             return Ok(Json::Object(Vec::new()));
         }
+
         loop {
             if self.peek() != Some(b'"') {
                 return Err(self.syntax());
@@ -168,6 +174,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Consumes a byte if it is next. Returns whether it was.
     pub(super) fn eat(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);

@@ -43,8 +43,10 @@ impl Pointer {
         }
     }
 
-    /// Finds a value in unparsed JSON, so that it keeps its bytes. Of duplicate keys, the last one counts. An index may
-    /// have leading zeros, since released descriptions of APIs may write it so.
+    /// Finds a value in unparsed JSON, so that the value keeps its bytes.
+    ///
+    /// This is more lenient than [`Json::get`]. Of duplicate keys, the last one counts. An index may have leading zeros, because
+    /// existing API descriptions may have such pointers.
     #[doc(hidden)]
     pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
         match self.walk(document) {
@@ -191,7 +193,7 @@ fn member<'j, 'a>(
     }
 }
 
-/// RFC 6901 allows neither a sign nor leading zeros in an index.
+/// Parses an array index. RFC 6901 allows neither a sign nor leading zeros.
 fn array_index(step: &str) -> Option<usize> {
     let is_index = step.bytes().all(|byte| byte.is_ascii_digit());
     let is_shortest = step == "0" || !step.starts_with('0');

@@ -53,7 +53,9 @@ impl<'a> Parser<'a> {
         self.at += 1;
         let unit = self.code_unit(self.at).ok_or_else(|| self.syntax())?;
         self.at += 4;
+
         let mut code = unit;
+        // A high surrogate that is followed by a low one is one character.
         if (0xd800..0xdc00).contains(&unit)
             && self.rest().starts_with(b"\\u")
             && let Some(low @ 0xdc00..0xe000) = self.code_unit(self.at + 2)
@@ -80,8 +82,10 @@ fn plain_end(bytes: &[u8], mut at: usize) -> usize {
         let word = u64::from_le_bytes(*chunk);
         let quote = word ^ (ONES * b'"' as u64);
         let backslash = word ^ (ONES * b'\\' as u64);
-        // The high bit of each byte that is zero, or below 0x20. A borrow can only mark bytes
-        // above a true hit, so the lowest mark is exact.
+
+        // This tests eight bytes at once. After the XOR, a quote or a backslash is a zero byte. `(x - n) & !x` sets the high bit of each
+        // byte of `x` that is less than `n`. A borrow can set it wrongly, but only in the bytes after a true match. So the lowest mark
+        // is exact.
         let marks = (quote.wrapping_sub(ONES) & !quote)
             | (backslash.wrapping_sub(ONES) & !backslash)
             | (word.wrapping_sub(ONES * 0x20) & !word);
@@ -91,6 +95,7 @@ fn plain_end(bytes: &[u8], mut at: usize) -> usize {
         }
         at += 8;
     }
+
     let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20);
     bytes[at..]
         .iter()

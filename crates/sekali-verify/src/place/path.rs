@@ -50,18 +50,22 @@ impl Path {
     }
 }
 
+/// A value and its name in the parent object. The name is empty if there is none.
 type Member<'j, 'a> = (&'j str, &'j Json<'a>);
 
+/// Follows `steps` from `current`. The pointer of a [`PathStep::At`] starts at the root, which is `document`.
 fn walk<'j, 'a>(
     document: &'j Json<'a>,
-    at: Member<'j, 'a>,
+    current: Member<'j, 'a>,
     steps: &[PathStep],
 ) -> Result<Option<Member<'j, 'a>>, Ambiguous> {
     let Some((step, rest)) = steps.split_first() else {
-        return Ok(Some(at));
+        return Ok(Some(current));
     };
+    let (_, parent) = current;
+
     let key: &str = match step {
-        PathStep::Key(key) => match at.1 {
+        PathStep::Key(key) => match parent {
             Json::Array(items) if key == "-1" => &items.len().saturating_sub(1).to_string(),
             _ => key,
         },
@@ -70,23 +74,27 @@ fn walk<'j, 'a>(
             None => return Ok(None),
         },
         PathStep::Any => {
-            let Json::Object(members) = at.1 else {
+            let Json::Object(members) = parent else {
                 return Ok(None);
             };
             for (name, value) in members {
-                let leads = !rest.is_empty() || matches!(value, Json::Object(_));
+                // A `*` at the end of the path matches only objects.
+                let is_candidate = !rest.is_empty() || matches!(value, Json::Object(_));
                 let member = (name.as_str().unwrap_or_default(), value);
-                if leads && let Some(found) = walk(document, member, rest)? {
+                if is_candidate && let Some(found) = walk(document, member, rest)? {
                     return Ok(Some(found));
                 }
             }
             return Ok(None);
         }
     };
-    let Some(value) = at.1.get_step(key)? else {
+
+    let Some(value) = parent.get_step(key)? else {
         return Ok(None);
     };
-    let name = match at.1 {
+
+    // The name is taken from the document, because `key` may not live long enough.
+    let name = match parent {
         Json::Object(members) => members
             .iter()
             .find_map(|(name, _)| name.as_str().filter(|name| *name == key)),
@@ -99,19 +107,21 @@ impl FromStr for Path {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let has_free =
+        let has_extended_step =
             text.split('/').any(|step| step == "*" || step == "-1") || text.contains("{/");
-        if !has_free {
+        if !has_extended_step {
             let pointer: Result<Pointer, _> = text.parse();
             return pointer
                 .map(Self::Plain)
                 .map_err(|problem| problem.to_string());
         }
+
         let mut rest = text
             .strip_prefix('/')
             .ok_or_else(|| format!("`{text}` must start with `/`"))?;
         let mut steps = Vec::new();
         loop {
+            // A step in braces has slashes of its own, so it ends at the closing brace.
             if let Some(inner) = rest.strip_prefix('{') {
                 let (pointer, after) = inner
                     .split_once('}')
@@ -131,6 +141,7 @@ impl FromStr for Path {
                 }
                 continue;
             }
+
             let (step, after) = match rest.split_once('/') {
                 Some((step, after)) => (step, Some(after)),
                 None => (rest, None),

@@ -18,13 +18,15 @@ impl FromStr for ValueSource {
             let (levels, path) = above(text)?;
             return Ok(Self::Above(levels, path));
         }
+
         // After these prefixes, braces are path steps or plain text. They do not make a template.
-        let is_whole = ["literal:", "inner:/", "key:/", "hash:/"]
+        let is_never_template = ["literal:", "inner:/", "key:/", "hash:/"]
             .iter()
             .any(|prefix| text.starts_with(prefix));
-        if text.contains('{') && !is_whole {
+        if text.contains('{') && !is_never_template {
             return parse_template(text);
         }
+
         let (kind, name) = text.split_once(':').ok_or_else(|| unknown(text))?;
         if name.is_empty() {
             return Err(unknown(text));
@@ -33,6 +35,7 @@ impl FromStr for ValueSource {
             let parsed: Result<HeaderName, _> = name.parse();
             parsed.map_err(|_| format!("{name} is not a valid header name"))
         };
+
         Ok(match kind {
             "key" => Self::Key(name.parse()?),
             "inner" => Self::Inner(name.parse()?),
@@ -67,6 +70,7 @@ impl fmt::Display for ValueSource {
             let text = path.to_string();
             text.strip_prefix('/').unwrap_or_default().to_owned()
         };
+
         match self {
             Self::Body(path) => path.fmt(f),
             Self::Above(levels, path) => write!(f, "{}{}", above(levels), rest(path)),
@@ -100,8 +104,10 @@ fn unknown(text: &str) -> String {
     )
 }
 
+/// Splits a path such as `../../a/b` into the number of levels that it goes up, and the rest.
 fn above(text: &str) -> Result<(usize, Path), String> {
-    let (mut levels, mut rest) = (0, text);
+    let mut levels = 0;
+    let mut rest = text;
     while let Some(after) = rest.strip_prefix("../") {
         levels += 1;
         rest = after;

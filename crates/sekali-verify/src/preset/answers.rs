@@ -9,23 +9,23 @@ use serde_json::{Map, Value};
 use crate::json::{Json, Pointer};
 use crate::request::Request;
 
-/// The answer to one kind of request, whatever its outcome.
+/// The form of the answer to one kind of request, whether that request is accepted or refused.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AnswerForm {
     /// A header that all such requests have.
     header: String,
-    /// The end of their path.
+    /// The end of their URL's path.
     path_end: String,
-    /// A field that identifies them if their path fits no form.
+    /// A field of the body that identifies them if their path matches no form.
     has: Option<Pointer>,
     /// The answer's members. `{status}` is its status code, and `{message}` is "Successful" or the name of that code.
     members: BTreeMap<String, String>,
-    /// Further members of a successful answer: objects that repeat these members of the request.
+    /// Further members of a successful answer. Each is an object that copies the listed members of the request.
     #[serde(default)]
     echo: BTreeMap<String, Vec<String>>,
-    /// The header with the time of the answer.
+    /// The header that has the time of the answer.
     time: TimeHeader,
 }
 
@@ -37,13 +37,14 @@ struct TimeHeader {
 }
 
 impl AnswerForm {
-    /// Finds the form for a request.
+    /// Finds the form for a request: by its path if possible, otherwise by its body.
     pub fn find<'f>(forms: &'f [Self], request: &Request<'_>) -> Option<&'f Self> {
         let mut forms = forms
             .iter()
             .filter(|form| request.headers.contains_key(&form.header))
             .peekable();
         forms.peek()?;
+
         let by_path = forms
             .clone()
             .find(|form| request.path().ends_with(&form.path_end));
@@ -57,10 +58,10 @@ impl AnswerForm {
         })
     }
 
-    /// Returns the answer's body. A refusal repeats nothing, since its request may be forged.
+    /// Returns the answer's body. A refusal copies nothing from the request, because that request may be forged.
     pub fn body(&self, status: StatusCode, request: &[u8]) -> String {
-        let (mut members, mut message) =
-            (Map::new(), status.canonical_reason().unwrap_or_default());
+        let mut members = Map::new();
+        let mut message = status.canonical_reason().unwrap_or_default();
         if status.is_success() {
             message = "Successful";
             let request: Value = serde_json::from_slice(request).unwrap_or_default();
@@ -72,6 +73,7 @@ impl AnswerForm {
                 );
             }
         }
+
         for (name, text) in &self.members {
             let text = text
                 .replace("{status}", status.as_str())

@@ -47,7 +47,8 @@ impl EntityNaming {
     fn expand(&self, types: &[String], entity: &str) -> Vec<String> {
         let name = self.names.get(entity).map_or(entity, String::as_str);
         let between = self.between.as_deref().unwrap_or("_");
-        let (lower, upper) = (name.replace('_', between), name.to_uppercase());
+        let lower = name.replace('_', between);
+        let upper = name.to_uppercase();
         let words: Vec<String> = name.split('_').map(capitalized).collect();
         let forms = [
             ("{things}", plural(&lower)),
@@ -55,6 +56,7 @@ impl EntityNaming {
             ("{Thing}", words.join(between)),
             ("{THING}", upper.replace('_', between)),
         ];
+
         let expand = |text: &String| {
             forms
                 .iter()

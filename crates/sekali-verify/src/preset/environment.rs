@@ -28,27 +28,32 @@ impl fmt::Display for Environment {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct EnvironmentMark {
-    /// Where it is.
+    /// Where the field is.
     pub at: ValueSources,
     /// Its values in live events. Case does not matter, and a `*` at the end matches any text.
     pub live: Vec<String>,
     /// Its values in test events.
     pub test: Vec<String>,
-    /// The environment of a source that names none. Without it, such a source runs all events.
+    /// The environment of a source that does not configure one. Without a default, such a source applies all events.
     pub default: Option<Environment>,
 }
 
 impl EnvironmentMark {
     /// Returns the environment that a value of the field names.
     pub fn read(&self, value: &str) -> Option<Environment> {
-        let is_it = |known: &String| match known.strip_suffix('*') {
-            Some(start) => value
-                .get(..start.len())
-                .is_some_and(|own| own.eq_ignore_ascii_case(start)),
-            None => known.eq_ignore_ascii_case(value),
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => value
+                .get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix)),
+            None => pattern.eq_ignore_ascii_case(value),
         };
-        let has = |values: &[String]| values.iter().any(is_it);
-        let test = has(&self.test).then_some(Environment::Test);
-        test.or(has(&self.live).then_some(Environment::Live))
+
+        if self.test.iter().any(matches) {
+            Some(Environment::Test)
+        } else if self.live.iter().any(matches) {
+            Some(Environment::Live)
+        } else {
+            None
+        }
     }
 }

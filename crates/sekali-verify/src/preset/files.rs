@@ -39,6 +39,8 @@ impl PresetFile {
             .into_iter()
             .partition(|(key, _)| PresetRules::KEYS.contains(&&**key));
         let mut rules: PresetRules = rules.try_into()?;
+
+        // Two nested keys belong to the rules too.
         let map = preset.get_mut("map").and_then(toml::Value::as_table_mut);
         if let Some(places) = map.and_then(|map| map.remove("customer_id")) {
             rules.customers.id = places.try_into()?;
@@ -47,6 +49,7 @@ impl PresetFile {
         if let Some(forms) = answer.and_then(|answer| answer.remove("form")) {
             rules.answer_forms = forms.try_into()?;
         }
+
         Ok((
             Preset {
                 name: self.name,

@@ -1,7 +1,8 @@
 //! Describes a provider's payloads: the main objects, their fields, and the maximum body size.
 //!
-//! `sekali init` matches columns to these fields, `sekali check` compares effects with them, and a customer's page shows some. They play
-//! no part in reading deliveries.
+//! `sekali init` matches columns to these fields, `sekali check` compares effects with them, and a customer's page shows some of
+//! them. They play no part in reading deliveries.
+//!
 //! To describe another provider, add a file to `src/payloads` and its name to the list here. List only fields that you saw in its API
 //! description, SDK or samples.
 
@@ -102,7 +103,7 @@ pub struct Payloads {
     pub minor_units: Vec<String>,
     /// Maps the name of an amount to the value source of its currency, if that is elsewhere.
     pub currencies: BTreeMap<String, String>,
-    /// The paths of the fields that are known to name or reach a person, written as `admin.private` takes them.
+    /// The paths of the fields that are known to identify a person or to hold contact details, in the syntax of `admin.private`.
     pub personal: Vec<String>,
     /// Every event type of every API version, or nothing if no complete list is known. `*` matches any text.
     pub types: Vec<String>,
@@ -157,19 +158,21 @@ pub struct PayloadObject {
     pub forms: Vec<PayloadForm>,
     /// Whether a table holds this object unless its name suggests another. That is implied if all events carry it.
     pub is_default: bool,
-    /// What a table of these objects does not show.
+    /// The known limitations of a table of these objects: what it does not show.
     pub limits: Vec<String>,
-    /// Maps a prefix such as `/data/object/` to every name that can follow it in any API version. A prefix without a complete list is left out.
+    /// Maps a prefix such as `/data/object/` to every name that can follow it in any API version. A prefix without a complete list
+    /// is left out.
     pub members: BTreeMap<String, Vec<String>>,
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
-    /// The fields that are left out if they have no value, as a metered item has no quantity.
+    /// The fields that are left out if they have no value, such as the quantity of a metered item.
     pub occasional: Vec<String>,
     /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
     pub flags: BTreeMap<String, String>,
     /// Maps the name of a text column that no field fills to a jq filter that computes it.
     pub computed: BTreeMap<String, String>,
-    /// Where events have the id that applications store, if that is not the entity id. It is a value source, or a jq filter if it starts with a dot.
+    /// Where events have the id that applications store, if that is not the entity id. It is a value source, or a jq filter if it
+    /// starts with a dot.
     pub key: Option<String>,
     /// Maps a field to a value source that is read first, because some events have the new value there.
     pub replaced_by: BTreeMap<String, String>,
@@ -179,9 +182,10 @@ pub struct PayloadObject {
     pub shown: ShownFields,
     /// Maps a field to its name in older versions of the API, which endpoints may be pinned to.
     pub formerly: BTreeMap<String, String>,
-    /// Maps a field that keeps its first value to the one that follows edits and refunds.
+    /// Maps a field that keeps its original value to the field that is updated by edits and refunds.
     pub current: BTreeMap<String, String>,
-    /// Maps a list that the provider may cut short to the jq filter that is true if it did. A list beside `"has_more": true` needs none.
+    /// Maps a list that the provider may truncate to the jq filter that is true if it did. A list next to `"has_more": true` needs
+    /// no filter.
     pub incomplete_if: BTreeMap<String, String>,
     text: Vec<String>,
     integer: Vec<String>,
@@ -191,18 +195,19 @@ pub struct PayloadObject {
     json: Vec<String>,
 }
 
-/// Another shape in which some event types report an object, as a refund's event reports its payment. It needs an effect of its own.
+/// Another shape in which some event types report an object. For example, a refund's event also reports its payment. Each form
+/// needs a separate effect.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PayloadForm {
     /// A short name for its events, such as `refunds`.
     pub name: String,
-    /// The event types that have this form. The object's own list has none of them.
+    /// The event types that have this form. None of them is in [`PayloadObject::changed`].
     pub changed: Vec<String>,
     /// A jq filter that is true if such an event changes the object.
     pub condition: Option<String>,
-    /// Whether these events carry another object in its place, so that they cannot fill a column for the whole object.
+    /// Whether these events have a different object at the usual path. They then cannot fill a column that stores the whole object.
     pub is_other_object: bool,
     /// The object's fields that these events have in the usual place.
     pub same: Vec<String>,
@@ -227,7 +232,7 @@ pub struct ShownFields {
     pub state: Option<String>,
 }
 
-/// The states of an object, as the `states` of an effect takes them.
+/// The states of an object, in the format of an effect's `states`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -267,12 +272,17 @@ pub enum FieldKind {
 }
 
 impl PayloadForm {
-    /// Returns where its events have what those of `object` have at a value source. Returns `None` if they lack that field.
+    /// Translates a value source of `object`'s usual events into the one for events of this form. Returns `None` if these events
+    /// lack the field.
     pub fn place(&self, object: &PayloadObject, usual: &str) -> Option<String> {
         let Some(field) = usual.strip_prefix(&object.at) else {
-            let is_whole = usual == object.at.trim_end_matches('/');
-            return (!(is_whole && self.is_other_object)).then(|| usual.to_owned());
+            let is_whole_object = usual == object.at.trim_end_matches('/');
+            if is_whole_object && self.is_other_object {
+                return None;
+            }
+            return Some(usual.to_owned());
         };
+
         if self.same.iter().any(|same| same == field) {
             Some(usual.to_owned())
         } else {
@@ -280,19 +290,21 @@ impl PayloadForm {
         }
     }
 
-    /// Returns the states of `object`, as its events report them.
+    /// Returns the states of `object`, with the value sources that events of this form have.
     pub fn states(&self, object: &PayloadObject) -> Option<PayloadStates> {
         let mut states = object.states.clone()?;
+
         let places = states
             .state
             .iter_mut()
             .chain(&mut states.attempt)
             .chain(&mut states.order_id);
         for place in places {
-            if let Some(own) = self.place(object, place) {
-                *place = own;
+            if let Some(translated) = self.place(object, place) {
+                *place = translated;
             }
         }
+
         if let Some(state) = &self.state {
             states.state = vec![state.clone()];
         }
@@ -302,14 +314,14 @@ impl PayloadForm {
 }
 
 impl PayloadObject {
-    /// Returns whether it has a state in which money has arrived.
+    /// Returns whether the object has a state in which money has arrived.
     pub fn is_payment(&self) -> bool {
         self.states
             .as_ref()
             .is_some_and(|states| !states.paid.is_empty())
     }
 
-    /// Lists the patterns of all event types that change or delete it, in any form.
+    /// Lists the patterns of all event types that change or delete the object, in any form.
     pub fn types(&self) -> impl Iterator<Item = &str> {
         let of_forms = self.forms.iter().flat_map(|form| &form.changed);
         let named = self.changed.iter().chain(&self.ended).chain(of_forms);

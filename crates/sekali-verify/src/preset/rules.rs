@@ -36,7 +36,7 @@ pub struct PresetRules {
     /// All rules that match an event apply. If two set the same key, the later one wins.
     #[serde(rename = "rule")]
     pub rules: Vec<MapRule>,
-    /// What unsigned fields may say only if signed ones agree. They hold in every revision.
+    /// The checks of unsigned fields against signed ones. They apply in every revision.
     #[serde(rename = "claim")]
     pub claims: Vec<Claim>,
     /// The states that order events with equal times. It needs a `sequence` of previous values.
@@ -45,12 +45,13 @@ pub struct PresetRules {
     pub api: Option<Api>,
     /// Which customer an event concerns.
     pub customers: Customers,
-    /// The answers that some requests get in place of the usual one.
+    /// The answers that some requests get instead of the usual one.
     #[doc(hidden)]
     pub answer_forms: Vec<AnswerForm>,
 }
 
 impl PresetRules {
+    /// The top-level keys of a preset's file that belong to this struct, and not to `Preset`.
     pub(super) const KEYS: [&str; 12] = [
         "customers",
         "revision_3",
@@ -80,26 +81,26 @@ pub struct Customers {
     pub own_id: ValueSources,
     /// The ids that the provider gives to guests. `*` matches any text.
     pub guests: Vec<String>,
-    /// A text that only some events put before the id. It is no part of the id.
+    /// A prefix that only some events put before the id. It is not part of the id.
     pub prefix: String,
 }
 
 /// Something that an unsigned field says and a signed field must confirm, such as that an order is paid.
 ///
-/// Anyone who has seen one delivery can change its unsigned fields. An event whose claim is contradicted runs nothing.
+/// Anyone who has seen one delivery can change its unsigned fields. So if the signed field contradicts the claim, no effect runs.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Claim {
-    /// The values that make the claim, in lower case. An event's case and surrounding spaces are ignored.
+    /// The values that make the claim, in lower case. The letter case and surrounding spaces of an event's value are ignored.
     pub when: FieldValues,
-    /// The values that withdraw it.
+    /// The values that make an exception: an event that has one of them does not make the claim.
     pub unless: Option<FieldValues>,
     /// The values that the signed field must have, if it is present.
     pub needs: FieldValues,
 }
 
-/// Some values of some fields.
+/// A test of whether one of several fields has one of several values.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -110,7 +111,7 @@ pub struct FieldValues {
     pub is: Vec<String>,
 }
 
-/// States that entities pass in one direction only, as an invoice is open before it is paid.
+/// States that an entity passes through in one direction only. For example, an invoice is open before it is paid.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -122,7 +123,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns the place of an event's state, counting from 1, or 0 if it is not listed.
+    /// Returns the position of an event's state in the list, counting from 1, or 0 if it is not listed.
     pub fn stage(&self, entity_type: &str, event: &Json<'_>) -> usize {
         let Ok(Some(Json::String(state))) = event.get(&self.at) else {
             return 0;
@@ -197,7 +198,7 @@ pub struct MapRule {
     /// Whether an event without version and time is ordered directly after its entity's latest event.
     pub untimed: bool,
     /// Whether an untimed event removes its entity, so that events dated before its arrival are stale. Handlers and
-    /// soft deletes need this mark, because they leave no tombstone.
+    /// soft deletes need this flag, because they leave no tombstone.
     pub deletes: bool,
     /// Whether the event undoes an untimed event, such as a deletion, even if it is dated before that event's arrival.
     pub restores: bool,

@@ -1,20 +1,20 @@
-//! The rules for a body that is one signed token, whose header brings the certificates of its key.
+//! The rules for a body that is one signed token, whose header carries the certificate chain of its key.
 
 use serde::{Deserialize, Deserializer, de};
 use x509_cert::der::oid::ObjectIdentifier;
 
 use crate::json::Pointer;
 
-/// What a token with an `x5c` header must show. Its claims are the event's document.
+/// The requirements for a token with an `x5c` header. Its claims are the event's document.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChainRules {
     /// The SHA-256 of each trusted root certificate, in hex and separated by spaces. May contain `{setting}` placeholders.
     pub(crate) roots: String,
-    /// The extension that allows the first certificate to sign such tokens.
+    /// The extension that the leaf certificate must have. It allows the leaf to sign such tokens.
     #[serde(deserialize_with = "object_identifier")]
     pub(crate) leaf_purpose: ObjectIdentifier,
-    /// The extension that allows the second to issue such certificates.
+    /// The extension that the leaf's issuer must have. It allows the issuer to issue such certificates.
     #[serde(deserialize_with = "object_identifier")]
     pub(crate) issuer_purpose: ObjectIdentifier,
     /// The claim that says when the token was signed, in milliseconds.
@@ -30,10 +30,11 @@ pub(crate) struct ChainRules {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClaimRule {
+    /// Where the claims are.
     pub(crate) at: Vec<Pointer>,
     /// The setting that they must equal, if the source has it.
     pub(crate) setting: Option<String>,
-    /// Whether at least one of them must be present, and the setting too.
+    /// Whether at least one of the claims must be present. If the rule names a setting, the source must then have it too.
     #[serde(default)]
     pub(crate) needed: bool,
 }

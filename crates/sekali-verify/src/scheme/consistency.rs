@@ -5,6 +5,7 @@ use super::{
     Algorithm, Entries, JwtRules, KeyForm, OutsideKeys, Part, RequestField, Signature, Time,
 };
 
+/// Checks that `signed` suits the algorithm, and that it includes something from the request.
 pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), DeclarationError> {
     let is_fixed = |part: &Part| matches!(part, Part::Literal(_) | Part::Setting(_) | Part::Key);
     if algorithm.signs_text() {
@@ -20,6 +21,7 @@ pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), 
     Ok(())
 }
 
+/// Checks that the timestamp is signed, and that it can be told apart from the signature.
 pub(super) fn check_time(
     time: &Time,
     signed: &[Part],
@@ -36,6 +38,7 @@ pub(super) fn check_time(
     if !is_covered && !signed.contains(&Part::Timestamp) {
         return Err(DeclarationError::TimeNotSigned);
     }
+
     // An unlabeled timestamp is the first entry, and the signatures follow it.
     let is_first = !time.entries.separator.is_empty() && time.entries.label.is_empty();
     let is_same = time.spot == signature.spot && time.entries.label == signature.entries.label;
@@ -46,6 +49,7 @@ pub(super) fn check_time(
     }
 }
 
+/// Checks that the algorithm can use a key of this form.
 pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), DeclarationError> {
     let is_supported = match algorithm {
         Algorithm::HmacMd5
@@ -75,6 +79,7 @@ pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), Declar
         Algorithm::Jwt => matches!(key, KeyForm::Jwks | KeyForm::Text),
         _ => false,
     };
+
     if is_supported {
         Ok(())
     } else {
@@ -82,6 +87,7 @@ pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), Declar
     }
 }
 
+/// Checks that the rules for tokens and for fetched keys are present if they are needed, and absent otherwise.
 pub(super) fn check_outside(
     algorithm: Algorithm,
     key: KeyForm,
@@ -98,6 +104,7 @@ pub(super) fn check_outside(
             "a certificate needs `keys.url` and `keys.hosts`",
         ));
     }
+
     match keys {
         Some(_) if !matches!(key, KeyForm::Certificate | KeyForm::Jwks) => {
             Err(DeclarationError::Other(
@@ -111,7 +118,7 @@ pub(super) fn check_outside(
     }
 }
 
-/// Separators split entries, so a label with one of them could never be found.
+/// Checks that a label can occur in an entry. A label with a separator in it never could, because entries are split there.
 pub(super) fn check_label(entries: &Entries) -> Result<(), DeclarationError> {
     let is_allowed = |character: char| {
         (character.is_ascii_graphic() || character == ' ') && !entries.separator.contains(character)

@@ -135,13 +135,15 @@ impl SchemeDeclaration {
     /// Builds an RFC 9421 scheme. The request itself describes the signed parts, the signature and the time.
     fn message(self, rules: MessageRules) -> Result<Scheme, DeclarationError> {
         rules.check()?;
+
         let algorithm = match self.algorithm {
             Algorithm::EcdsaP256Sha256 => Algorithm::EcdsaP256Sha256Fixed,
             known @ (Algorithm::HmacSha256 | Algorithm::Ed25519 | Algorithm::RsaSha256) => known,
             _ => return Err(DeclarationError::Message),
         };
         check_key(algorithm, self.key)?;
-        let others = [
+
+        let other_keys_set = [
             self.signature.is_some(),
             self.time.is_some(),
             !self.signed.is_empty(),
@@ -150,9 +152,10 @@ impl SchemeDeclaration {
             self.jwt.is_some(),
             self.keys.is_some(),
         ];
-        if others.contains(&true) {
+        if other_keys_set.contains(&true) {
             return Err(DeclarationError::Message);
         }
+
         Ok(Scheme {
             when: self.when,
             signed: Vec::new().into(),
@@ -274,6 +277,7 @@ impl TryFrom<ConditionDeclaration> for Condition {
             (_, Some(_)) => return Err(DeclarationError::TooManyPredicates),
             (test, None) => test.unwrap_or(Predicate::Present),
         };
+
         let fields = Fields {
             header: declared.header,
             query: declared.query,
@@ -348,11 +352,13 @@ impl TryFrom<SchemeDeclaration> for Scheme {
         if let Some(rules) = declared.message.take() {
             return declared.message(rules);
         }
+
         let signature = declared
             .signature
             .ok_or(DeclarationError::SignatureMissing)?;
         let signature = Signature::try_from(signature)?;
         let time = declared.time.map(Time::try_from).transpose()?;
+
         check_signed(&declared.signed, declared.algorithm)?;
         check_key(declared.algorithm, declared.key)?;
         check_outside(
@@ -361,6 +367,8 @@ impl TryFrom<SchemeDeclaration> for Scheme {
             declared.jwt.as_ref(),
             declared.keys.as_ref(),
         )?;
+
+        // A token with a certificate chain has its own checks, which would ignore any further rules.
         let is_plain_es256 = |jwt: &JwtRules| {
             jwt.algorithms == ["ES256"]
                 && jwt.issuers.is_empty()
@@ -374,9 +382,11 @@ impl TryFrom<SchemeDeclaration> for Scheme {
             && time.is_none();
         if declared.chain.is_some() && !suits_chain {
             return Err(DeclarationError::Other(
-                "`chain` needs a signature in the JSON body and `jwt = { algorithms = [\"ES256\"] }`, without further claims, `keys` or `time`",
+                "`chain` needs a signature in the JSON body and `jwt = { algorithms = [\"ES256\"] }`, \
+                 without further claims, `keys` or `time`",
             ));
         }
+
         match &time {
             Some(time) => check_time(time, &declared.signed, &signature)?,
             None if declared.signed.contains(&Part::Timestamp) => {
@@ -384,6 +394,7 @@ impl TryFrom<SchemeDeclaration> for Scheme {
             }
             None => {}
         }
+
         Ok(Self {
             when: declared.when,
             signed: declared.signed.into(),

@@ -23,6 +23,8 @@ impl DraftRequest<'_> {
         if matches!(self.scheme.signature.spot, RequestField::Form(_)) && !self.is_form() {
             self.wrap_in_form()?;
         }
+
+        // A timestamp that shares the signature's header is written later, by `insert_signatures`.
         if let (Some(time), Some(text)) = (&self.scheme.time, time) {
             match &time.spot {
                 RequestField::Json(pointer) => self.set_json(pointer, text)?,
@@ -33,6 +35,7 @@ impl DraftRequest<'_> {
                 _ => {}
             }
         }
+
         for part in self.scheme.signed.iter() {
             match part {
                 Part::Header(name) if !self.request.headers.contains_key(name) => {
@@ -55,6 +58,7 @@ impl DraftRequest<'_> {
                 _ => {}
             }
         }
+
         if let Some(RequestField::Query(name)) = &self.scheme.body_hash {
             let hash = hex::encode(Sha256::digest(&self.request.body));
             self.add_query(name, &hash);
@@ -71,6 +75,7 @@ impl DraftRequest<'_> {
     ) -> Option<()> {
         let scheme = self.scheme;
         let first = format!("{label}{}", texts.first()?);
+
         match &scheme.signature.spot {
             RequestField::Header(name) => {
                 let front = match (&scheme.time, time) {
@@ -160,7 +165,7 @@ impl DraftRequest<'_> {
             .url
             .split_once('?')
             .map_or("", |(_, query)| query);
-        form_urlencoded::parse(query.as_bytes()).any(|(own, _)| own == name)
+        form_urlencoded::parse(query.as_bytes()).any(|(key, _)| key == name)
     }
 
     /// Returns the field of the body that a query parameter such as `data.id` repeats.
@@ -218,6 +223,7 @@ fn set<'a>(json: &mut Json<'a>, steps: &[String], text: &'a str) -> Option<()> {
         };
         return Some(());
     };
+
     match json {
         Json::Object(members) => {
             let position = members

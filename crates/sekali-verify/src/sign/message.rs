@@ -12,7 +12,7 @@ use crate::settings::Settings;
 use crate::verifier::KeyedScheme;
 
 /// The lifetime of a signature that must have `expires`.
-const LIFETIME_S: i64 = 300;
+const LIFETIME_SECS: i64 = 300;
 
 /// Adds the content digest, any missing signed headers, and the signature.
 pub(super) fn sign(
@@ -29,6 +29,7 @@ pub(super) fn sign(
         request.headers.insert(name, value);
         Some(())
     };
+
     for component in &rules.components {
         if component == "content-digest" {
             let digest = BASE64_STANDARD.encode(Sha256::digest(&request.body));
@@ -37,17 +38,19 @@ pub(super) fn sign(
             set(&mut request, component, id)?;
         }
     }
+
+    // The value of `Signature-Input`: the components, followed by the parameters.
     let names = rules
         .components
         .iter()
         .map(|name| format!("\"{name}\""))
         .collect::<Vec<_>>()
         .join(" ");
-    let at_s = at_ms / 1000;
-    let mut input = format!("({names});created={at_s}");
+    let at_secs = at_ms / 1000;
+    let mut input = format!("({names});created={at_secs}");
     for parameter in &rules.parameters {
         input.push_str(&match parameter {
-            MessageParameter::Expires => format!(";expires={}", at_s + LIFETIME_S),
+            MessageParameter::Expires => format!(";expires={}", at_secs + LIFETIME_SECS),
             MessageParameter::Nonce => format!(";nonce=\"{id}\""),
         });
     }
@@ -57,6 +60,7 @@ pub(super) fn sign(
             input.push_str(&format!(";{name}=\"{text}\""));
         }
     }
+
     let (_, key) = keyed.keys.last()?;
     let base = message::base(&request.request(), &message::input(&input)?).ok()?;
     let signature = BASE64_STANDARD.encode(key.sign(keyed.scheme.algorithm, &[base])?);

@@ -11,7 +11,7 @@ use crate::key::VerifyingKey;
 use crate::scheme::{Algorithm, JwtRules};
 use crate::settings::Settings;
 
-const LIFETIME_S: i64 = 300;
+const LIFETIME_SECS: i64 = 300;
 
 const HEADER: &[u8] = br#"{"alg":"HS256","typ":"JWT"}"#;
 
@@ -24,6 +24,7 @@ pub(super) fn sign(
 ) -> Option<String> {
     let mut settings = settings.clone();
     settings.insert("url", &request.url);
+
     let mut texts: Vec<(&str, String)> = Vec::new();
     texts.extend(rules.issuers.first().map(|issuer| ("iss", issuer.clone())));
     if let Some(audience) = &rules.audience {
@@ -35,9 +36,10 @@ pub(super) fn sign(
     if let Some(name) = &rules.body_hash {
         texts.push((name, hex::encode(Sha256::digest(&request.body))));
     }
-    let at_s = at_ms / 1000;
-    let times =
-        [("iat", at_s), ("exp", at_s + LIFETIME_S)].map(|(name, at)| (name, at.to_string()));
+    let at_secs = at_ms / 1000;
+    let times = [("iat", at_secs), ("exp", at_secs + LIFETIME_SECS)]
+        .map(|(name, secs)| (name, secs.to_string()));
+
     let texts = texts
         .iter()
         .map(|(name, text)| (*name, Json::String(Text::Borrowed(text))));
@@ -48,6 +50,7 @@ pub(super) fn sign(
             .map(|(name, json)| (Text::Borrowed(name), json))
             .collect(),
     );
+
     let encode = |part: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(part);
     let signed = format!(
         "{}.{}",

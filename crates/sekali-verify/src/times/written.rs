@@ -38,6 +38,7 @@ impl WrittenTime {
     }
 
     fn parse_iso(text: &str) -> Option<Self> {
+        // The text must start like `2026-01-02T03:04`.
         let [
             _,
             _,
@@ -60,7 +61,9 @@ impl WrittenTime {
         else {
             return None;
         };
-        let (clock, rest) = text.split_at_checked(if rest.starts_with(b":") { 19 } else { 16 })?;
+
+        let has_seconds = rest.starts_with(b":");
+        let (clock, rest) = text.split_at_checked(if has_seconds { 19 } else { 16 })?;
         let (fraction, offset) = super::split_fraction(rest)?;
         Some(Self {
             local: text[..clock.len() + fraction.len()].parse().ok()?,
@@ -127,7 +130,8 @@ pub(crate) fn find_zone(name: &str) -> Option<TimeZone> {
 
 /// Returns a zone's offset at a local time, in seconds.
 ///
-/// A skipped or repeated hour has the offset from before the change, as in RFC 5545. So a repeated hour never lies in the future.
+/// A local time that is skipped or repeated by a change of the clocks gets the offset from before the change, as in RFC 5545. A
+/// repeated hour is thus read as its first occurrence, so it is never in the future.
 fn offset_in(zone: &str, local: DateTime) -> Option<i32> {
     let offset = match find_zone(zone)?.to_ambiguous_timestamp(local).offset() {
         AmbiguousOffset::Unambiguous { offset } => offset,
@@ -144,13 +148,18 @@ fn parse_offset(text: &str) -> Option<i32> {
         [sign, a, b, c, d] | [sign, a, b, b':', c, d] => (sign, [a, b, c, d]),
         _ => return None,
     };
+
     let number = digits.iter().try_fold(0, |number, digit| {
         digit
             .is_ascii_digit()
             .then(|| number * 10 + i32::from(digit - b'0'))
     })?;
     let (hours, minutes) = (number / 100, number % 100);
-    let seconds = (hours <= 25 && minutes < 60).then_some(hours * 3600 + minutes * 60)?;
+    if hours > 25 || minutes >= 60 {
+        return None;
+    }
+    let seconds = hours * 3600 + minutes * 60;
+
     match sign {
         b'+' => Some(seconds),
         b'-' => Some(-seconds),

@@ -5,7 +5,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::KeyedScheme;
-use crate::batch::elements;
+use crate::batch::{Pattern, elements};
 use crate::context::{SigningInputs, VerificationContext, with_and_without_port};
 use crate::documents::KeyDocuments;
 use crate::fetched_keys;
@@ -26,84 +26,98 @@ pub(super) struct SchemeAttempt<'l> {
 }
 
 impl SchemeAttempt<'_> {
+    /// Verifies the request in the way that the kind of scheme requires.
     pub(super) fn run(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
         let scheme = &self.keyed.scheme;
         if let Some(rules) = &scheme.chain {
-            return self.chain(context, rules);
+            return self.verify_chain(context, rules);
         }
         if scheme.algorithm == Algorithm::Jwt {
-            return self.token(context);
+            return self.verify_token(context);
         }
         if let Some(rules) = &scheme.message {
-            return self.message(context, rules);
+            return self.verify_message(context, rules);
         }
-        let Some(pattern) = &scheme.each else {
-            return self.text(context);
-        };
-        let missing = SignatureProblem::Missing;
-        let json = context.lazy.json().ok_or(missing)?;
+        if let Some(pattern) = &scheme.each {
+            return self.verify_each_element(context, pattern);
+        }
+        self.verify_text(context)
+    }
+
+    /// Verifies a batch in which each element has its own signature. All of them must be valid.
+    fn verify_each_element(
+        &self,
+        context: &VerificationContext<'_, '_>,
+        pattern: &Pattern,
+    ) -> Result<Proof, Rejection> {
+        let json = context.lazy.json().ok_or(SignatureProblem::Missing)?;
         let body = context.lazy.request.body;
-        let found = elements(body, std::slice::from_ref(pattern))
+        let batch = elements(body, std::slice::from_ref(pattern))
             .map_err(|_| SignatureProblem::TooMany)?
             .unwrap_or_default();
-        let mut all = Proof::new(Vec::new(), scheme.coverage());
-        for element in &found {
+
+        // Otherwise a body without elements would pass without any signature.
+        if batch.is_empty() {
+            return Err(SignatureProblem::Missing.into());
+        }
+
+        let mut proof = Proof::new(Vec::new(), self.keyed.scheme.coverage());
+        for element in &batch {
             let lineage = element.lineage(json);
-            let inner = VerificationContext {
+            let element_context = VerificationContext {
                 element: lineage.last().copied(),
                 ..*context
             };
-            all.signed.extend(self.text(&inner)?.signed);
+            proof
+                .signed
+                .extend(self.verify_text(&element_context)?.signed);
         }
-        if found.is_empty() {
-            Err(missing.into())
-        } else {
-            Ok(all)
-        }
+        Ok(proof)
     }
 
-    fn text(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
-        let (keyed, scheme) = (self.keyed, &self.keyed.scheme);
-        let signatures =
-            signature::find(context, &scheme.signature, &keyed.label, scheme.algorithm)?;
+    /// Verifies the usual kind of scheme, which signs a text that is put together from parts of the request.
+    fn verify_text(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
+        let scheme = &self.keyed.scheme;
+        let signatures = signature::find(
+            context,
+            &scheme.signature,
+            &self.keyed.label,
+            scheme.algorithm,
+        )?;
         let timestamp = match &scheme.time {
             Some(time) => Some((time, time_text(context, time)?)),
             None => None,
         };
-        let fetched = self.fetched_key(context)?;
-        let keys = keyed
+
+        // Several secrets are active during a rotation, and any of them may have signed.
+        let fetched_key = self.fetched_key(context)?;
+        let keys = self
+            .keyed
             .keys
             .iter()
             .filter(|(secret, _)| secret.is_active_at(self.now_ms))
             .map(|(_, key)| key)
-            .chain(&fetched);
+            .chain(&fetched_key);
+
         let inputs = SigningInputs {
             timestamp: timestamp.as_ref().map_or(b"", |(_, text)| text),
             ..SigningInputs::default()
         };
-        let Some(signed) = self.signed_text(context, inputs, keys, &signatures)? else {
-            let is_readable =
-                timestamp.is_none_or(|(time, text)| timestamp::is_readable(&text, time.unit));
-            return Err(if is_readable {
-                SignatureProblem::WrongSignature.into()
-            } else {
-                // A real sender never signs an invalid timestamp, so report the format as the problem.
-                SignatureProblem::Malformed.into()
-            });
+        let Some(signed) = self.find_signed_text(context, inputs, keys, &signatures)? else {
+            // A real sender never signs an invalid timestamp, so report the format as the problem.
+            if let Some((time, text)) = &timestamp
+                && !timestamp::is_readable(text, time.unit)
+            {
+                return Err(SignatureProblem::Malformed.into());
+            }
+            return Err(SignatureProblem::WrongSignature.into());
         };
         self.check_body_hash(context)?;
+
+        // Only now is the timestamp known to be the sender's, so only now can it be called too old.
         let mut proof = Proof::new(signed, scheme.coverage());
         if let Some((time, text)) = timestamp {
-            if let RequestField::Header(name) = &time.spot
-                && context
-                    .lazy
-                    .request
-                    .headers
-                    .get_all(name)
-                    .iter()
-                    .nth(1)
-                    .is_some()
-            {
+            if is_repeated_header(context, &time.spot) {
                 return Err(TimestampProblem::Repeated.into());
             }
             let signed_time = timestamp::read(&text, time.unit, self.window, self.now_ms)?;
@@ -113,19 +127,21 @@ impl SchemeAttempt<'_> {
     }
 
     /// Tries each key and URL spelling. Returns the signed text if a signature matches.
-    fn signed_text<'k>(
+    fn find_signed_text<'k>(
         &self,
         context: &VerificationContext<'_, '_>,
         inputs: SigningInputs<'_>,
         keys: impl Iterator<Item = &'k VerifyingKey>,
         signatures: &[Vec<u8>],
     ) -> Result<Option<Vec<Bytes>>, Rejection> {
-        let (scheme, request) = (&self.keyed.scheme, &context.lazy.request);
+        let scheme = &self.keyed.scheme;
+        let request = &context.lazy.request;
         let urls = if scheme.url_ports {
             with_and_without_port(request.url)
         } else {
             vec![request.url.to_owned()]
         };
+
         for key in keys {
             for url in &urls {
                 let inputs = SigningInputs {
@@ -137,7 +153,9 @@ impl SchemeAttempt<'_> {
                 if scheme.algorithm.allows_length_extension() && !is_utf8(&signed) {
                     return Err(SignatureProblem::Malformed.into());
                 }
+
                 if key.verifies(scheme.algorithm, &signed, signatures) {
+                    // Such a scheme signs no text. The body is added so that different requests get different digests.
                     if scheme.algorithm == Algorithm::Equals {
                         signed.push(request.body.clone());
                     }
@@ -148,10 +166,12 @@ impl SchemeAttempt<'_> {
         Ok(None)
     }
 
+    /// Compares the body's SHA-256 with the request field that the scheme names, if it names one.
     fn check_body_hash(&self, context: &VerificationContext<'_, '_>) -> Result<(), Rejection> {
         let Some(field) = &self.keyed.scheme.body_hash else {
             return Ok(());
         };
+
         let hash = hex::encode(Sha256::digest(context.lazy.request.body));
         let given = context.value(field)?.ok_or(SignatureProblem::Missing)?;
         let given = given.to_ascii_lowercase();
@@ -167,18 +187,32 @@ impl SchemeAttempt<'_> {
         &self,
         context: &VerificationContext<'_, '_>,
     ) -> Result<Option<VerifyingKey>, Rejection> {
-        let (KeyForm::Certificate, Some(rules)) = (self.keyed.scheme.key, &self.keyed.scheme.keys)
-        else {
+        let scheme = &self.keyed.scheme;
+        if scheme.key != KeyForm::Certificate {
+            return Ok(None);
+        }
+        let Some(rules) = &scheme.keys else {
             return Ok(None);
         };
+
         let document = fetched_keys::document(rules, context, "")?;
         let Some(pem) = self.documents.find(&document) else {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
-        let info = fetched_keys::certified_key(&pem, rules, self.documents, self.now_ms)?;
-        let key = VerifyingKey::from_spki(&info).ok_or(SignatureProblem::UntrustedKey)?;
+
+        let spki = fetched_keys::certified_key(&pem, rules, self.documents, self.now_ms)?;
+        let key = VerifyingKey::from_spki(&spki).ok_or(SignatureProblem::UntrustedKey)?;
         Ok(Some(key))
     }
+}
+
+/// Returns whether a field is a header that the request has more than once.
+fn is_repeated_header(context: &VerificationContext<'_, '_>, field: &RequestField) -> bool {
+    let RequestField::Header(name) = field else {
+        return false;
+    };
+    let values = context.lazy.request.headers.get_all(name);
+    values.iter().nth(1).is_some()
 }
 
 /// Returns whether the joined pieces are valid UTF-8, which prevents length extension attacks.
@@ -196,7 +230,9 @@ fn time_text(
 ) -> Result<Vec<u8>, SignatureProblem> {
     let values = context.values(&time.spot)?;
     let value = values.first().ok_or(SignatureProblem::Missing)?;
-    if time.entries.separator.is_empty() && time.entries.label.is_empty() {
+
+    let is_whole_value = time.entries.separator.is_empty() && time.entries.label.is_empty();
+    if is_whole_value {
         return Ok(value.to_vec());
     }
     signature::labelled(&time.entries, value)

@@ -10,15 +10,17 @@ use crate::timestamp::{self, SignedTime, StaleReason};
 use crate::verify::Proof;
 
 impl SchemeAttempt<'_> {
-    pub(super) fn message(
+    /// Verifies a request that has HTTP Message Signatures. One valid signature is enough.
+    pub(super) fn verify_message(
         &self,
         context: &VerificationContext<'_, '_>,
         rules: &MessageRules,
     ) -> Result<Proof, Rejection> {
-        let (keyed, request) = (self.keyed, &context.lazy.request);
-        let algorithm = keyed.scheme.algorithm;
+        let request = &context.lazy.request;
+        let algorithm = self.keyed.scheme.algorithm;
         let signatures = message::signatures(request, rules, algorithm, context.settings)?;
-        let verifies = |signed: &MessageSignature| {
+
+        let is_valid = |signed: &MessageSignature| {
             self.keyed.keys.iter().any(|(secret, key)| {
                 secret.is_active_at(self.now_ms)
                     && key.verifies(
@@ -28,26 +30,35 @@ impl SchemeAttempt<'_> {
                     )
             })
         };
-        let wrong = SignatureProblem::WrongSignature;
-        let signed = signatures.into_iter().find(verifies).ok_or(wrong)?;
+        let signed = signatures
+            .into_iter()
+            .find(is_valid)
+            .ok_or(SignatureProblem::WrongSignature)?;
+
+        // The signature covers the body only through `Content-Digest`, so that header must match the body.
         if signed.has_digest && !message::digest_matches(request)? {
-            return Err(wrong.into());
+            return Err(SignatureProblem::WrongSignature.into());
         }
+
         let pieces = vec![signed.base.clone(), request.body.clone()];
-        let mut proof = Proof::new(pieces, keyed.scheme.coverage());
+        let mut proof = Proof::new(pieces, self.keyed.scheme.coverage());
         proof.signed_time = Some(self.message_time(&signed)?);
         Ok(proof)
     }
 
     /// Checks `created` against the window, and `expires` against the current time.
     fn message_time(&self, signed: &MessageSignature) -> Result<SignedTime, Rejection> {
-        let created = signed.created_s.ok_or(SignatureProblem::Malformed)?;
-        let text = created.to_string();
+        let created_secs = signed.created_secs.ok_or(SignatureProblem::Malformed)?;
+        let text = created_secs.to_string();
         let unit = TimeUnit::UnixSeconds;
         let mut signed_time = timestamp::read(text.as_bytes(), unit, self.window, self.now_ms)?;
-        let now_s = self.now_ms.div_euclid(1000);
-        if signed.expires_s.is_some_and(|expires| now_s > expires) {
-            signed_time.stale = signed_time.stale.or(Some(StaleReason::Expired));
+
+        let now_secs = self.now_ms.div_euclid(1000);
+        let has_expired = signed
+            .expires_secs
+            .is_some_and(|expires_secs| now_secs > expires_secs);
+        if has_expired && signed_time.stale.is_none() {
+            signed_time.stale = Some(StaleReason::Expired);
         }
         Ok(signed_time)
     }

@@ -17,68 +17,86 @@ use crate::timestamp::{self, SignedTime, StaleReason};
 use crate::verify::Proof;
 
 /// The allowed clock skew between a token's issuer and the receiver.
-const JWT_LEEWAY_S: i64 = 60;
+const JWT_LEEWAY_SECS: i64 = 60;
 
 impl SchemeAttempt<'_> {
-    pub(super) fn token(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
-        let (malformed, wrong) = (
-            SignatureProblem::Malformed,
-            SignatureProblem::WrongSignature,
-        );
-        let (keyed, scheme) = (self.keyed, &self.keyed.scheme);
-        let (Some(rules), request) = (&scheme.jwt, &context.lazy.request) else {
-            return Err(malformed.into());
+    /// Verifies a request that carries a JSON Web Token.
+    pub(super) fn verify_token(
+        &self,
+        context: &VerificationContext<'_, '_>,
+    ) -> Result<Proof, Rejection> {
+        let scheme = &self.keyed.scheme;
+        let request = &context.lazy.request;
+        let Some(rules) = &scheme.jwt else {
+            return Err(SignatureProblem::Malformed.into());
         };
-        let texts = signature::find(context, &scheme.signature, &keyed.label, scheme.algorithm)?;
+
+        let texts = signature::find(
+            context,
+            &scheme.signature,
+            &self.keyed.label,
+            scheme.algorithm,
+        )?;
         let token = texts
             .first()
             .and_then(|text| Jwt::split(text))
-            .ok_or(malformed)?;
-        let header = token.header().ok_or(malformed)?;
+            .ok_or(SignatureProblem::Malformed)?;
+        let header = token.header().ok_or(SignatureProblem::Malformed)?;
+
+        // The header is not verified yet, so an attacker chooses the algorithm that it names.
         if !rules.algorithms.contains(&header.algorithm) {
-            return Err(wrong.into());
+            return Err(SignatureProblem::WrongSignature.into());
         }
         if !self.verify_token_signature(context, &token, &header)? {
-            return Err(wrong.into());
+            return Err(SignatureProblem::WrongSignature.into());
         }
-        let claims = token.claims().ok_or(malformed)?;
+
+        // The rules may have the placeholders `{url}` and `{audience}`. The audience defaults to the URL.
+        let claims = token.claims().ok_or(SignatureProblem::Malformed)?;
         let mut settings = context.settings.clone();
         settings.insert("url", request.url);
         if settings.get("audience").is_none() {
             settings.insert("audience", request.url);
         }
         jwt::check_claims(&claims, rules, &settings, request.body)?;
+
         let signed = vec![Bytes::copy_from_slice(token.signed()), request.body.clone()];
         let mut proof = Proof::new(signed, scheme.coverage());
         proof.signed_time = self.token_time(&claims)?;
         Ok(proof)
     }
 
+    /// Returns whether the token's signature is valid. Tries the configured keys first, and then the key set at the scheme's URL.
+    ///
+    /// Fails if no key is found for the token, or if the caller has to fetch a key set first.
     fn verify_token_signature(
         &self,
         context: &VerificationContext<'_, '_>,
         token: &Jwt,
         header: &jwt::JwtHeader,
     ) -> Result<bool, Rejection> {
-        let active = self
+        let active_keys = self
             .keyed
             .keys
             .iter()
             .filter(|(secret, _)| secret.is_active_at(self.now_ms));
         let mut has_key = false;
-        for (_, key) in active {
-            let verifies = match key {
+        for (_, key) in active_keys {
+            // `None` means that this is not the token's key.
+            let is_valid = match key {
                 VerifyingKey::Jwks(set) => token.verify_with_key_set(header, set),
                 VerifyingKey::Plain(secret) => {
                     Some(header.algorithm == "HS256" && token.verify_with_secret(secret))
                 }
                 _ => None,
             };
-            has_key |= verifies.is_some();
-            if verifies == Some(true) {
-                return Ok(true);
+            match is_valid {
+                Some(true) => return Ok(true),
+                Some(false) => has_key = true,
+                None => {}
             }
         }
+
         let Some(rules) = &self.keyed.scheme.keys else {
             return if has_key {
                 Ok(false)
@@ -86,13 +104,15 @@ impl SchemeAttempt<'_> {
                 Err(SignatureProblem::UntrustedKey.into())
             };
         };
+
         let document = fetched_keys::document(rules, context, &header.kid)?;
         let Some(set) = self.documents.find(&document) else {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
-        if let Some(verifies) = token.verify_with_key_set(header, &set) {
-            return Ok(verifies);
+        if let Some(is_valid) = token.verify_with_key_set(header, &set) {
+            return Ok(is_valid);
         }
+
         // The key may be newer than the cached key set.
         let newer = KeyDocument {
             is_refresh: true,
@@ -108,45 +128,47 @@ impl SchemeAttempt<'_> {
 
     /// Checks `exp` and `nbf`, and the scheme's time claim if it has one.
     fn token_time(&self, claims: &Json<'_>) -> Result<Option<SignedTime>, Rejection> {
-        let now_s = self.now_ms.div_euclid(1000);
-        let signed_time = |at_s: i64, stale| {
-            let signed_at_ms = at_s.saturating_mul(1000);
-            Some(SignedTime {
+        let now_secs = self.now_ms.div_euclid(1000);
+        let stale_time = |at_secs: i64, reason| {
+            let signed_at_ms = at_secs.saturating_mul(1000);
+            SignedTime {
                 signed_at_ms,
                 drift_ms: self.now_ms.saturating_sub(signed_at_ms),
-                stale,
-            })
+                stale: Some(reason),
+            }
         };
-        let expiry = jwt::date(claims, "exp");
-        if let Some(expiry) = expiry.filter(|expiry| now_s >= expiry.saturating_add(JWT_LEEWAY_S)) {
-            return Ok(signed_time(expiry, Some(StaleReason::Expired)));
+
+        let expiry_secs = jwt::date(claims, "exp");
+        if let Some(expiry_secs) = expiry_secs
+            && now_secs >= expiry_secs.saturating_add(JWT_LEEWAY_SECS)
+        {
+            return Ok(Some(stale_time(expiry_secs, StaleReason::Expired)));
         }
-        let start = jwt::date(claims, "nbf");
-        if let Some(start) = start.filter(|start| now_s < start.saturating_sub(JWT_LEEWAY_S)) {
-            return Ok(signed_time(start, Some(StaleReason::InFuture)));
+        if let Some(start_secs) = jwt::date(claims, "nbf")
+            && now_secs < start_secs.saturating_sub(JWT_LEEWAY_SECS)
+        {
+            return Ok(Some(stale_time(start_secs, StaleReason::InFuture)));
         }
-        let Some(Time {
+
+        // A time claim that the scheme names is required, and must be within the window like any signed timestamp.
+        if let Some(Time {
             spot: RequestField::Claim(name),
             unit,
             ..
         }) = &self.keyed.scheme.time
-        else {
-            // A token with neither an expiry nor a body hash would be valid forever, for any body.
-            let rules = self.keyed.scheme.jwt.as_ref();
-            let names_body = rules.is_some_and(|rules| rules.body_hash.is_some());
-            return if expiry.is_some() || names_body {
-                Ok(None)
-            } else {
-                Err(SignatureProblem::WrongSignature.into())
-            };
-        };
-        let at = jwt::date(claims, name).ok_or(SignatureProblem::WrongSignature)?;
-        let text = at.to_string();
-        Ok(Some(timestamp::read(
-            text.as_bytes(),
-            *unit,
-            self.window,
-            self.now_ms,
-        )?))
+        {
+            let timestamp = jwt::date(claims, name).ok_or(SignatureProblem::WrongSignature)?;
+            let text = timestamp.to_string();
+            let signed_time = timestamp::read(text.as_bytes(), *unit, self.window, self.now_ms)?;
+            return Ok(Some(signed_time));
+        }
+
+        // A token with neither an expiry nor a body hash would be valid forever, for any body.
+        let rules = self.keyed.scheme.jwt.as_ref();
+        let has_body_hash = rules.is_some_and(|rules| rules.body_hash.is_some());
+        if expiry_secs.is_none() && !has_body_hash {
+            return Err(SignatureProblem::WrongSignature.into());
+        }
+        Ok(None)
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn parse<'a>(request: &Request<'a>) -> Pairs<'a> {
     }
 }
 
-/// Looks in `Content-Type`, and then in the fields that browsers (`_charset_`) and PayPal (`charset`) send.
+/// Finds the declared character set: in `Content-Type`, or else in the fields that browsers (`_charset_`) and PayPal (`charset`) send.
 fn charset(request: &Request<'_>, pairs: &Pairs<'_>) -> Option<&'static Encoding> {
     request
         .headers

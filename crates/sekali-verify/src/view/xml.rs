@@ -12,8 +12,11 @@ const MAX_DEPTH: usize = 64;
 /// Returns the text of the first element at a path. `*` matches any name.
 pub(super) fn find(xml: &str, steps: &[String]) -> Option<String> {
     let mut reader = Reader::from_str(xml);
+    // The names of the elements that are open, from the root down.
     let mut open: Vec<String> = Vec::new();
+    // The text so far, once the wanted element has started.
     let mut text: Option<String> = None;
+
     loop {
         match reader.read_event().ok()? {
             Event::Start(start) => {
