@@ -1,12 +1,10 @@
 //! An alert and its resolution are each sent once, however many nodes run.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use crate::support::{
-    Kind, ORDERS, Pair, Server, Start, eventually, hook, on_each_server, order, orders_with,
-    research_hook,
+    Kind, ORDERS, Pair, SCHEMA, Server, Start, eventually, hook, on_each_server, order,
+    orders_with, research_hook,
 };
 
 /// Writes alerts to a file, and checks their conditions continuously.
@@ -24,8 +22,46 @@ kind = "file"
 path = "alerts.jsonl"
 "#;
 
-/// Returns the type and content of each alert in the file.
+/// A source whose events are dead letters at once. See [`wait_for_another_check`].
+const CANARY: &str = r#"
+[[source]]
+id = "canary"
+scheme = "timestamped"
+secrets = ["env:ORDERS_SECRET"]
+map.event_id = "header:X-Webhook-Id"
+effect = [{ kind = "sql", order = "none", statements = ["insert into canary values (null)"] }]
+retry = { base = "10ms", cap = "10ms", max_attempts = 1 }
+"#;
+
+const CANARY_TABLE: &str = "create table if not exists canary (never_null integer not null)";
+
+/// Waits until a node has checked all conditions once more, and has sent what was due. An alert about [`CANARY`] shows that.
+fn wait_for_another_check(server: &Server) {
+    let reply = hook("canary-1", "{}").to("canary").send(server);
+    assert_eq!(reply.says(), "202 accepted");
+    eventually("the canary has an alert", || {
+        all_told(server).iter().any(is_about_canary)
+    });
+}
+
+/// Prepares a receiver on SQLite with these sources, [`CANARY`] and [`ALERTS`].
+fn with_canary(sources: &str) -> Start {
+    Start::new(&format!("{sources}{CANARY}{ALERTS}"))
+        .file("schema.sql", format!("{SCHEMA}{CANARY_TABLE};"))
+}
+
+fn is_about_canary((_, alert): &(String, Value)) -> bool {
+    alert["data"]["subject"] == "canary"
+}
+
+/// Returns the type and content of each alert in the file, except those about [`CANARY`].
 fn told(server: &Server) -> Vec<(String, Value)> {
+    let mut alerts = all_told(server);
+    alerts.retain(|alert| !is_about_canary(alert));
+    alerts
+}
+
+fn all_told(server: &Server) -> Vec<(String, Value)> {
     let text = std::fs::read_to_string(server.folder().join("alerts.jsonl")).unwrap_or_default();
     text.lines()
         .map(|line| {
@@ -43,7 +79,7 @@ pub(crate) fn types(server: &Server) -> Vec<String> {
 #[test]
 fn a_dead_letter_alert_fires_once_and_resolves_once() {
     let once = "retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
-    let mut server = Server::start(&format!("{}{ALERTS}", orders_with(once)));
+    let mut server = with_canary(&orders_with(once)).serve();
     server.break_table("orders");
     for id in ["e-1", "e-2"] {
         let reply = hook(id, order(id, 1, "paid")).send(&server);
@@ -61,7 +97,7 @@ fn a_dead_letter_alert_fires_once_and_resolves_once() {
     eventually("it is noted", || server.count(sent, &[]) == 1);
     // A restart does not repeat the alert.
     server.restart();
-    std::thread::sleep(Duration::from_millis(2500));
+    wait_for_another_check(&server);
     assert_eq!(types(&server), ["event_dead_letter.raised"]);
     let redriven = server.run(&["events", "redrive", "--source", "orders"]);
     assert!(redriven.status.success(), "{redriven:?}");
@@ -109,7 +145,7 @@ fn an_unreachable_destination_raises_one_alert() {
     let gone = "[[source.effect]]\nkind = \"message\"\nto = \"gone\"\n[[destination]]\nid = \"gone\"\nkind = \"http\"\n \
         url = \"http://127.0.0.1:CLOSED/\"\nsecret = \"env:GONE_SECRET\"\nretry = { base = \"10ms\", cap = \"200ms\", max_attempts = 1000 }\n";
     let gone = gone.replace("CLOSED", &sekali_testkit::free_port().to_string());
-    let server = Start::new(&format!("{ORDERS}{gone}{ALERTS}"))
+    let server = with_canary(&format!("{ORDERS}{gone}"))
         .env(
             "GONE_SECRET",
             "whsec_bm90LWEtcmVhbC1zZWNyZXQtb2YtdGhpcy10ZXN0",
@@ -117,7 +153,7 @@ fn an_unreachable_destination_raises_one_alert() {
         .serve();
     hook("e-1", order("o-1", 1, "paid")).send(&server);
     eventually("it is told", || !told(&server).is_empty());
-    std::thread::sleep(Duration::from_secs(4));
+    wait_for_another_check(&server);
     assert_eq!(types(&server), ["destination_unavailable.raised"]);
     assert_eq!(told(&server)[0].1["data"]["subject"], "gone");
 }
@@ -137,9 +173,9 @@ fn an_alert_without_a_destination_is_refused_with_its_line() {
 fn many_nodes_send_an_alert_once(kind: Kind) {
     let configure = |config: &str| {
         let config = config.replace("cap = \"2s\"", "cap = \"2s\", max_attempts = 1");
-        format!("{config}{ALERTS}")
+        format!("{config}{CANARY}{ALERTS}")
     };
-    let pair = Pair::configured(kind, |_| {}, configure);
+    let mut pair = Pair::configured(kind, |database| drop(database.sql(CANARY_TABLE)), configure);
     pair.database
         .sql(&crate::support::break_writes(Some(kind), "runs"));
     for number in 0..6 {
@@ -149,14 +185,24 @@ fn many_nodes_send_an_alert_once(kind: Kind) {
             "202 accepted"
         );
     }
+    let sent = "select count(*) from webhook_outbox where processing_status = 'processed'";
+    pair.until("it is told", || pair.database.count(sent) == 1);
+
+    // Only the node that did not raise the alert goes on, so the next check is certainly its own.
+    let has_raised = |node: &Server| node.log().contains("alert.sent");
+    pair.until("a node has logged it", || pair.nodes.iter().any(has_raised));
+    let first = pair.nodes.iter().position(has_raised).unwrap();
+    pair.nodes[first].terminate();
+    pair.nodes[first].wait_ended();
+    wait_for_another_check(&pair.nodes[1 - first]);
+
     let count = |of: &str| pair.database.count(&format!("select count(*) from {of}"));
-    pair.until("it is told", || {
-        pair.nodes.iter().any(|node| !told(node).is_empty())
-    });
-    std::thread::sleep(Duration::from_secs(3));
     let told: Vec<String> = pair.nodes.iter().flat_map(types).collect();
     assert_eq!(told, ["event_dead_letter.raised"]);
-    assert_eq!(count("webhook_inbox where source = 'sekali'"), 1);
+    assert_eq!(
+        count("webhook_inbox where source = 'sekali' and entity_id <> 'canary'"),
+        1
+    );
     assert_eq!(count("webhook_variants"), 0, "both said the same");
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::{Value, json};
 
 use crate::support::{
-    CA, Connection, Reply, Server, Start, TestStore, TlsServer, assert_has, eventually,
+    CA, Connection, Reply, Server, Shop, Start, TestStore, TlsServer, assert_has, eventually,
 };
 
 mod bare;
@@ -129,28 +130,29 @@ impl Api {
 }
 
 /// A receiver with its provider's API.
-struct Shop<'s> {
-    store: &'s TestStore,
+struct ApiShop<'s> {
     api: Api,
-    server: Server,
+    shop: Shop<'s>,
 }
 
-impl<'s> Shop<'s> {
+impl<'s> Deref for ApiShop<'s> {
+    type Target = Shop<'s>;
+
+    fn deref(&self) -> &Shop<'s> {
+        &self.shop
+    }
+}
+
+impl<'s> ApiShop<'s> {
     fn start(store: &'s TestStore, preset: &str, more: &str) -> Self {
         let api = Api::start();
-        let server = api.receiver(store, preset, more).serve();
-        Self { store, api, server }
+        let shop = Shop::serve(store, api.receiver(store, preset, more));
+        Self { api, shop }
     }
 
     /// Replaces a part of the config file, and reloads it.
     fn change(&self, from: &str, to: &str) {
-        let config = self.server.start.read("sekali.toml");
-        assert_has(&config, from);
-        std::fs::write(
-            self.server.folder().join("sekali.toml"),
-            config.replace(from, to),
-        )
-        .unwrap();
+        self.edit_config(from, to);
         self.server.reload();
     }
 
@@ -164,25 +166,6 @@ impl<'s> Shop<'s> {
             headers,
             body,
         )
-    }
-
-    #[track_caller]
-    fn succeeds(&self, command: &str) -> String {
-        self.server
-            .start
-            .succeeds(&Vec::from_iter(command.split(' ')))
-    }
-
-    #[track_caller]
-    fn fails(&self, command: &str) -> String {
-        self.server.start.fails(&Vec::from_iter(command.split(' ')))
-    }
-
-    /// Runs a command that may fail, and returns everything that it printed.
-    fn run(&self, command: &str) -> String {
-        let output = self.server.run(&Vec::from_iter(command.split(' ')));
-        assert_ne!(output.status.code(), Some(2), "wrong usage: {output:?}");
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
     /// Runs `sekali send` with a config file that has the server's port.
@@ -200,7 +183,7 @@ impl<'s> Shop<'s> {
     /// Returns the command in `status` that begins with these words.
     #[track_caller]
     fn remedy(&self, words: &str) -> String {
-        let status = self.run("status");
+        let status = self.prints("status");
         let mut commands = status
             .split('`')
             .filter_map(|part| part.strip_prefix("sekali "));
@@ -211,7 +194,7 @@ impl<'s> Shop<'s> {
     }
 
     fn wait_for_status(&self, part: &str) {
-        eventually(part, || self.run("status").contains(part));
+        eventually(part, || self.prints("status").contains(part));
     }
 
     /// Checks that `status` has no problem and no note.
@@ -220,15 +203,6 @@ impl<'s> Shop<'s> {
         self.store.wait_applied();
         let status: Value = serde_json::from_str(&self.succeeds("status --json")).unwrap();
         assert_eq!(status["notes"], json!([]), "{status}");
-    }
-
-    /// Waits for the workers, and returns the sorted rows of a query with spaces between them.
-    fn settled(&self, query: &str) -> String {
-        self.store.wait_applied();
-        let text = self.store.query(query);
-        let mut rows = Vec::from_iter(text.lines());
-        rows.sort_unstable();
-        rows.join(" ")
     }
 
     fn rows(&self) -> String {
@@ -250,7 +224,7 @@ impl<'s> Shop<'s> {
     }
 }
 
-impl Drop for Shop<'_> {
+impl Drop for ApiShop<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let inbox = "select event_id, event_type, processing_status, status_reason, error_message from webhook_inbox order by seq limit 20";

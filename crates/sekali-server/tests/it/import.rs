@@ -1,8 +1,10 @@
 //! `sekali import`, against stand-ins for the providers' APIs and from files.
 
+use std::ops::Deref;
+
 use serde_json::{Value, json};
 
-use crate::support::{CA, Server, Start, TestStore, assert_has};
+use crate::support::{CA, Server, Shop, Start, TestStore, assert_has};
 
 mod files;
 mod live;
@@ -80,10 +82,9 @@ parameters.id = 'event:id'
 ";
 
 /// A stand-in for Stripe and its receiver.
-struct Shop<'s> {
+struct StripeShop<'s> {
     stripe: Stripe,
-    store: &'s TestStore,
-    server: Server,
+    shop: Shop<'s>,
 }
 
 fn prepare(store: &TestStore, config: &str, schema: &str) -> Start {
@@ -107,27 +108,27 @@ fn fail(start: &Start, command: &str) -> String {
     printed
 }
 
-impl<'s> Shop<'s> {
+impl<'s> Deref for StripeShop<'s> {
+    type Target = Shop<'s>;
+
+    fn deref(&self) -> &Shop<'s> {
+        &self.shop
+    }
+}
+
+impl<'s> StripeShop<'s> {
     /// Each of the `customers` has a subscription and an invoice. `parts` continue the source's table.
     fn start(store: &'s TestStore, customers: usize, parts: &[&str]) -> Self {
         let stripe = Stripe::with_customers(customers);
-        let server = prepare(store, &stripe.source(&parts.concat()), SCHEMA).serve();
-        Self {
-            stripe,
-            store,
-            server,
-        }
-    }
-
-    #[track_caller]
-    fn run(&self, command: &str) -> String {
-        run(&self.server.start, command)
+        let start = prepare(store, &stripe.source(&parts.concat()), SCHEMA);
+        let shop = Shop::serve(store, start);
+        Self { stripe, shop }
     }
 
     /// Imports, and expects some texts. Only one of those may say "no differences".
     #[track_caller]
     fn import(&self, flags: &str, parts: &[&str]) {
-        let printed = self.run(&format!("import shop {flags}"));
+        let printed = self.succeeds(&format!("import shop {flags}"));
         parts.iter().for_each(|part| assert_has(&printed, part));
         assert_eq!(
             printed.contains("no differences"),
@@ -138,7 +139,7 @@ impl<'s> Shop<'s> {
 
     #[track_caller]
     fn refusal(&self, flags: &str) -> String {
-        fail(&self.server.start, &format!("import shop {flags}"))
+        self.fails(&format!("import shop {flags}"))
     }
 
     #[track_caller]
@@ -162,19 +163,6 @@ impl<'s> Shop<'s> {
     /// Changes an object without a webhook.
     fn change(&self, id: &str, field: &str, value: &str) {
         self.stripe.account().object(id)[field] = json!(value);
-    }
-
-    /// Changes the config file for the next command.
-    fn edit_config(&self, old: &str, new: &str) {
-        let config = self.server.start.read("sekali.toml").replace(old, new);
-        std::fs::write(self.server.folder().join("sekali.toml"), config).unwrap();
-    }
-
-    fn count(&self, rows: &str) -> usize {
-        self.store
-            .query(&format!("select count(*) from {rows}"))
-            .parse()
-            .unwrap()
     }
 
     fn status(&self) -> String {

@@ -2,6 +2,7 @@
 //!
 //! [`Start`] prepares a folder and starts a [`Server`]. [`Hook`] signs and sends deliveries, and [`Connection`] sends
 //! raw HTTP. [`TestStore`] is a database on a shared server, and [`Database`] is a server that a test may stop.
+//! [`Shop`] is a receiver with its store.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ mod language;
 mod pair;
 mod server;
 mod shared;
+mod shop;
 mod start;
 mod tls;
 
@@ -33,6 +35,7 @@ pub(crate) use language::{Language, ROOT, installed, pdo_dsn};
 pub(crate) use pair::Pair;
 pub(crate) use server::{Background, Server};
 pub(crate) use shared::{TestStore, on_each_store};
+pub(crate) use shop::Shop;
 pub(crate) use start::Start;
 pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};
 

@@ -75,7 +75,7 @@ fn a_lock_holds_up_only_the_events_that_need_it(kind: Kind) {
         .with_short_timings()
         .serve();
     database.sql("insert into customers (id) values ('regular')");
-    let mut shop = Shop {
+    let mut shop = LockScenario {
         server,
         database,
         sent: 0,
@@ -90,13 +90,13 @@ fn a_lock_holds_up_only_the_events_that_need_it(kind: Kind) {
     });
 }
 
-struct Shop {
+struct LockScenario {
     server: Server,
     database: Database,
     sent: usize,
 }
 
-impl Shop {
+impl LockScenario {
     fn lock_a_table(&mut self) {
         self.send("customer", "first");
         self.wait_for_all();

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use super::{Ran, beside};
-use crate::support::{ORDERS, Server, TestStore, assert_has, hook, on_each_store};
+use crate::support::{ORDERS, Server, Shop, TestStore, assert_has, hook, on_each_store};
 
 on_each_store! {
     columns_fills_only_those_and_every_rebuild_says_what_it_changed;
@@ -14,19 +14,13 @@ on_each_store! {
     rows_that_no_list_knows_are_found_through_lookups_and_literals;
 }
 
-/// A running receiver with one source. The entity of an event is its `id`.
-pub(super) struct Shop<'s> {
-    pub(super) store: &'s TestStore,
-    server: Server,
-}
-
 impl<'s> Shop<'s> {
-    pub(super) fn open(store: &'s TestStore, effects: &str, tables: &str) -> Self {
+    /// Starts a receiver with one source. The entity of an event is its `id`.
+    pub(super) fn with_effects(store: &'s TestStore, effects: &str, tables: &str) -> Self {
         let (source, _) = ORDERS.split_once("[[source.effect]]").unwrap();
         let config = source.replace("/entity_id", "/id") + effects;
         store.run(tables);
-        let server = store.receiver(&config, "").with_short_timings().serve();
-        Self { store, server }
+        Self::serve(store, store.receiver(&config, "").with_short_timings())
     }
 
     /// Sends an event that happened in this second, and waits until it is applied.
@@ -37,35 +31,6 @@ impl<'s> Shop<'s> {
         let reply = hook(&format!("{entity}-{second}"), body.to_string()).send(&self.server);
         assert_eq!(reply.says(), "202 accepted");
         self.store.wait_applied();
-    }
-
-    /// Replaces a text in the config file.
-    pub(super) fn edit(&self, old: &str, new: &str) {
-        let text = self.server.start.read("sekali.toml");
-        assert_has(&text, old);
-        std::fs::write(
-            self.server.folder().join("sekali.toml"),
-            text.replace(old, new),
-        )
-        .unwrap();
-    }
-
-    #[track_caller]
-    pub(super) fn succeeds(&self, line: &str) -> String {
-        self.server.start.succeeds(&Vec::from_iter(line.split(' ')))
-    }
-
-    #[track_caller]
-    pub(super) fn fails(&self, line: &str) -> String {
-        self.server.start.fails(&Vec::from_iter(line.split(' ')))
-    }
-
-    fn json(&self, line: &str) -> Value {
-        beside(
-            &self.server,
-            &Vec::from_iter(line.split(' ').chain(["--json"])),
-        )
-        .json()
     }
 
     /// Runs a command at a terminal, and types an answer.
@@ -108,7 +73,7 @@ key.id = "/id"
 
 /// Returns a shop that maps the new column `fee`. Its application has shipped `a`, deleted `b`, and put the deleted `c` back.
 fn with_new_column(store: &TestStore) -> Shop<'_> {
-    let shop = Shop::open(
+    let shop = Shop::with_effects(
         store,
         SALES,
         "create table sales (id varchar(99) primary key, status text, fee integer)",
@@ -122,7 +87,7 @@ fn with_new_column(store: &TestStore) -> Shop<'_> {
     }
     shop.send("c", 20, json!({ "type": "undone" }));
     store.run("update sales set status = 'SHIPPED'; delete from sales where id = 'b'; insert into sales values ('c', 'KEPT', null)");
-    shop.edit("columns.status", "columns.fee = \"/fee\"\ncolumns.status");
+    shop.edit_config("columns.status", "columns.fee = \"/fee\"\ncolumns.status");
     shop
 }
 
@@ -212,7 +177,7 @@ pub(super) fn items(skus: &[&str]) -> Value {
 fn rows_that_no_list_knows_are_named(store: &TestStore) {
     let tables = "create table items (sku varchar(99) primary key, cart varchar(99), amount integer);
         insert into items values ('old', 'c1', 1), ('kept', 'c1', 1), ('emptied', 'c2', 1), ('of_stranger', 'c3', 1)";
-    let shop = Shop::open(store, ITEMS, tables);
+    let shop = Shop::with_effects(store, ITEMS, tables);
     assert!(!shop.succeeds("doctor").contains("unknown_rows"));
     shop.send("c1", 10, items(&["kept", "gone"]));
     shop.send("c1", 20, items(&["kept", "new"]));
@@ -227,7 +192,7 @@ fn rows_that_no_list_knows_are_named(store: &TestStore) {
         assert_has(&said, "delete_unknown = true");
     }
     shop.succeeds("status");
-    shop.edit(
+    shop.edit_config(
         "[[source]]",
         "[check]\naccept = [\"unknown_rows\"]\n[[source]]",
     );
@@ -246,7 +211,7 @@ key = { sku = "item:/sku", kind = "literal:item" }
     let tables = "create table carts (id integer primary key, code varchar(99) unique); insert into carts values (7, 'c1');
         create table parts (cart integer, kind varchar(99), sku varchar(99), primary key (cart, kind, sku));
         insert into parts values (7, 'item', 'old'), (7, 'note', 'own')";
-    let shop = Shop::open(store, LINES, tables);
+    let shop = Shop::with_effects(store, LINES, tables);
     shop.send("c1", 10, items(&["new"]));
     let found = &shop.json("rebuild parts --dry-run")["unknown_rows"][0];
     assert_eq!(found["count"], 1, "{found}");

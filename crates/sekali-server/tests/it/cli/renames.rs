@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::rebuild_scopes::{ITEMS, Shop, items};
-use crate::support::{TestStore, assert_has, on_each_store};
+use super::rebuild_scopes::{ITEMS, items};
+use crate::support::{Shop, TestStore, assert_has, on_each_store};
 
 on_each_store! {
     a_renamed_column_of_a_shared_row_gets_its_order_back;
@@ -34,7 +34,7 @@ const USERS_TABLE: &str = "create table users (customer varchar(99) primary key,
 
 /// Returns a shop in which one subscription has cancelled a user.
 fn cancelled_user(store: &TestStore) -> Shop<'_> {
-    let shop = Shop::open(store, USERS, USERS_TABLE);
+    let shop = Shop::with_effects(store, USERS, USERS_TABLE);
     shop.send("s2", 20, json!({ "customer": "ada", "status": "canceled" }));
     shop
 }
@@ -86,7 +86,7 @@ fn a_renamed_column_of_a_shared_row_gets_its_order_back(store: &TestStore) {
     let shop = cancelled_user(store);
     shop.assert_nothing_is_lost();
     store.run("alter table users rename column status to plan; update users set plan = 'banned'");
-    shop.edit("columns.status", "columns.plan");
+    shop.edit_config("columns.status", "columns.plan");
     shop.assert_lost("users", "the column plan");
     assert_has(&shop.succeeds("doctor"), "--order-only");
     shop.repair("users");
@@ -98,7 +98,7 @@ fn a_renamed_key_gets_its_order_back() {
     let store = TestStore::sqlite();
     let shop = cancelled_user(&store);
     store.run("alter table users rename column customer to id");
-    shop.edit("key.customer", "key.id");
+    shop.edit_config("key.customer", "key.id");
     shop.assert_lost("users", "its rows");
     shop.succeeds("check --strict");
     shop.repair("users");
@@ -113,7 +113,7 @@ fn a_late_event_that_has_won_does_not_end_the_problem() {
     let store = TestStore::sqlite();
     let shop = cancelled_user(&store);
     store.run("alter table users rename column status to plan");
-    shop.edit("columns.status", "columns.plan");
+    shop.edit_config("columns.status", "columns.plan");
     shop.succeeds("reload");
     assert_eq!(shop.after_late_event("select plan from users"), "active");
     shop.assert_lost("users", "the column plan");
@@ -127,14 +127,14 @@ fn a_late_event_that_has_won_does_not_end_the_problem() {
 #[test]
 fn a_table_that_only_statements_write_gets_its_order_back() {
     let store = TestStore::sqlite();
-    let shop = Shop::open(
+    let shop = Shop::with_effects(
         &store,
         STATEMENT,
         &format!("{USERS_TABLE}; insert into users values ('ada', 'new')"),
     );
     shop.send("s2", 20, json!({ "customer": "ada", "status": "canceled" }));
     store.run("alter table users rename to people");
-    shop.edit("users", "people");
+    shop.edit_config("users", "people");
     shop.assert_lost("people", "its rows");
     shop.repair("people");
     assert_eq!(
@@ -152,7 +152,7 @@ fn an_event_without_a_body_does_not_keep_the_order_from_being_restored() {
         "delete from webhook_payloads where rowid = (select min(rowid) from webhook_payloads)",
     );
     store.run("alter table users rename to people");
-    shop.edit("users", "people");
+    shop.edit_config("users", "people");
     shop.assert_lost("people", "its rows");
     shop.repair("people");
     assert_eq!(
@@ -166,11 +166,11 @@ fn a_rename_that_is_undone_is_reported_too() {
     let store = TestStore::sqlite();
     let shop = cancelled_user(&store);
     store.run("alter table users rename to people");
-    shop.edit("users", "people");
+    shop.edit_config("users", "people");
     shop.repair("people");
     shop.send("s3", 30, json!({ "customer": "ada", "status": "trialing" }));
     store.run("alter table people rename to users");
-    shop.edit("people", "users");
+    shop.edit_config("people", "users");
     shop.assert_lost("users", "its rows");
     shop.repair("users");
 }
@@ -184,14 +184,14 @@ key.code = "/order"
 columns.status = "/status"
 states = { state = "/status", order = ["EXPIRED", "PAID"], attempt = "/id", paid = ["PAID"], failed = ["EXPIRED"] }
 "#;
-    let shop = Shop::open(
+    let shop = Shop::with_effects(
         store,
         PAYMENTS,
         "create table sales (code varchar(99) primary key, status text)",
     );
     shop.send("first", 10, json!({ "order": "A", "status": "PAID" }));
     store.run("alter table sales rename to purchases");
-    shop.edit("sales", "purchases");
+    shop.edit_config("sales", "purchases");
     shop.assert_lost("purchases", "its rows");
     shop.repair("purchases");
     shop.send("second", 20, json!({ "order": "A", "status": "EXPIRED" }));
@@ -201,12 +201,12 @@ states = { state = "/status", order = ["EXPIRED", "PAID"], attempt = "/id", paid
 fn a_list_with_a_renamed_parent_gets_its_rows_back(store: &TestStore) {
     let table =
         "create table items (sku varchar(99) primary key, cart varchar(99), amount integer)";
-    let shop = Shop::open(store, ITEMS, table);
+    let shop = Shop::with_effects(store, ITEMS, table);
     let skus = || store.query("select sku from items order by 1");
     shop.send("c1", 10, items(&["a", "b"]));
     shop.send("c2", 10, items(&["x", "y"]));
     store.run("alter table items rename column cart to basket");
-    shop.edit("parent.cart", "parent.basket");
+    shop.edit_config("parent.cart", "parent.basket");
     shop.assert_lost("items", "its lists and the column basket");
     // This list comes before the repair, and cannot know of `y`.
     shop.send("c2", 20, items(&["x"]));
@@ -227,7 +227,7 @@ columns.name = "/name"
 columns.email = { from = "/mail", missing = "keep" }
 "#;
     let store = TestStore::sqlite();
-    let shop = Shop::open(
+    let shop = Shop::with_effects(
         &store,
         PEOPLE,
         "create table people (id text primary key, name text, email text)",
@@ -238,12 +238,12 @@ columns.email = { from = "/mail", missing = "keep" }
         json!({ "name": "Ada", "mail": "old@example.com" }),
     );
     store.run("alter table people rename column email to address");
-    shop.edit("columns.email", "columns.address");
+    shop.edit_config("columns.email", "columns.address");
     shop.assert_nothing_is_lost();
 
     shop.send("ada", 30, json!({ "name": "Ada L." }));
     store.run("alter table people rename column address to contact");
-    shop.edit("columns.address", "columns.contact");
+    shop.edit_config("columns.address", "columns.contact");
     shop.assert_lost("people", "the column contact");
     shop.repair("people");
     shop.send(
@@ -262,10 +262,10 @@ fn what_is_dropped_or_new_is_no_rename() {
     let store = TestStore::sqlite();
     let shop = cancelled_user(&store);
     store.run("alter table users add note text");
-    shop.edit("columns.status", "columns.note");
+    shop.edit_config("columns.status", "columns.note");
     shop.assert_nothing_is_lost();
     store.run("create table people (customer text primary key, note text); drop table users");
-    shop.edit("users", "people");
+    shop.edit_config("users", "people");
     shop.assert_nothing_is_lost();
 }
 
@@ -276,21 +276,21 @@ fn a_dismissal_covers_only_the_present_loss() {
     let dismiss = "sources dismiss orders order_lost";
     assert_has(&shop.fails(dismiss), "has no problem order_lost");
     store.run("alter table users rename column status to plan");
-    shop.edit("columns.status", "columns.plan");
+    shop.edit_config("columns.status", "columns.plan");
     shop.succeeds("reload");
     let verdict: Value = serde_json::from_str(&shop.fails("status --json")).unwrap();
     assert_eq!(verdict["problems"][0]["kind"], "order_lost");
     shop.succeeds(dismiss);
     shop.assert_nothing_is_lost();
     store.run("alter table users rename to people");
-    shop.edit("users", "people");
+    shop.edit_config("users", "people");
     shop.assert_lost("people", "its rows");
 }
 
 fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
     let shop = cancelled_user(store);
     store.run("delete from webhook_payloads; alter table users add note text");
-    shop.edit("columns.status", "columns.note");
+    shop.edit_config("columns.status", "columns.note");
     shop.assert_nothing_is_lost();
     for (change, old, new, part) in [
         (
@@ -313,7 +313,7 @@ fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
         ),
     ] {
         store.run(&format!("alter table users {change}"));
-        shop.edit(old, new);
+        shop.edit_config(old, new);
         for said in [shop.succeeds("check"), shop.succeeds("reload")] {
             assert_has(&said, part);
             assert_has(&said, "only the former name");
@@ -325,10 +325,10 @@ fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
 fn statements_that_ran_without_an_order_of_rows_get_one(store: &TestStore) {
     let before = STATEMENT.replace("latest_wins", "none");
     let tables = format!("{USERS_TABLE}; insert into users values ('ada', 'new'), ('bob', 'new')");
-    let shop = Shop::open(store, &before, &tables);
+    let shop = Shop::with_effects(store, &before, &tables);
     shop.send("s2", 20, json!({ "customer": "ada", "status": "canceled" }));
     shop.assert_nothing_is_lost();
-    shop.edit("\"none\"", "\"latest_wins\"");
+    shop.edit_config("\"none\"", "\"latest_wins\"");
     shop.assert_lost("users", "its rows");
     shop.send("s3", 30, json!({ "customer": "bob", "status": "canceled" }));
     shop.assert_lost("users", "its rows");

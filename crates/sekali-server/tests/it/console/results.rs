@@ -25,14 +25,14 @@ on_each_store! {
 }
 
 /// A source that writes a row and calls handlers, with an event of each result.
-struct Shop {
+struct ConsoleWithResults {
     console: Console,
     model: Model,
     token: String,
     cookie: String,
 }
 
-impl Shop {
+impl ConsoleWithResults {
     fn start(store: &TestStore) -> Self {
         let model = Model::start();
         model.answer("old", json!({ "result": "done", "late": ["keep"] }));
@@ -106,7 +106,7 @@ fn ids(events: &[Value]) -> String {
 }
 
 fn every_interface_shows_and_filters_by_the_same_result(store: &TestStore) {
-    let shop = Shop::start(store);
+    let shop = ConsoleWithResults::start(store);
     for (result, listed, summary) in [
         ("done", "row fine", "wrote kept; ran count, keep"),
         ("nothing_to_do", "unwanted", "no handler matched"),
@@ -166,7 +166,7 @@ fn every_interface_shows_and_filters_by_the_same_result(store: &TestStore) {
 }
 
 fn a_retry_repeats_only_the_part_that_failed(store: &TestStore) {
-    let shop = Shop::start(store);
+    let shop = ConsoleWithResults::start(store);
     let start = &shop.console.server.start;
     assert_has(&start.fails(&["events", "redrive", "fine"]), "is finished");
     assert_has(

@@ -4,7 +4,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use super::{FETCH, SECRETS, START, Shop, ledger, upsert};
+use super::{ApiShop, FETCH, SECRETS, START, ledger, upsert};
 use crate::support::{ORDERS_SECRET, TestStore, assert_has, now, on_each_store};
 
 const FORM: &[(&str, &str)] = &[("Content-Type", "application/x-www-form-urlencoded")];
@@ -13,11 +13,11 @@ on_each_store! {
     refunds_and_a_chargeback_pay_nothing_again;
 }
 
-fn start<'s>(store: &'s TestStore, more: &str) -> Shop<'s> {
+fn start<'s>(store: &'s TestStore, more: &str) -> ApiShop<'s> {
     let id = "/_embedded/entity/id";
     let effects =
         upsert("['payment.*']", id, "/_embedded/entity/description") + &ledger("payment.paid", id);
-    Shop::start(store, "mollie", &format!("{FETCH}{START}{more}{effects}"))
+    ApiShop::start(store, "mollie", &format!("{FETCH}{START}{more}{effects}"))
 }
 
 fn payment(id: &str, description: &str, refunded: &str, charged_back: &str) -> Value {
@@ -32,13 +32,13 @@ fn paid(id: &str) -> Value {
     payment(id, "paid", "0.00", "0.00")
 }
 
-fn notify(shop: &Shop<'_>, id: &str) {
+fn notify(shop: &ApiShop<'_>, id: &str) {
     let reply = shop.post("", FORM, &format!("id={id}"));
     assert_eq!(reply.status, 200, "{}", reply.text());
 }
 
 /// Changes a payment, sends its notice twice, and waits for the workers.
-fn announce(shop: &Shop<'_>, payment: &Value) {
+fn announce(shop: &ApiShop<'_>, payment: &Value) {
     let id = payment["id"].as_str().unwrap();
     shop.api.set(&format!("/v2/payments/{id}"), payment.clone());
     notify(shop, id);
@@ -126,7 +126,7 @@ fn a_malformed_id_is_refused_and_an_unknown_one_is_only_counted() {
                 .iter()
                 .all(|route| route == "GET /v2/payments/tr_a")
         );
-        assert_has(&shop.run("status"), "2 recent notices");
+        assert_has(&shop.prints("status"), "2 recent notices");
         announce(&shop, &paid("tr_a"));
         assert_eq!(shop.ledger(), "tr_a");
     }
@@ -216,7 +216,7 @@ fn mercado_pago_pays_once_for_the_signed_id() {
     let store = TestStore::sqlite();
     let effects = upsert("['payment.*']", "/data/id", "/data/status")
         + &ledger("payment.approved", "/data/id");
-    let shop = Shop::start(
+    let shop = ApiShop::start(
         &store,
         "mercado-pago",
         &format!("{SECRETS}{FETCH}{START}{effects}"),

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::thin::{customers, full, start, update};
-use super::{FETCH, SECRETS, Shop, ledger};
+use super::{ApiShop, FETCH, SECRETS, ledger};
 use crate::handlers::order::send_as_stripe;
 use crate::support::{TestStore, assert_has};
 
@@ -23,7 +23,7 @@ fn stripe_endpoint() -> Value {
 
 /// Checks what `doctor` says about a sound answer, about each change of one value in it, and about a refusal.
 #[track_caller]
-fn assert_findings(shop: &Shop<'_>, path: &str, sound: &Value, changes: &[(&str, Value, &str)]) {
+fn assert_findings(shop: &ApiShop<'_>, path: &str, sound: &Value, changes: &[(&str, Value, &str)]) {
     shop.store.wait_applied();
     shop.api.take_requests();
     for (pointer, value, finding) in [("", sound.clone(), SOUND)].iter().chain(changes) {
@@ -45,7 +45,7 @@ fn assert_findings(shop: &Shop<'_>, path: &str, sound: &Value, changes: &[(&str,
 #[test]
 fn at_stripe() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, "stripe", &customers().replace(FETCH, ""));
+    let shop = ApiShop::start(&store, "stripe", &customers().replace(FETCH, ""));
     send_as_stripe(&shop.server, &full("evt_1", "Ada"));
     let changes = [
         ("/data", json!([]), MISSING),
@@ -122,7 +122,7 @@ fn at_stripe_with_thin_events() {
 #[test]
 fn at_paddle() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(
+    let shop = ApiShop::start(
         &store,
         "paddle",
         &format!("{SECRETS}{}", ledger("transaction.*", "event:id")),
@@ -147,7 +147,7 @@ fn at_paddle() {
 fn at_github() {
     let store = TestStore::sqlite();
     let effects = ledger("issues.opened", "event:id") + &ledger("push", "/after");
-    let shop = Shop::start(
+    let shop = ApiShop::start(
         &store,
         "github",
         &format!("{SECRETS}api.settings.hook = 'repos/ada/shop/hooks/1'\n{effects}"),
@@ -166,7 +166,7 @@ fn at_github() {
 #[test]
 fn a_schedule_reports_a_wrong_endpoint_until_it_is_dismissed_or_mended() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(
+    let shop = ApiShop::start(
         &store,
         "stripe",
         &customers().replace(FETCH, "# no schedule\n"),

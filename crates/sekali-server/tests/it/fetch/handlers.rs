@@ -6,7 +6,7 @@ use sekali_testkit::free_port;
 use tempfile::TempDir;
 
 use super::thin::{set_name, thin, update};
-use super::{FETCH, SECRETS, Shop};
+use super::{ApiShop, FETCH, SECRETS};
 use crate::handlers::model::settle;
 use crate::handlers::order::send_as_stripe;
 use crate::support::{
@@ -35,7 +35,7 @@ fn each_handlers_need_accept_fetched_in_python() {
         "{SECRETS}{FETCH}[[source.effect]]\nkind = 'message'\nto = 'app'\naccept_fetched = false\n\
          [[destination]]\nid = 'app'\nkind = 'app'\n url = 'http://127.0.0.1:{port}/'\nsecret = 'env:ORDERS_SECRET'\n"
     );
-    let shop = Shop::start(&store, "stripe", &config);
+    let shop = ApiShop::start(&store, "stripe", &config);
     let runs = |handler: &str| -> String {
         settle(&store);
         let database = rusqlite::Connection::open(folder.path().join("app.db")).unwrap();

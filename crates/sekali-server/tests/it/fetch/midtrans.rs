@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512};
 
-use super::{FETCH, ONE_RETRY, SECRETS, START, Shop, ledger, upsert};
+use super::{ApiShop, FETCH, ONE_RETRY, SECRETS, START, ledger, upsert};
 use crate::support::{ORDERS_SECRET, TestStore, assert_has, at_once, eventually, on_each_store};
 
 const IMPORT: &str = "import shop --unfinished --yes";
@@ -16,11 +16,11 @@ on_each_store! {
     another_code_for_one_state_is_one_event;
 }
 
-fn start<'s>(store: &'s TestStore, more: &str) -> Shop<'s> {
+fn start<'s>(store: &'s TestStore, more: &str) -> ApiShop<'s> {
     let effects =
         upsert("['*']", "/order_id", "/transaction_status") + &ledger("settlement", "/order_id");
     let import = "import.write = true\nimport.unfinished.query = 'select id from unfinished'";
-    Shop::start(
+    ApiShop::start(
         store,
         "midtrans",
         &format!("{SECRETS}{ONE_RETRY}{import}\n{NO_SCHEDULE}\n{more}{effects}"),
@@ -55,7 +55,7 @@ fn signed(transaction: Value) -> Value {
 }
 
 /// Gives the API a transaction's state.
-fn set(shop: &Shop<'_>, transaction: Value) {
+fn set(shop: &ApiShop<'_>, transaction: Value) {
     let answer = with(
         signed(transaction),
         "status_message",
@@ -69,7 +69,7 @@ fn set(shop: &Shop<'_>, transaction: Value) {
     }
 }
 
-fn notify(shop: &Shop<'_>, transaction: Value) {
+fn notify(shop: &ApiShop<'_>, transaction: Value) {
     let body = with(
         signed(transaction),
         "status_message",
@@ -83,7 +83,7 @@ fn notify(shop: &Shop<'_>, transaction: Value) {
     assert_eq!(reply.status, 200, "{}", reply.text());
 }
 
-fn set_unfinished(shop: &Shop<'_>, orders: &[&str]) {
+fn set_unfinished(shop: &ApiShop<'_>, orders: &[&str]) {
     shop.store.run(&format!(
         "delete from unfinished; insert into unfinished values ('{}')",
         orders.join("'), ('")
@@ -176,8 +176,8 @@ fn a_forged_notification_runs_nothing_and_does_not_block_the_genuine_one() {
     assert_eq!(shop.dead_letters(), ["not_confirmed"; 6].join(" "));
     shop.succeeds("events redrive --all");
     store.wait_applied();
-    shop.run("events replay --source shop --force --because test --wait");
-    shop.run("rebuild objects");
+    shop.prints("events replay --source shop --force --because test --wait");
+    shop.prints("rebuild objects");
     assert_eq!(shop.events() + &shop.rows() + &shop.ledger(), "");
 
     set(&shop, settlement("a"));
@@ -340,7 +340,7 @@ fn after_fetch_is_switched_off_a_waiting_notification_runs_and_a_refused_one_nee
     shop.wait_for_status("answered 401");
     shop.set_fetch(false);
     assert_eq!(shop.ledger(), "waiting");
-    shop.run("events replay --source shop --type notice --force --because test --wait");
+    shop.prints("events replay --source shop --type notice --force --because test --wait");
     assert_eq!(shop.ledger(), "waiting");
     assert_eq!(shop.dead_letters(), "not_confirmed");
     shop.succeeds("events redrive --all");

@@ -42,7 +42,7 @@ fn a_full_event_runs_nothing_until_fetch_is_off() {
         "events replay --source shop --force --because test --wait",
         "rebuild objects",
     ] {
-        shop.run(command);
+        shop.prints(command);
         assert_eq!(shop.rows() + &shop.ledger(), "", "{command}");
         assert_has(&shop.fails("status"), "1 full event");
     }
@@ -95,7 +95,7 @@ fn a_retry_after_pruning_is_still_a_duplicate() {
     );
     shop.succeeds("prune");
     send_as_stripe(&shop.server, &event);
-    shop.run("events replay --type notice --force --because test --wait");
+    shop.prints("events replay --type notice --force --because test --wait");
     assert_eq!(shop.ledger(), "evt_1");
     assert_eq!(shop.dead_letters(), "");
 }

@@ -1,6 +1,6 @@
 //! Notices outlast a failing API and a killed node.
 
-use super::Shop;
+use super::ApiShop;
 use super::thin::{customers, set_name, start, thin, update};
 use crate::handlers::order::send_as_stripe;
 use crate::handlers::post;
@@ -17,7 +17,7 @@ fn notices_wait_for_the_api_while_other_sources_go_on() {
         customers(),
         super::ledger("paid", "/id")
     );
-    let shop = Shop::start(&store, "stripe", &config);
+    let shop = ApiShop::start(&store, "stripe", &config);
     shop.api.state().failure = Some(503);
     update(&shop, "evt_1", "Ada");
     shop.wait_for_status("answered 503");
@@ -33,7 +33,7 @@ fn notices_wait_for_the_api_while_other_sources_go_on() {
     eventually("the other source goes on", || {
         store.query("select id from ledger") == "other"
     });
-    let during_a_retry = shop.run("status");
+    let during_a_retry = shop.prints("status");
     shop.api.state().failure = None;
     shop.api.release();
     assert_eq!(shop.ledger(), "evt_1 other");
@@ -44,7 +44,7 @@ fn notices_wait_for_the_api_while_other_sources_go_on() {
 #[test]
 fn a_fetch_is_repeated_after_a_stop_and_after_a_kill() {
     let store = TestStore::sqlite();
-    let mut shop = Shop::start(
+    let mut shop = ApiShop::start(
         &store,
         "stripe",
         &format!("{}[worker]\nlease = '3s'\n", customers()),

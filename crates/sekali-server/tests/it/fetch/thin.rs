@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Api, FETCH, ONE_RETRY, SECRETS, Shop, ledger, upsert};
+use super::{Api, ApiShop, FETCH, ONE_RETRY, SECRETS, ledger, upsert};
 use crate::handlers::order::send_as_stripe;
 use crate::support::{TestStore, assert_has, now, now_ms, on_each_store};
 
@@ -24,15 +24,15 @@ pub(super) fn customers() -> String {
     )
 }
 
-pub(super) fn start(store: &TestStore) -> Shop<'_> {
-    Shop::start(store, "stripe", &customers())
+pub(super) fn start(store: &TestStore) -> ApiShop<'_> {
+    ApiShop::start(store, "stripe", &customers())
 }
 
 fn customer(name: &str) -> Value {
     json!({ "id": "cus_1", "object": "customer", "name": name, "livemode": true, "created": 1_700_000_000 })
 }
 
-pub(super) fn set_name(shop: &Shop<'_>, name: &str) {
+pub(super) fn set_name(shop: &ApiShop<'_>, name: &str) {
     shop.api.set("/v1/customers/cus_1", customer(name));
 }
 
@@ -52,7 +52,7 @@ pub(super) fn full(id: &str, name: &str) -> Value {
 }
 
 /// Renames the customer, and sends its thin event.
-pub(super) fn update(shop: &Shop<'_>, event_id: &str, name: &str) {
+pub(super) fn update(shop: &ApiShop<'_>, event_id: &str, name: &str) {
     set_name(shop, name);
     send_as_stripe(&shop.server, &thin(event_id, "updated"));
 }

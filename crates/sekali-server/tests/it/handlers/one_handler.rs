@@ -1,5 +1,6 @@
 //! `events replay --handler`, and the list of handlers, with the library for Python.
 
+use std::ops::Deref;
 use std::process::Stdio;
 
 use sekali_testkit::free_port;
@@ -11,7 +12,7 @@ use super::operations::{SOURCE, event};
 use super::order::{STRIPE, send_as_stripe, tied_stories};
 use super::post;
 use crate::support::{
-    Connection, Group, Language, ORDERS_SECRET, Server, TestStore, assert_has, eventually,
+    Connection, Group, Language, ORDERS_SECRET, Server, Shop, TestStore, assert_has, eventually,
     on_each_store,
 };
 
@@ -19,9 +20,8 @@ on_each_store! {
     a_new_handler_runs_alone_and_once;
 }
 
-pub(super) struct Shop<'s> {
-    pub(super) store: &'s TestStore,
-    pub(super) sekali: Server,
+pub(super) struct PythonShop<'s> {
+    shop: Shop<'s>,
     /// The application's port.
     pub(super) port: u16,
     to: &'static str,
@@ -29,7 +29,15 @@ pub(super) struct Shop<'s> {
     folder: TempDir,
 }
 
-impl<'s> Shop<'s> {
+impl<'s> Deref for PythonShop<'s> {
+    type Target = Shop<'s>;
+
+    fn deref(&self) -> &Shop<'s> {
+        &self.shop
+    }
+}
+
+impl<'s> PythonShop<'s> {
     fn start(store: &'s TestStore, route: Route, source: &str, handlers: &str) -> Self {
         Self {
             to: if route == Route::Message {
@@ -62,8 +70,7 @@ impl<'s> Shop<'s> {
         });
         let start = store.receiver(&config(port), "");
         Self {
-            store,
-            sekali: start.with_short_timings().serve(),
+            shop: Shop::serve(store, start.with_short_timings()),
             port,
             to: "app",
             _process: process,
@@ -81,16 +88,9 @@ impl<'s> Shop<'s> {
 
     fn receive(&self, ids: &[&str]) {
         for id in ids {
-            post(&self.sekali, "shop", &event(id, 1));
+            post(&self.server, "shop", &event(id, 1));
             settle(self.store);
         }
-    }
-
-    /// Runs a command, and returns its exit code with everything that it printed.
-    pub(super) fn run(&self, command: &str) -> (i32, String) {
-        let output = self.sekali.run(&Vec::from_iter(command.split_whitespace()));
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.code().unwrap(), printed)
     }
 
     #[track_caller]
@@ -119,7 +119,7 @@ impl<'s> Shop<'s> {
 }
 
 fn a_new_handler_runs_alone_and_once(store: &TestStore) {
-    let shop = Shop::start(store, Route::Message, SOURCE, "");
+    let shop = PythonShop::start(store, Route::Message, SOURCE, "");
     shop.receive(&["before"]);
     shop.write("deployed", "each shop pay paid");
     shop.receive(&["a", "b", "c", "unwanted", "erased"]);
@@ -184,7 +184,7 @@ fn a_new_handler_runs_alone_and_once(store: &TestStore) {
 fn a_handler_that_is_gone_must_be_explained() {
     for route in [Route::Message, Route::Forward] {
         let store = TestStore::sqlite();
-        let shop = Shop::start(&store, route, SOURCE, "each shop pay paid");
+        let shop = PythonShop::start(&store, route, SOURCE, "each shop pay paid");
         shop.receive(&["paid"]);
         shop.write("deployed", "each shop log paid");
         shop.receive(&["logged"]);
@@ -219,7 +219,7 @@ fn a_handler_that_is_gone_must_be_explained() {
 fn a_forced_replay_under_an_old_library_counts_as_a_run() {
     for route in [Route::Message, Route::Forward] {
         let store = TestStore::sqlite();
-        let shop = Shop::start(&store, route, SOURCE, "each shop pay paid");
+        let shop = PythonShop::start(&store, route, SOURCE, "each shop pay paid");
         shop.receive(&["forced", "other"]);
         let first = shop.query("select id from sekali_receipts").join("', '");
         shop.write("deployed", "each shop pay paid\neach shop bonus paid");
@@ -247,7 +247,7 @@ fn a_forced_replay_under_an_old_library_counts_as_a_run() {
 #[test]
 fn a_damaged_event_is_not_sent_and_fails_the_command() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, Route::Message, SOURCE, "each shop pay paid");
+    let shop = PythonShop::start(&store, Route::Message, SOURCE, "each shop pay paid");
     shop.receive(&["damaged", "whole"]);
     store.run("drop trigger webhook_payloads_append_only; update webhook_payloads set headers = 'x' where seq = 1");
     shop.write("deployed", "each shop pay paid\neach shop bonus paid");
@@ -270,10 +270,10 @@ fn a_latest_handler_ends_at_the_last_event_of_a_tie() {
         (Route::Forward, false),
     ] {
         let (store, first) = (TestStore::sqlite(), "latest shop first * plan");
-        let shop = Shop::start(&store, route, STRIPE, first);
+        let shop = PythonShop::start(&store, route, STRIPE, first);
         let stories: Vec<_> = tied_stories().into_iter().step_by(2).collect();
         for event in stories.iter().flatten() {
-            send_as_stripe(&shop.sekali, event);
+            send_as_stripe(&shop.server, event);
         }
         settle(&store);
         if is_pruned {
@@ -305,7 +305,7 @@ fn a_latest_handler_ends_at_the_last_event_of_a_tie() {
 fn doctor_lists_the_handlers_and_status_misses_one_before_its_next_event() {
     let store = TestStore::sqlite();
     let others = "each shop refund order.refundet\neach shpo lost *";
-    let shop = Shop::start(
+    let shop = PythonShop::start(
         &store,
         Route::Message,
         SOURCE,
@@ -314,7 +314,7 @@ fn doctor_lists_the_handlers_and_status_misses_one_before_its_next_event() {
     shop.receive(&["a", "unwanted"]);
     for kind in ["order.refunded", "ping"] {
         post(
-            &shop.sekali,
+            &shop.server,
             "shop",
             &json!({ "id": kind, "type": kind, "entity": "order", "version": 1 }),
         );

@@ -4,7 +4,7 @@ use ring::digest::{SHA512, digest};
 use serde_json::json;
 
 use super::model::{Route, config_at, settle};
-use super::one_handler::Shop;
+use super::one_handler::PythonShop;
 use super::order::{AT, STRIPE, send_as_stripe};
 use super::{permutations, post};
 use crate::forwarded::APPLICATION_SECRET;
@@ -44,8 +44,8 @@ impl Provider {
             + "retry = { base = '100ms', cap = '300ms', max_attempts = 200 }"
     }
 
-    fn shop<'s>(self, store: &'s TestStore, keys: &str) -> Shop<'s> {
-        Shop::with_config(store, HANDLERS, |port| self.config(port, keys))
+    fn shop<'s>(self, store: &'s TestStore, keys: &str) -> PythonShop<'s> {
+        PythonShop::with_config(store, HANDLERS, |port| self.config(port, keys))
     }
 
     /// Sends a step such as `a paid 3`: the attempt, its state and its second. The event's id starts with `ORDER-a:`.
@@ -85,9 +85,9 @@ impl Provider {
     }
 
     /// Sends steps one after another, and returns where the handler has ended.
-    fn play(self, shop: &Shop<'_>, order: &str, steps: &[&str]) -> String {
+    fn play(self, shop: &PythonShop<'_>, order: &str, steps: &[&str]) -> String {
         for step in steps {
-            self.send(&shop.sekali, order, step);
+            self.send(&shop.server, order, step);
             settle(shop.store);
         }
         kept(shop, "keep", order)
@@ -95,7 +95,7 @@ impl Provider {
 }
 
 /// Returns the attempt and the state for which a handler ran last, such as `a:settlement`.
-fn kept(shop: &Shop<'_>, handler: &str, order: &str) -> String {
+fn kept(shop: &PythonShop<'_>, handler: &str, order: &str) -> String {
     let runs = shop.runs(handler);
     let of_order = |id: &'_ String| Some(id.strip_prefix(&format!("{order}-"))?.to_owned());
     let last = runs.iter().rev().find_map(of_order).unwrap();
@@ -103,7 +103,7 @@ fn kept(shop: &Shop<'_>, handler: &str, order: &str) -> String {
 }
 
 #[track_caller]
-fn succeeds(shop: &Shop<'_>, command: &str) {
+fn succeeds(shop: &PythonShop<'_>, command: &str) {
     let (code, printed) = shop.run(command);
     assert_eq!(code, 0, "{command}: {printed}");
     settle(shop.store);
@@ -115,7 +115,7 @@ fn every_order_of_arrival_ends_at_the_best_attempt_in_python(store: &TestStore) 
         let orders = permutations(STORY.len());
         for (number, arrival) in orders.iter().enumerate() {
             for &step in arrival {
-                provider.send(&shop.sekali, &format!("{provider:?}{number}"), STORY[step]);
+                provider.send(&shop.server, &format!("{provider:?}{number}"), STORY[step]);
             }
         }
         settle(store);
@@ -141,7 +141,7 @@ fn two_nodes_share_the_attempts_of_an_order_on_postgres_in_python() {
         .serve();
     for number in 0..30 {
         at_once(STORY.len(), |step| {
-            let node = [&shop.sekali, &other][(step + number) % 2];
+            let node = [&shop.server, &other][(step + number) % 2];
             provider.send(node, &format!("o{number}"), STORY[step]);
         });
     }
@@ -163,7 +163,7 @@ fn sending_events_again_keeps_the_best_attempt_in_python(store: &TestStore) {
         let waits = format!("wait-{order}-a:settlement:200");
         shop.write(&waits, "");
         for step in STORY {
-            provider.send(&shop.sekali, &order, step);
+            provider.send(&shop.server, &order, step);
             store.wait_applied();
         }
         eventually("the others are handled", || shop.runs("count").len() == 3);
@@ -215,7 +215,7 @@ fn sending_events_again_keeps_the_best_attempt_in_python(store: &TestStore) {
 fn a_redriven_message_does_not_undo_a_payment_in_python() {
     for provider in PROVIDERS {
         let store = TestStore::sqlite();
-        let shop = Shop::with_config(&store, HANDLERS, |port| {
+        let shop = PythonShop::with_config(&store, HANDLERS, |port| {
             provider
                 .config(port, FOLLOWS)
                 .replace("id = 'shop'", "id = 'shop'\nwait_for_row = '1s'")
@@ -239,9 +239,9 @@ fn the_key_can_be_written_and_removed_later_in_python() {
         let shop = provider.shop(&store, "");
         let set = |keys| {
             let start = store.receiver(&provider.config(shop.port, keys), "");
-            let file = shop.sekali.folder().join("sekali.toml");
+            let file = shop.server.folder().join("sekali.toml");
             std::fs::write(file, start.read("sekali.toml")).unwrap();
-            shop.sekali.reload();
+            shop.server.reload();
         };
         for order in ["next", "replayed"] {
             assert_eq!(
@@ -280,7 +280,7 @@ fn the_key_can_be_written_and_removed_later_in_python() {
 
 fn an_attempt_without_its_payload_is_a_problem_in_python(store: &TestStore) {
     for (provider, is_erased) in [(Provider::Midtrans, false), (Provider::Stripe, true)] {
-        let shop = Shop::with_config(store, HANDLERS, |port| {
+        let shop = PythonShop::with_config(store, HANDLERS, |port| {
             let retention = "edition = 2\nretention = { payloads = '1s', audit = '1s' }";
             provider
                 .config(port, FOLLOWS)
@@ -327,7 +327,7 @@ fn the_order_can_have_its_id_elsewhere_in_python() {
         "follow_states.order_id = '/data/object/metadata/cart'",
     );
     provider.play(&shop, "o", &["a paid 1"]);
-    provider.send(&shop.sekali, "other", "c failed 3");
+    provider.send(&shop.server, "other", "c failed 3");
     settle(&store);
     assert_eq!(shop.runs("keep"), ["o-a:settlement:200"]);
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{CUSTOMERS, SCHEMA, SUBSCRIPTIONS, Shop, fail, prepare, run};
+use super::{CUSTOMERS, SCHEMA, SUBSCRIPTIONS, StripeShop, fail, prepare, run};
 use crate::support::{Start, TestStore, assert_has};
 
 /// Prepares a source without a key, which writes the object at a pointer.
@@ -109,7 +109,7 @@ fn bad_lines_are_named_and_the_others_imported() {
 #[test]
 fn a_file_is_older_than_every_event_unless_it_is_dated() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 2, &[CUSTOMERS, SUBSCRIPTIONS]);
+    let shop = StripeShop::start(&store, 2, &[CUSTOMERS, SUBSCRIPTIONS]);
     let lines = ["cus_1", "cus_2", "sub_2"].map(|id| shop.stripe.account().object(id).to_string());
     std::fs::write(shop.server.folder().join("all.jsonl"), lines.join("\n")).unwrap();
     let names = || store.query("select name from customers order by id");

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::payments::paid;
 use super::stripe::{reply, send};
-use super::{CUSTOMERS, INVOICES, LEDGER, SECRET, SUBSCRIPTIONS, Shop, Stripe};
+use super::{CUSTOMERS, INVOICES, LEDGER, SECRET, SUBSCRIPTIONS, Stripe, StripeShop};
 use crate::support::{
     Connection, Group, Language, TestStore, asked, assert_has, eventually, now, on_each_store,
     within,
@@ -70,7 +70,7 @@ impl App {
     }
 }
 
-fn settle(shop: &Shop<'_>) {
+fn settle(shop: &StripeShop<'_>) {
     for table in ["webhook_inbox", "webhook_outbox"] {
         within(PATIENCE, table, || {
             std::thread::sleep(Duration::from_millis(100));
@@ -139,7 +139,7 @@ fn rows_and_handlers_end_right_in_python(store: &TestStore) {
     let customers = asked("SEKALI_IMPORT_CUSTOMERS", 300);
     let app = App::start("each shop count *");
     let start = "reconcile.start = '2024-01-01T00:00:00Z'\n";
-    let mut shop = Shop::start(
+    let mut shop = StripeShop::start(
         store,
         customers,
         &[
@@ -200,11 +200,11 @@ fn rows_and_handlers_end_right_in_python(store: &TestStore) {
     for event in business.lock().unwrap().delayed.iter().rev() {
         assert!(send(event, shop.server.address()));
     }
-    shop.run("reconcile shop --fill");
+    shop.succeeds("reconcile shop --fill");
     settle(&shop);
-    println!("{}", shop.run("import shop --yes"));
+    println!("{}", shop.succeeds("import shop --yes"));
     shop.assert_nothing_to_write();
-    assert_has(&shop.run("status"), "All is well");
+    assert_has(&shop.succeeds("status"), "All is well");
 
     let account = shop.stripe.account();
     let values = |kind: &str, fields: &[&str]| {
@@ -242,7 +242,7 @@ fn rows_and_handlers_end_right_in_python(store: &TestStore) {
 fn only_latest_handlers_get_objects_in_python() {
     let store = TestStore::sqlite();
     let app = App::start("each shop count *\nlatest shop sync customer.updated profile");
-    let shop = Shop::start(&store, 2, &[&app.config]);
+    let shop = StripeShop::start(&store, 2, &[&app.config]);
     let late = shop
         .stripe
         .change("customer.updated", "cus_1", &json!({}), 60);

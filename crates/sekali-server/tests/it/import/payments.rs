@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{INVOICES, LEDGER, Shop};
+use super::{INVOICES, LEDGER, StripeShop};
 use crate::support::{TestStore, assert_has, now, on_each_store};
 
 const START: &str = "reconcile.start = '2024-01-01T00:00:00Z'\n";
@@ -17,7 +17,7 @@ pub(super) fn paid(age: i64) -> Value {
 }
 
 fn it_is_a_problem_until_its_event_comes_or_it_is_dismissed(store: &TestStore) {
-    let shop = Shop::start(store, 3, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    let shop = StripeShop::start(store, 3, &[START, INVOICES, LEDGER, ONLY_PAID]);
     let [late, _lost] =
         ["in_1", "in_3"].map(|id| shop.stripe.change("invoice.paid", id, &paid(60), 60));
     shop.import(
@@ -29,7 +29,7 @@ fn it_is_a_problem_until_its_event_comes_or_it_is_dismissed(store: &TestStore) {
     shop.deliver(&late);
     assert_has(&shop.status(), "1 object paid at the provider");
 
-    shop.run("sources dismiss shop payment_unhandled");
+    shop.succeeds("sources dismiss shop payment_unhandled");
     shop.import("--yes", &["0 left"]);
     assert!(!shop.status().contains("payment_unhandled"));
     assert_eq!(
@@ -44,10 +44,10 @@ fn it_is_a_problem_until_its_event_comes_or_it_is_dismissed(store: &TestStore) {
 #[test]
 fn its_event_is_reported_and_never_filled_in_even_if_its_row_is_right() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    let shop = StripeShop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
     shop.stripe.change("invoice.paid", "in_1", &paid(60), 60);
     shop.announce("invoice.updated", "in_1", json!({}));
-    let printed = shop.run("import shop --yes");
+    let printed = shop.succeeds("import shop --yes");
     assert_has(&printed, "1 event in the provider's log never arrived");
     assert_has(&printed, "If an earlier handler has applied some of them");
     assert_eq!(shop.count("webhook_inbox where origin = 'reconciled'"), 0);
@@ -56,7 +56,7 @@ fn its_event_is_reported_and_never_filled_in_even_if_its_row_is_right() {
     let fill = commands
         .find(|part| part.starts_with("sekali reconcile"))
         .unwrap();
-    shop.run(fill.trim_start_matches("sekali "));
+    shop.succeeds(fill.trim_start_matches("sekali "));
     store.wait_applied();
     assert_eq!(shop.count("ledger"), 1);
     shop.assert_nothing_to_write();
@@ -66,14 +66,14 @@ fn its_event_is_reported_and_never_filled_in_even_if_its_row_is_right() {
         "[retention]\nkeys = '30d'\npayloads = '30d'\n[store]",
     );
     store.run("update webhook_inbox set received_at = received_at - 40 * 86400000, processed_at = processed_at - 40 * 86400000");
-    shop.run("prune");
+    shop.succeeds("prune");
     assert_eq!(shop.count("webhook_unhandled"), 0);
 }
 
 #[test]
 fn an_event_from_before_the_payment_does_not_report_it() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(
+    let shop = StripeShop::start(
         &store,
         1,
         &[INVOICES, LEDGER, "when = ['invoice.updated']\n"],
@@ -88,7 +88,7 @@ fn an_event_from_before_the_payment_does_not_report_it() {
 #[test]
 fn an_old_object_that_a_webhook_showed_unpaid_was_paid_since() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    let shop = StripeShop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
     shop.announce("invoice.finalized", "in_1", json!({}));
     shop.change("in_1", "status", "paid");
     shop.import("", &["in_1: paid at the provider, never handled"]);
@@ -97,7 +97,7 @@ fn an_old_object_that_a_webhook_showed_unpaid_was_paid_since() {
 #[test]
 fn a_ledger_may_await_another_object_than_the_rows() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(
+    let shop = StripeShop::start(
         &store,
         1,
         &[START, INVOICES, LEDGER, "when = ['charge.succeeded']\n"],

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::stripe::{LONG_AGO, VERSION, reply};
-use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, Shop};
+use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, StripeShop};
 use crate::support::{TestStore, assert_has, on_each_store};
 
 on_each_store! {
@@ -14,7 +14,7 @@ on_each_store! {
 }
 
 fn empty_tables_end_without_differences(store: &TestStore) {
-    let shop = Shop::start(store, 5, &[CUSTOMERS, SUBSCRIPTIONS, INVOICES, LEDGER]);
+    let shop = StripeShop::start(store, 5, &[CUSTOMERS, SUBSCRIPTIONS, INVOICES, LEDGER]);
     shop.stripe.account().page_len = 2;
     let lines = |count| {
         Value::from_iter(
@@ -65,7 +65,7 @@ fn empty_tables_end_without_differences(store: &TestStore) {
 }
 
 fn a_repair_can_be_narrowed(store: &TestStore) {
-    let shop = Shop::start(store, 2, &[CUSTOMERS]);
+    let shop = StripeShop::start(store, 2, &[CUSTOMERS]);
     let rows = || store.query("select email, name from customers order by id");
     store.run("insert into customers (id, email, name) values ('cus_1', 'old@example.com', 'Own')");
     shop.import("--yes --missing-only", &["1 written"]);
@@ -73,7 +73,7 @@ fn a_repair_can_be_narrowed(store: &TestStore) {
     shop.import("--yes --columns customers.email", &["1 written"]);
     assert_eq!(rows(), "1@example.com|Own\n2@example.com|Name 2");
 
-    shop.run("events replay --source shop --force --wait --because test");
+    shop.succeeds("events replay --source shop --force --wait --because test");
     store.wait_applied();
     assert_eq!(rows(), "1@example.com|Own\n2@example.com|Name 2");
     assert_has(
@@ -89,7 +89,7 @@ fn a_repair_can_be_narrowed(store: &TestStore) {
 fn a_row_of_several_objects_shows_the_newest(store: &TestStore) {
     let plan = "[[source.effect]]\nkind = 'update'\nwhen = ['customer.subscription.*']\ntable = 'customers'\n\
         key.id = '/data/object/customer'\ncolumns.plan = '/data/object/status'\n";
-    let shop = Shop::start(store, 3, &[CUSTOMERS, plan]);
+    let shop = StripeShop::start(store, 3, &[CUSTOMERS, plan]);
     shop.stripe.account().page_len = 1;
     shop.stripe.account().add(json!({ "object": "subscription", "id": "sub_again", "created": LONG_AGO + 1, "customer": "cus_3", "status": "active" }));
     shop.import(
@@ -108,7 +108,7 @@ fn a_row_of_several_objects_shows_the_newest(store: &TestStore) {
 
 fn a_refused_row_fails_alone(store: &TestStore) {
     store.run("create table customers (id varchar(64) primary key, email varchar(100), name varchar(100) check (name <> 'Name 2'))");
-    let shop = Shop::start(store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
+    let shop = StripeShop::start(store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
     let printed = shop.refusal("--yes");
     for part in [
         "customers cus_2: failed",
@@ -133,7 +133,7 @@ fn an_object_runs_the_effect_that_creates_its_row_and_then_that_of_its_state() {
         )
     };
     let store = TestStore::sqlite();
-    let shop = Shop::start(
+    let shop = StripeShop::start(
         &store,
         2,
         &[
@@ -154,7 +154,7 @@ fn an_object_runs_the_effect_that_creates_its_row_and_then_that_of_its_state() {
 #[test]
 fn only_an_object_that_says_so_is_deleted() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
+    let shop = StripeShop::start(&store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
     shop.import("--yes", &[]);
     shop.stripe.account().object("cus_3")["deleted"] = json!(true);
     store.run("insert into customers (id, name) values ('cus_local', 'Local'); delete from subscriptions where id = 'sub_1'");
@@ -191,7 +191,7 @@ fn a_column_that_is_computed_from_the_type_shows_a_deletion() {
     let people = "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated', 'customer.deleted']\ntable = 'people'\n\
         key.id = '/data/object/id'\ncolumns.name = { from = '/data/object/name', missing = 'null' }\n\
         columns.is_gone.jq = '.type == \"customer.deleted\"'\n";
-    let shop = Shop::start(&store, 2, &[people]);
+    let shop = StripeShop::start(&store, 2, &[people]);
     shop.stripe.account().object("cus_1")["deleted"] = json!(true);
     shop.import("--yes", &["2 written"]);
     assert_eq!(
@@ -204,7 +204,7 @@ fn a_column_that_is_computed_from_the_type_shows_a_deletion() {
 #[test]
 fn the_subscription_of_a_customer_who_was_deleted_long_ago_is_no_difference() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
+    let shop = StripeShop::start(&store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
     shop.stripe.account().object("cus_3")["deleted"] = json!(true);
     shop.import(
         "--yes",
@@ -219,7 +219,7 @@ fn the_subscription_of_a_customer_who_was_deleted_long_ago_is_no_difference() {
 #[test]
 fn the_version_of_the_webhooks_is_asked_for_and_a_missing_field_clears_nothing() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 1, &[CUSTOMERS]);
+    let shop = StripeShop::start(&store, 1, &[CUSTOMERS]);
     shop.announce("customer.created", "cus_1", json!({}));
     shop.stripe.intercept(|request| {
         (request.header("stripe-version") != VERSION).then(|| reply(400, &json!({})))
@@ -254,7 +254,7 @@ fn assert_clears_only_for_null(filter: &str) {
         "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated']\ntable = 'cities'\nkey.id = '/data/object/id'\n\
         columns.city.jq = '{filter}'\n"
     );
-    let shop = Shop::start(&store, 5, &[&cities]);
+    let shop = StripeShop::start(&store, 5, &[&cities]);
     shop.stripe.account().object("cus_2")["address"] = json!(null);
     shop.stripe.account().object("cus_3")["address"] = json!({ "city": null });
     shop.stripe.account().object("cus_4")["sites"] = json!([]);
@@ -271,7 +271,7 @@ fn connected_accounts_and_the_lists_of_parents_are_read() {
     let store = TestStore::sqlite();
     store.run("create table cards (id text primary key, account text)");
     let cards = "[[source.effect]]\nkind = 'upsert'\nwhen = ['payment_method.attached']\ntable = 'cards'\nkey.id = '/data/object/id'\ncolumns.account = '/account'\n";
-    let shop = Shop::start(
+    let shop = StripeShop::start(
         &store,
         4,
         &["reconcile.tenants = ['acct_named']\n", CUSTOMERS, cards],

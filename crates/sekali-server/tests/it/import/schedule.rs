@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::stripe::reply;
-use super::{CUSTOMERS, INVOICES, SCHEMA, Shop, Stripe, fail, prepare};
+use super::{CUSTOMERS, INVOICES, SCHEMA, Stripe, StripeShop, fail, prepare};
 use crate::support::{Kind, TestStore, assert_has, eventually, on_each_store};
 
 on_each_store! {
@@ -13,7 +13,7 @@ on_each_store! {
 #[test]
 fn a_schedule_reports_names_and_counts_and_writes_nothing() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 2, &["import.every = '1s'\n", CUSTOMERS]);
+    let shop = StripeShop::start(&store, 2, &["import.every = '1s'\n", CUSTOMERS]);
     let shows = |text: &str| eventually(text, || shop.status().contains(text));
     shows("customers: missing (2)");
     assert_eq!(shop.count("customers"), 0);
@@ -23,21 +23,21 @@ fn a_schedule_reports_names_and_counts_and_writes_nothing() {
     shop.change("cus_1", "email", "private@example.com");
     shows("customers.email: differs (1)");
     assert!(!shop.status().contains("example.com"));
-    shop.run("sources dismiss shop rows_differ");
+    shop.succeeds("sources dismiss shop rows_differ");
     assert!(!shop.status().contains("rows_differ"));
     shop.import("--yes", &["1 written"]);
     shop.change("cus_1", "email", "again@example.com");
     shows("customers.email: differs (1)");
-    shop.run("sources dismiss shop rows_differ");
+    shop.succeeds("sources dismiss shop rows_differ");
     shop.change("cus_2", "email", "other@example.com");
     shows("customers.email: differs (2)");
 
     shop.stripe.intercept(|_| Some(reply(401, &json!({}))));
     shows("import_failed");
     assert_has(&shop.status(), "rows_differ");
-    shop.run("doctor");
+    shop.succeeds("doctor");
     shop.edit_config("import.every = '1s'", "");
-    assert_has(&shop.run("status"), "All is well");
+    assert_has(&shop.succeeds("status"), "All is well");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn two_nodes_share_one_schedule_on_postgres() {
 
 fn only_unfinished_rows_are_asked_for(store: &TestStore) {
     let settings = "import.write = true\nimport.unfinished = { every = '1s', query = \"select id from invoices where status = 'open';\" }\n";
-    let shop = Shop::start(store, 4, &[settings, INVOICES]);
+    let shop = StripeShop::start(store, 4, &[settings, INVOICES]);
     shop.import("--unfinished", &["no unfinished rows"]);
     store.run("insert into invoices (id, status) values ('in_2', 'open'), ('in_4', 'void'), ('in_unknown', 'open')");
     eventually("the unknown id is noted", || {

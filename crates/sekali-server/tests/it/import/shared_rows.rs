@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::stripe::LONG_AGO;
-use super::{CUSTOMERS, Shop};
+use super::{CUSTOMERS, StripeShop};
 use crate::support::{TestStore, on_each_store};
 
 on_each_store! {
@@ -20,7 +20,7 @@ fn effect(kind: &str, when: &str, table: &str, keys: &str) -> String {
 }
 
 /// Adds an object that is `later` seconds younger than the others.
-fn add(shop: &Shop<'_>, kind: &str, id: &str, later: i64, mut fields: Value) {
+fn add(shop: &StripeShop<'_>, kind: &str, id: &str, later: i64, mut fields: Value) {
     fields["object"] = json!(kind);
     fields["id"] = json!(id);
     fields["created"] = json!(LONG_AGO + later);
@@ -42,7 +42,7 @@ fn a_row_with_two_keys_shows_the_latest_state(store: &TestStore) {
         "users",
         "key.customer = '@customer'; columns.plan = 'literal:free'",
     );
-    let shop = Shop::start(store, 0, &[&paid, &ended]);
+    let shop = StripeShop::start(store, 0, &[&paid, &ended]);
     shop.stripe.account().page_len = 1;
     for (user, paid_after) in [(1, 10), (2, 30)] {
         let customer = format!("cus_{user}");
@@ -63,7 +63,7 @@ fn a_row_with_two_keys_shows_the_latest_state(store: &TestStore) {
     }
     // Each page is a run of its own, also in the second round.
     while shop
-        .run("import shop --yes --max-pages 1")
+        .succeeds("import shop --yes --max-pages 1")
         .contains("the same command continues")
     {}
     assert_eq!(
@@ -77,7 +77,7 @@ fn a_row_with_two_keys_shows_the_latest_state(store: &TestStore) {
 fn states_hears_of_every_attempt(store: &TestStore) {
     let keys = "key.id = '@order'; columns = { status = '@status', last_event = '@id' }; \
         states = { state = '@status', order = ['processing', 'canceled', 'succeeded'], attempt = '@id', paid = ['succeeded'], failed = ['canceled'] }";
-    let shop = Shop::start(
+    let shop = StripeShop::start(
         store,
         0,
         &[&effect("upsert", "payment_intent.*", "invoices", keys)],
@@ -107,7 +107,7 @@ fn an_active_subscription_beats_a_newer_one_that_never_began() {
         "customers",
         "key.id = '@customer'; columns.plan = '@status'",
     );
-    let shop = Shop::start(&store, 1, &[CUSTOMERS, &plan]);
+    let shop = StripeShop::start(&store, 1, &[CUSTOMERS, &plan]);
     add(
         &shop,
         "subscription",
@@ -141,7 +141,7 @@ fn a_payment_does_not_undo_its_refund() {
         (by_sql, "refund writes it too"),
     ] {
         let store = TestStore::sqlite();
-        let shop = Shop::start(&store, 0, &[&paid, refunded]);
+        let shop = StripeShop::start(&store, 0, &[&paid, refunded]);
         add(
             &shop,
             "payment_intent",
@@ -177,7 +177,7 @@ fn each_column_comes_from_the_best_type_that_writes_it() {
         "invoices",
         "key.id = '@id'; columns = { status = 'literal:settled', last_event = 'event:id' }",
     );
-    let shop = Shop::start(&store, 2, &[&created, &paid]);
+    let shop = StripeShop::start(&store, 2, &[&created, &paid]);
     store.run("insert into invoices (id, status, total) values ('in_2', 'open', 0)");
     shop.import("--yes", &["0 left"]);
     assert_eq!(
@@ -192,7 +192,7 @@ fn a_statement_that_acts_on_a_change_still_finds_it() {
     let store = TestStore::sqlite();
     let guarded = "[[source.effect]]\nkind = 'sql'\norder = 'none'\nonly_if_changed = true\nparameters.name = '/data/object/name'\n\
         statements = ['update customers set name = :name where name <> :name', 'insert into ledger values (:name)']\n";
-    let shop = Shop::start(&store, 1, &[guarded, CUSTOMERS]);
+    let shop = StripeShop::start(&store, 1, &[guarded, CUSTOMERS]);
     shop.import("--yes", &["1 written"]);
     let late = shop
         .stripe
@@ -206,7 +206,7 @@ fn a_statement_that_acts_on_a_change_still_finds_it() {
 fn the_rows_of_a_deleted_customer_are_written_without_her() {
     let store = TestStore::sqlite();
     let keys = "key.id = '@id'; columns.status = '@status'; columns.last_event = { from = '@customer', lookup = { table = 'customers', by = 'id' } }";
-    let shop = Shop::start(
+    let shop = StripeShop::start(
         &store,
         1,
         &[CUSTOMERS, &effect("upsert", "invoice.*", "invoices", keys)],
@@ -238,7 +238,7 @@ fn a_payment_follows_its_declined_charge_unless_the_row_says_otherwise() {
             &format!("key.id = '@order'; columns.status = 'literal:{status}'"),
         )
     });
-    let shop = Shop::start(&store, 0, &[&paid, &failed]);
+    let shop = StripeShop::start(&store, 0, &[&paid, &failed]);
     add(
         &shop,
         "payment_intent",
@@ -271,7 +271,7 @@ fn an_open_invoice_is_a_failed_payment_only_if_it_shows_a_retry() {
         billing("invoice.paid", "ok"),
         billing("invoice.payment_failed", "locked"),
     ];
-    let shop = Shop::start(&store, 0, &[&effects.concat()]);
+    let shop = StripeShop::start(&store, 0, &[&effects.concat()]);
     for (user, status, attempts, next_attempt) in [
         ("debit", "open", 1, None),
         ("given-up", "uncollectible", 1, None),

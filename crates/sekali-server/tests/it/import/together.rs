@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, Shop, stripe};
+use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, StripeShop, stripe};
 use crate::support::{TestStore, assert_has, eventually, on_each_store};
 
 on_each_store! {
@@ -14,7 +14,7 @@ fn a_late_webhook_loses_only_its_row(store: &TestStore) {
     let ordered = LEDGER
         .replace("'none'", "'latest_wins'")
         .replace("'ledger'", "'ordered'");
-    let shop = Shop::start(store, 1, &[CUSTOMERS, LEDGER, &ordered]);
+    let shop = StripeShop::start(store, 1, &[CUSTOMERS, LEDGER, &ordered]);
     let rename = |name: &str, age| {
         shop.stripe
             .change("customer.updated", "cus_1", &json!({ "name": name }), age)
@@ -35,18 +35,18 @@ fn a_late_webhook_loses_only_its_row(store: &TestStore) {
 }
 
 fn a_rebuild_uses_the_imported_objects(store: &TestStore) {
-    let shop = Shop::start(store, 3, &[INVOICES, LEDGER]);
+    let shop = StripeShop::start(store, 3, &[INVOICES, LEDGER]);
     shop.announce("invoice.finalized", "in_1", json!({}));
     shop.change("in_1", "status", "void");
     shop.import("--yes", &[]);
     let rows = || store.query("select id, status, last_event from invoices order by id");
     let before = rows();
     store.run("delete from invoices; delete from invoice_lines");
-    shop.run("rebuild invoices");
-    shop.run("rebuild invoice_lines");
+    shop.succeeds("rebuild invoices");
+    shop.succeeds("rebuild invoice_lines");
     assert_eq!(rows(), before);
     shop.assert_nothing_to_write();
-    shop.run("events replay --source shop --force --wait --because test");
+    shop.succeeds("events replay --source shop --force --wait --because test");
     store.wait_applied();
     assert_eq!(shop.count("ledger where event_id not like 'evt%'"), 0);
     assert_eq!(rows(), before);
@@ -55,7 +55,7 @@ fn a_rebuild_uses_the_imported_objects(store: &TestStore) {
 #[test]
 fn a_list_that_lags_does_not_undo_a_webhook() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 1, &[CUSTOMERS]);
+    let shop = StripeShop::start(&store, 1, &[CUSTOMERS]);
     shop.edit_config("lag = '0s', ", "");
     let stale = json!({ "data": [shop.stripe.account().object("cus_1")], "has_more": false });
     let (stripe, address) = (shop.stripe.clone(), shop.server.address().to_owned());
@@ -68,7 +68,7 @@ fn a_list_that_lags_does_not_undo_a_webhook() {
             stripe::reply(200, &stale)
         })
     });
-    shop.run("import shop --yes");
+    shop.succeeds("import shop --yes");
     store.wait_applied();
     assert_eq!(store.query("select name from customers"), "New");
 }
@@ -76,7 +76,7 @@ fn a_list_that_lags_does_not_undo_a_webhook() {
 #[test]
 fn an_event_that_waits_for_an_old_customer_runs_after_the_import() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 1, &[CUSTOMERS, SUBSCRIPTIONS, LEDGER]);
+    let shop = StripeShop::start(&store, 1, &[CUSTOMERS, SUBSCRIPTIONS, LEDGER]);
     let event = shop.stripe.change(
         "customer.subscription.updated",
         "sub_1",
@@ -97,9 +97,9 @@ fn an_event_that_waits_for_an_old_customer_runs_after_the_import() {
 #[test]
 fn an_erased_customer_does_not_return() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 2, &[CUSTOMERS, INVOICES]);
+    let shop = StripeShop::start(&store, 2, &[CUSTOMERS, INVOICES]);
     shop.import("customer --yes", &[]);
-    shop.run("entities erase shop --customer cus_1 --yes");
+    shop.succeeds("entities erase shop --customer cus_1 --yes");
     store.run("delete from customers where id = 'cus_1'");
     shop.import(
         "--yes --include-deleted",
@@ -118,10 +118,10 @@ fn an_erased_customer_does_not_return() {
 #[test]
 fn nothing_is_written_while_an_older_node_may_run() {
     let store = TestStore::sqlite();
-    let shop = Shop::start(&store, 1, &[CUSTOMERS]);
+    let shop = StripeShop::start(&store, 1, &[CUSTOMERS]);
     store.run("insert into webhook_cursors (name, last_id) values ('older nodes', 0)");
     shop.import("", &["1 difference"]);
     assert_has(&shop.refusal("--yes"), "sekali migrate --finish");
-    shop.run("migrate --finish");
+    shop.succeeds("migrate --finish");
     shop.import("--yes", &["1 written"]);
 }

@@ -3,18 +3,18 @@
 use serde_json::json;
 
 use super::stripe::reply;
-use super::{CUSTOMERS, KEY, Shop};
+use super::{CUSTOMERS, KEY, StripeShop};
 use crate::support::{TestStore, assert_has};
 
-fn imported(store: &TestStore) -> Shop<'_> {
-    let shop = Shop::start(store, 6, &[CUSTOMERS]);
+fn imported(store: &TestStore) -> StripeShop<'_> {
+    let shop = StripeShop::start(store, 6, &[CUSTOMERS]);
     shop.stripe.account().page_len = 2;
     shop.import("--yes", &["6 written"]);
     shop
 }
 
 #[track_caller]
-fn assert_untouched(shop: &Shop<'_>) {
+fn assert_untouched(shop: &StripeShop<'_>) {
     assert_eq!(
         [shop.count("customers"), shop.count("webhook_inbox")],
         [6, 6]
@@ -55,7 +55,7 @@ fn another_account_or_mode() {
 #[test]
 fn an_empty_account() {
     let store = TestStore::sqlite();
-    Shop::start(&store, 0, &[CUSTOMERS]).import(
+    StripeShop::start(&store, 0, &[CUSTOMERS]).import(
         "--yes",
         &["differences unknown, because no object was read"],
     );

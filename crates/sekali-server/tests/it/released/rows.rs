@@ -6,7 +6,7 @@ use crate::handlers::model::{Model, settle};
 use crate::support::{Server, TestStore, assert_has, hook};
 
 pub(super) fn assert_order_continues(store: &TestStore, server: &Server, handlers: &Model) {
-    let shop = Shop { store, server };
+    let shop = UpgradedStore { store, server };
     shop.a_shared_row_knows_its_origins();
     shop.a_list_knows_its_rows();
     shop.a_payment_knows_its_attempts();
@@ -14,12 +14,12 @@ pub(super) fn assert_order_continues(store: &TestStore, server: &Server, handler
     shop.a_stored_sort_key_compares_with_new_ones(handlers);
 }
 
-struct Shop<'s> {
+struct UpgradedStore<'s> {
     store: &'s TestStore,
     server: &'s Server,
 }
 
-impl Shop<'_> {
+impl UpgradedStore<'_> {
     /// Sends the event `ENTITY-SECOND`, and waits for its effects. Returns the answer.
     fn apply(&self, entity: &str, second: u8, mut event: Value) -> String {
         let id = format!("{entity}-{second}");

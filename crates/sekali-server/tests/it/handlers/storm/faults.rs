@@ -38,7 +38,7 @@ const ACCOUNTS: [&str; 2] = [
 ];
 
 /// Sekali in front of the application, which runs in Sekali's folder.
-struct Shop {
+struct StormTarget {
     sekali: Server,
     database: TestStore,
     port: u16,
@@ -60,7 +60,7 @@ fn events(story: &[&str]) -> String {
     (1..).zip(story).map(event).collect()
 }
 
-impl Shop {
+impl StormTarget {
     fn start() -> Self {
         let (database, port) = (TestStore::sqlite(), free_port());
         database.run("create table accounts (credits integer, status text)");
@@ -192,7 +192,7 @@ fn each_fault_of_handlers_gets_its_own_remedy() {
     ];
     at_once(cases.len(), |index| {
         let (story, only, parts) = cases[index];
-        let ended = Shop::start().storm(story, only);
+        let ended = StormTarget::start().storm(story, only);
         let remedy = ended
             .expect(1, parts)
             .stdout
@@ -204,7 +204,7 @@ fn each_fault_of_handlers_gets_its_own_remedy() {
 
 #[test]
 fn right_handlers_pass_with_late_and_waiting_events_of_their_own() {
-    let shop = Shop::start();
+    let shop = StormTarget::start();
     let story = [
         "pay b 1",
         "open_account a 2",
@@ -224,7 +224,7 @@ fn right_handlers_pass_with_late_and_waiting_events_of_their_own() {
 
 #[test]
 fn a_calm_round_overtakes_a_newer_event_or_fails() {
-    let shop = Shop::start();
+    let shop = StormTarget::start();
     let send = |id: &str, seconds_ahead: i64| {
         let at =
             jiff::Timestamp::from_second(Clock::System.now_ms() / 1000 + seconds_ahead).unwrap();
@@ -286,7 +286,7 @@ fn a_change_that_outlasts_a_rollback_is_a_fault_unless_it_is_meant() {
     ];
     at_once(cases.len(), |index| {
         let (source, story, code, parts) = cases[index];
-        Shop::start()
+        StormTarget::start()
             .storm_mirror(source, story)
             .expect(code, parts);
     });
@@ -294,7 +294,7 @@ fn a_change_that_outlasts_a_rollback_is_a_fault_unless_it_is_meant() {
 
 #[test]
 fn a_rollback_is_skipped_with_its_reason_or_believes_the_library() {
-    let (shop, story) = (Shop::start(), ["open_account a 1"]);
+    let (shop, story) = (StormTarget::start(), ["open_account a 1"]);
     // This is no loopback address, although a request to it would reach the application.
     let unspecified = format!("http://0.0.0.0:{}/", shop.port);
     for (variable, reason) in [
