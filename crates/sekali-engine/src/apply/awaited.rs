@@ -5,8 +5,8 @@
 //! write now. If one of those writes needs the row that the last try missed, and that row is still absent, the event can go on
 //! waiting without a try. `worker::waits` makes that choice.
 //!
-//! Example: 500 events look up customer 7, who is not in `customers` yet. When they are due, one query shows that the row is
-//! still absent, and all 500 are rescheduled. When a worker of this node writes customer 7, it wakes them.
+//! Example: a claim has 200 events that look up customer 7, who is not in `customers` yet. A few shared queries show that the
+//! row is still absent, and all 200 are rescheduled. When a worker of this node writes customer 7, it wakes them.
 //!
 //! | module    | job                                                                          |
 //! | --------- | ---------------------------------------------------------------------------- |

@@ -64,9 +64,9 @@ impl From<NoDecision> for EarlyExit {
 }
 
 impl MayLackFacts for EarlyExit {
-    fn into_needs(self) -> Result<Vec<MissingFact>> {
+    fn into_missing_facts(self) -> Result<Vec<MissingFact>> {
         match self {
-            Self::NoDecision(no_decision) => Ok(no_decision.into_needs()?),
+            Self::NoDecision(no_decision) => Ok(no_decision.into_missing_facts()?),
             not_applied @ Self::NotApplied(_) => Err(not_applied),
         }
     }

@@ -99,11 +99,11 @@ impl From<MissingFact> for NoDecision {
 /// An error type that can say that facts are missing, among other things.
 pub(crate) trait MayLackFacts: From<NoDecision> {
     /// Returns the missing facts. Any other error is returned unchanged, as `Err`.
-    fn into_needs(self) -> Result<Vec<MissingFact>, Self>;
+    fn into_missing_facts(self) -> Result<Vec<MissingFact>, Self>;
 }
 
 impl MayLackFacts for NoDecision {
-    fn into_needs(self) -> Result<Vec<MissingFact>> {
+    fn into_missing_facts(self) -> Result<Vec<MissingFact>> {
         match self {
             Self::Missing(facts) => Ok(facts),
             undecodable @ Self::Undecodable(..) => Err(undecodable),
@@ -130,7 +130,7 @@ pub(crate) fn for_all<I, T, E: MayLackFacts>(
             Err(error) => error,
         };
 
-        match error.into_needs() {
+        match error.into_missing_facts() {
             Ok(facts) => missing.extend(facts),
             Err(failure) if missing.is_empty() => return Err(failure),
             // An earlier item is not decided yet, so this failure may not be the one that counts. If it is, the next call finds it

@@ -5,8 +5,8 @@
 //! 1. Each event gets a savepoint, so that only the faulty one is rolled back.
 //! 2. If savepoints cannot help, or the transaction fails despite them, each event that may be at fault runs alone.
 //!
-//! Example: a batch has the events 0 to 4, all of one source, and the handler of event 2 times out. That rules out savepoints.
-//! The next transactions have the events 0 and 1, then 2, then 3, then 4.
+//! Example: a batch has the events 0 to 4, all of one source with contiguous versions, which rules out savepoints. The handler
+//! of event 2 returns an error. The next transactions have the events 0 and 1, then 2, then 3, then 4.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

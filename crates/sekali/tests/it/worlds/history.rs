@@ -34,7 +34,7 @@ impl Event {
     }
 }
 
-struct Shop<'t> {
+struct HistoryGenerator<'t> {
     seed: u64,
     rng: Rng,
     now: &'t mut Tables,
@@ -47,7 +47,7 @@ type Happening = Option<(&'static str, String, Value)>;
 
 /// Returns the statements that create a shop's rows from before Sekali, and its events. It applies both to `tables`.
 pub(super) fn generate(seed: u64, tables: &mut Tables) -> (Vec<String>, Vec<Event>) {
-    let mut shop = Shop {
+    let mut shop = HistoryGenerator {
         seed,
         rng: Rng::with_seed(seed),
         now: tables,
@@ -81,7 +81,7 @@ pub(super) fn generate(seed: u64, tables: &mut Tables) -> (Vec<String>, Vec<Even
     (inserts, events)
 }
 
-impl Shop<'_> {
+impl HistoryGenerator<'_> {
     fn rows_from_before(&mut self) -> Vec<String> {
         let mut inserts = Vec::new();
         for number in 0..2 {
