@@ -52,9 +52,9 @@ fn a_fetch_is_repeated_after_a_stop_and_after_a_kill() {
     for signal in ["KILL", "TERM"] {
         shop.api.hold(|| update(&shop, signal, signal));
         shop.server.signal(signal);
-        shop.server.wait_ended();
+        shop.shop.server.wait_ended();
         shop.api.release();
-        shop.server.restart();
+        shop.shop.server.restart();
         assert_eq!(shop.rows(), format!("cus_1|{signal}"));
     }
     assert_eq!(shop.ledger(), "KILL TERM");

@@ -187,10 +187,10 @@ fn rows_and_handlers_end_right_in_python(store: &TestStore) {
             pages.recv_timeout(PATIENCE).unwrap();
         }
         drop(import);
-        shop.server.kill9();
+        shop.shop.server.kill9();
         // This spares the wait for the dead run's lease.
         store.run("update webhook_reconciliations set lease_until = 0");
-        shop.server.restart();
+        shop.shop.server.restart();
         shop.server
             .address()
             .clone_into(&mut business.lock().unwrap().address);
