@@ -7,7 +7,7 @@
 //! | ----------- | ------------------------------------------------------------- |
 //! | [`locks`]   | what a batch locks before its events are decided              |
 //! | [`missing`] | everything that a decision can ask for                        |
-//! | [`facts`]   | the answers that were read without a lock                     |
+//! | [`facts`]   | the answers that were read for one decision                   |
 //! | [`past`]    | stored events, as the current configuration would write them  |
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@
 //! To find out whether an object's rows differ, `sekali_engine::apply::side_paths::import` reads them, and asks
 //! `sekali_order::decide` what a worker would write.
 //!
-//! An imported object may run only row effects. What it has to leave alone is stored with its event, as an
+//! An imported object only writes rows and runs `latest` handlers. What it has to leave alone is stored with its event, as an
 //! [`ImportWriteMask`](sekali_engine::sources::effect::ImportWriteMask), so that replays and rebuilds do the same. Its entity also
 //! keeps the position of the last event that the provider sent. Everything but rows is ordered by that position.
 //!

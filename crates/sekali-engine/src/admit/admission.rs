@@ -2,7 +2,8 @@
 //!
 //! Each transaction takes the deliveries that were queued during the previous commit. There is no timer, so an idle receiver
 //! answers after one insert, and a busy one gets full batches. If the queue is full, a delivery is refused at once. On PostgreSQL
-//! and MySQL, admission has its own connections, so no other work delays a delivery. On SQLite it has priority over other writes.
+//! and MySQL, admission does not share its connections with workers, so they cannot use them up. On SQLite it has priority over
+//! other writes.
 //!
 //! A delivery gets its receipt only after the commit, so a 2xx means that it is on disk. That holds for duplicates too: there is
 //! no cache of known ids. The events of one request are stored together or not at all.

@@ -39,12 +39,13 @@
 //!
 //! A delivery that is correctly signed, but whose signed time is outside the window, has [`Delivery::only_if_known`] set. It is
 //! never inserted. It is a `Duplicate` if an event with the same id and the same bytes is stored, or is inserted by another
-//! delivery of the batch. Otherwise it is refused with `Timestamp`, and no variant is stored.
+//! delivery of the batch. If the stored event did not come as a webhook, the id is enough. Otherwise the delivery is refused with
+//! `Timestamp`, and no variant is stored.
 //!
 //! # Statements
 //!
-//! On PostgreSQL, MySQL and MariaDB, a batch of new events and duplicates takes a handful of statements, whatever its size.
-//! Only rare cases, such as variants and replays, take statements for each delivery. PostgreSQL gets one array per column.
+//! On PostgreSQL, MySQL and MariaDB, a batch of new events and duplicates usually takes a handful of statements, whatever its size.
+//! Variants, replays and the exceptions that some presets make take statements for each delivery. PostgreSQL gets one array per column.
 //! MySQL and MariaDB get new rows as literals, and other rows as one JSON document. The writes in [`write_batch`] are
 //! independent of each other, so they share a round trip. MariaDB gets a short packet as one block, which has one answer.
 
@@ -141,7 +142,7 @@ impl Transaction for Admit {
         ADMIT_TIMEOUT
     }
 
-    /// On MySQL, this saves the savepoint that detects a commit by a user's statement. A member of a cluster still sets it.
+    /// On MySQL, this skips the savepoint that detects a commit by a user's statement. A member of a cluster still sets it.
     fn runs_only_own_statements(&self) -> bool {
         true
     }

@@ -97,7 +97,7 @@ impl UnleasedEvent {
             let origins = super::decode_origins(&key, &state);
             damage = origins.as_ref().err().map(|error| chain(error));
 
-            // An imported object runs only row effects. So if one set the position, the last event that was sent counts instead.
+            // No sender has sent an imported object. So if one set the position, the sender's newest event counts instead.
             let latest = match state.position {
                 Some(position) if position.is_import() => {
                     origins.ok().and_then(|origins| origins.last_sent)

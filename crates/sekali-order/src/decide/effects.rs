@@ -158,7 +158,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
     fn decide_plan(&mut self, plan: &'a Plan<'s>, decision: &mut EffectDecision<'s>) -> Result<()> {
         // A plan whose values cannot be read makes a dead letter of the event, unless it could not have written anything anyway.
         //
-        // Example: `e2` has written a whole row. The older `e1` arrives and lacks a field. It is ignored as late, and does not fail.
+        // Example: `e2` has written all of its entity's own row. The older `e1` arrives and lacks a field. It is ignored as late, and
+        // does not fail.
         if let Some(failure) = &plan.failure {
             if decision.runs() || self.could_have_written(plan)? {
                 return Err(EarlyExit::NotApplied(Disposition::Refuse(failure.clone())));

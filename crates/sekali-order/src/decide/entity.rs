@@ -82,8 +82,9 @@ impl<'a, 's> EntityBefore<'a, 's> {
 
     /// Returns the position that the event is compared with, or `None` if there is no earlier event that counts.
     ///
-    /// That is the entity's position, with one exception. An imported object runs only row effects, so it must not make a webhook
-    /// stale for the other effects. If the entity's last event is an import, a webhook is compared with the newest webhook.
+    /// That is the entity's position, with one exception. An imported object only writes rows and runs an application's `latest`
+    /// handlers, so it must not make a webhook stale for the other effects. If the entity's last event is an import, a webhook is
+    /// compared with the newest webhook.
     pub(super) fn last_position(&self) -> Option<&Position> {
         let last = self.state.position.as_ref()?;
         if last.is_import() && !self.event.position.is_import() {

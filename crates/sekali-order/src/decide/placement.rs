@@ -144,7 +144,7 @@ impl<'a> SortKeyBuilder<'a> {
 
     /// Returns whether the application may have a key for another event, and no reset has made that key obsolete.
     ///
-    /// Imports are never sent. A message is sent only once its event has finished, but a forward is sent before that.
+    /// Imported objects are left out. A message is sent only once its event has finished, but a forward is sent before that.
     fn may_have_key(&self, other: &EventSummary) -> bool {
         let arrived_after_reset = self
             .last_reset_ms
@@ -378,9 +378,9 @@ impl<'a> SortKeyBuilder<'a> {
 
     /// Orders the events that are tied with `position`, now that this event is known. Those whose places change get new keys.
     ///
-    /// Example: within one second, `a` changes a value from 1 to 2, `b` from 2 to 3, and `c` from 3 to 4. `c` and `a` arrive first.
-    /// Nothing links them, so with `tie = "arrival"`, `a` gets the higher key. Then `b` shows the order `a, b, c`. All three get
-    /// keys in that order, above the old ones, and `a` and `c` are sent again.
+    /// Example: within one second, `a` changes a new entity's value from 1 to 2, `b` from 2 to 3, and `c` from 3 to 4. `c` and `a`
+    /// arrive first. Nothing links them, so with `tie = "arrival"`, `a` gets the higher key. Then `b` shows the order `a, b, c`. All
+    /// three get keys in that order, above the old ones, and `a` and `c` are sent again.
     fn revise_tie(&self, position: &Position, placement: &mut Placement) -> Result<()> {
         let event = self.event;
         let facts = &self.snapshot.facts;

@@ -238,7 +238,8 @@ pub struct PastAttempt {
 }
 
 impl PastAttempt {
-    /// Returns whether it is a replay that queued the event to be applied again. A replay to one destination does not.
+    /// Returns whether it is a replay that queued the event to be applied again. A replay to one destination does not: it leaves the
+    /// event's status as it is.
     pub fn is_forced_replay(&self) -> bool {
         self.is_replay && self.status == Some(Status::Received)
     }

@@ -14,7 +14,7 @@ use crate::receive::answer::{CustomBody, HttpAnswer};
 struct SyncOutcome {
     outcome: Outcome,
     reason: Option<Reason>,
-    /// The answer for this request and all its duplicates, if the event is finished.
+    /// The answer for this request, if the event is finished or a dead letter.
     final_answer: Option<StoredAnswer>,
 }
 
@@ -111,7 +111,7 @@ impl HookRequest<'_> {
                 );
                 SyncOutcome::unfinished(Outcome::Failed, Some(Reason::StoreUnavailable))
             }
-            // The event is stored and may still succeed, so it is answered like that of an asynchronous source.
+            // The event is stored and may still succeed, so the request gets the status for `Accepted`.
             Err(_timed_out) => SyncOutcome::unfinished(Outcome::Accepted, None),
         }
     }

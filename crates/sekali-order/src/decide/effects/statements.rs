@@ -160,7 +160,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return true;
         }
 
-        // An import runs only row effects, so it has not run these statements. If only imports are newer, the statements still run,
+        // An import runs no `sql` effect, so it has not run these statements. If only imports are newer, the statements still run,
         // unless all they do is to set columns that the imports have written.
         //
         // Example: an import has written a newer `status`. An effect that sets `status` and also adds a ledger entry runs. An effect
