@@ -10,7 +10,7 @@ use sekali_engine::store::{EventFilter, VariantRow};
 use sekali_repair::corrections::DismissVariant;
 use sekali_repair::{actions, refusals};
 use sekali_status::display::body::{pretty, without_private};
-use sekali_status::display::redact::redact_story;
+use sekali_status::display::redact::redact_history;
 use sekali_status::reports::{ColumnChange, EntityHistory, EventHistory, ShowEvent};
 use sekali_status::test_delivery::TestDelivery;
 use serde::Serialize;
@@ -85,7 +85,7 @@ impl ConsoleState {
             source: source.map(str::to_owned),
         };
         let mut history = self.store.read(show).await?;
-        redact_story(&mut history, &self.store, &self.settings.private).await?;
+        redact_history(&mut history, &self.store, &self.settings.private).await?;
         Ok(history)
     }
 

@@ -10,7 +10,8 @@
 //! - Only this crate calls the database drivers. The exception is a Rust handler, which may borrow the driver's connection through
 //!   [`Conn`].
 //! - Every transaction on a server has a [deadline](Transaction::within). A connection is reused only after a clean end.
-//! - Every value that is written to a user's column, or compared with one, is converted by that column's type.
+//! - Every value that is written to a user's column, or compared with one, is converted by that column's type. The exception is a
+//!   parameter of a user's own SQL, which has its declared [`ParameterKind`].
 //!
 //! Queries on Sekali's own tables belong in the crates above this one. Some of those queries have a form for each dialect.
 //!

@@ -75,7 +75,7 @@ pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<Source
         id,
         concurrency: work.concurrency,
         weight: work.weight,
-        least: 1,
+        min_claim_len: 1,
         forward_cost,
     };
 
@@ -85,7 +85,7 @@ pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<Source
         let mut queue = new_queue(source.id.clone(), source.work, timeout.unwrap_or_default());
         if source.fetch().is_some() {
             queue.concurrency.get_or_insert(FETCHING_CLAIMS);
-            queue.least = FETCHING_CLAIM_LEN;
+            queue.min_claim_len = FETCHING_CLAIM_LEN;
         }
         queue
     });
@@ -119,7 +119,7 @@ impl Worker {
         let mut detached = JoinSet::new();
         worker.claims.scheduler.mark_all_pending();
 
-        while let Some(job) = worker.claims.next().await {
+        while let Some(job) = worker.claims.next_job().await {
             // Free the background tasks that have ended.
             while detached.try_join_next().is_some() {}
 
@@ -141,13 +141,13 @@ impl Worker {
     /// Applies the events of a job while it renews their leases. Then it releases the events that are not finished.
     pub(crate) async fn work(self: Arc<Self>, job: LeasedJob, is_slow: Arc<Notify>) {
         // If a claim has emptied the queue of several chunks, events are streaming in, and more are likely to follow.
-        if job.taken.chunks.len() > 1 && !job.taken.is_more {
+        if job.leases.chunks.len() > 1 && !job.leases.has_more_work {
             self.claims.scheduler.record_stream();
         }
 
-        let leases = Mutex::new(job.taken);
+        let leases = Mutex::new(job.leases);
         let mut turn = Some(WorkerTurn {
-            holding: job.holding,
+            slots: job.slots,
             is_slow,
         });
         let apply = async {
@@ -184,7 +184,9 @@ impl Worker {
                 len_before_pass = events.len();
                 self.apply_events(events.clone().into(), &leases, None)
                     .await;
-                events.retain(|event| lock_leases(&leases).holding([event.seq].into_iter()) > 0);
+                events.retain(|event| {
+                    lock_leases(&leases).leased_prefix_len([event.seq].into_iter()) > 0
+                });
             }
         };
         tokio::select! {
@@ -222,7 +224,7 @@ impl Worker {
         leases: &Mutex<Leases>,
         mut turn: Option<&mut WorkerTurn>,
     ) {
-        for event in &events.held {
+        for event in &events.leased {
             self.claims
                 .observer
                 .claimed(&event.source, event.waited_ms as f64 / 1000.0);
@@ -230,13 +232,14 @@ impl Worker {
 
         // The claim holds a slot of each source that it has asked for. Free the slots of sources without events for other workers.
         if let Some(turn) = &mut turn {
-            let sources: BTreeSet<&str> = events.held.iter().map(|event| &*event.source).collect();
-            if turn.holding.keep(|source| sources.contains(source)) {
+            let sources: BTreeSet<&str> =
+                events.leased.iter().map(|event| &*event.source).collect();
+            if turn.slots.keep_only(|source| sources.contains(source)) {
                 self.claims.wake.notify_one();
             }
         }
 
-        let mut leased = events.held;
+        let mut leased = events.leased;
         let notices = Vec::from_iter(
             leased.extract_if(.., |event| event.allowed_effects == AllowedEffects::None),
         );
@@ -287,7 +290,7 @@ impl Worker {
                     continue;
                 }
             }
-            match self.fits.hold_before_try(&matched) {
+            match self.schema_checks.hold_before_try(&matched) {
                 Some(hold) => self.hold(&matched, leases, hold, Duration::ZERO).await,
                 None => usable.push(matched),
             }
@@ -307,8 +310,11 @@ impl Worker {
 
         // The single event of a synchronous request shares its transaction with those of other requests. A retry does not,
         // because it is likely to fail again, and would roll back the others.
-        let is_waited_for =
-            |matched: &MatchedEvent| lock_leases(leases).answers.contains_key(&matched.event.seq);
+        let is_waited_for = |matched: &MatchedEvent| {
+            lock_leases(leases)
+                .waiting_deliveries
+                .contains_key(&matched.event.seq)
+        };
         let can_share_transaction =
             answered.len() == 1 && answered[0].event.attempt == 1 && is_waited_for(&answered[0]);
         if can_share_transaction {
@@ -342,7 +348,7 @@ impl Worker {
 
         let member = (matched, lock_leases(leases).clone());
         if let Some(joint) = groups.commits.join(member, max_len, commit).await {
-            lock_leases(leases).follow(&joint);
+            lock_leases(leases).update_from_joint(&joint);
         }
     }
 
@@ -355,7 +361,7 @@ impl Worker {
     /// Applies events, those of the fastest sources first, and charges the time to their sources.
     async fn apply_usable(&self, mut usable: Vec<MatchedEvent>, leases: &Mutex<Leases>) {
         let began = Instant::now();
-        self.claims.scheduler.sort(&mut usable, source_of);
+        self.claims.scheduler.sort_by_cost(&mut usable, source_of);
         let usable: Arc<[MatchedEvent]> = usable.into();
         self.apply(&usable, leases).await;
 

@@ -83,7 +83,7 @@ pub(crate) fn destination_queues(
         concurrency: Some(CLAIMS_AT_ONCE),
         weight: 1,
         // Together, the concurrent claims hold enough messages to use all of the destination's concurrency.
-        least: concurrency.div_ceil(CLAIMS_AT_ONCE as usize),
+        min_claim_len: concurrency.div_ceil(CLAIMS_AT_ONCE as usize),
         forward_cost: Duration::ZERO,
     };
 
@@ -193,7 +193,7 @@ impl Relay {
     /// Claims messages until the engine stops.
     async fn serve_claims(&self) {
         let mut tasks = JoinSet::new();
-        while let Some(job) = self.claims.next().await {
+        while let Some(job) = self.claims.next_job().await {
             while tasks.try_join_next().is_some() {}
             self.read_and_start(job, &mut tasks).await;
         }
@@ -225,7 +225,7 @@ impl Relay {
             let relay = self.clone();
             tasks.spawn(async move {
                 if let Some(messages) = messages {
-                    return relay.serve(messages, job.taken, job.holding).await;
+                    return relay.serve(messages, job.leases, job.slots).await;
                 }
                 let mut tasks = JoinSet::new();
                 relay.read_and_start(job, &mut tasks).await;
@@ -238,7 +238,7 @@ impl Relay {
     /// Creates the query that reads leased messages.
     fn read_messages(&self, leases: Leases) -> ReadMessages {
         ReadMessages {
-            taken: leases,
+            leases,
             blocking: self.blocking_destinations.clone(),
             with_claims: self.contradictable_sources.clone(),
         }
@@ -246,12 +246,12 @@ impl Relay {
 
     /// Reads a job's messages, and starts a task for each destination. Releases the leases that no task takes.
     async fn read_and_start(&self, job: LeasedJob, tasks: &mut JoinSet<()>) {
-        let leases = Mutex::new(job.taken);
-        let mut slots = job.holding;
+        let leases = Mutex::new(job.leases);
+        let mut slots = job.slots;
         let new_query = |leases| self.read_messages(leases);
         let (messages_by_destination, is_all_read) =
-            match self.claims.read(&leases, new_query).await {
-                Ok(rows) => (by_destination(rows.held), rows.unseen.is_empty()),
+            match self.claims.read_leased(&leases, new_query).await {
+                Ok(rows) => (by_destination(rows.leased), rows.unseen.is_empty()),
                 Err(error) => {
                     self.claims.store_failed("read messages", &error);
                     (HashMap::new(), false)
@@ -262,7 +262,7 @@ impl Relay {
         let mut leases = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
         for (destination, messages) in messages_by_destination {
             let is_for_destination = |seq: i64| messages.iter().any(|message| message.seq == seq);
-            let task_leases = leases.part(is_for_destination);
+            let task_leases = leases.split_off(is_for_destination);
             let slot = slots.split_off(&destination);
             let relay = self.clone();
             tasks.spawn(async move {
@@ -281,7 +281,7 @@ impl Relay {
 
     /// Frees a destination's slot, and wakes the relay if it can claim something now.
     fn free_slot(&self, mut slot: SlotGuard) {
-        let is_any_claimable = slot.keep(|_| false);
+        let is_any_claimable = slot.keep_only(|_| false);
         if is_any_claimable {
             self.claims.wake.notify_one();
         }

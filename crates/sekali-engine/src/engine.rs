@@ -170,7 +170,7 @@ impl Engine {
             (None, None)
         };
         let worker = Worker {
-            fits: schema_checks.clone(),
+            schema_checks: schema_checks.clone(),
             grants,
             fetchers,
             relay: handover,
@@ -423,7 +423,7 @@ fn start_tasks(
                 ..
             } = worker.claims;
             tokio::select! {
-                () = worker.fits.watch(&store, &wake) => {}
+                () = worker.schema_checks.watch(&store, &wake) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }),
@@ -482,7 +482,7 @@ fn new_worker(
 
     Worker {
         owners: OwnerCache::default(),
-        fits: Arc::default(),
+        schema_checks: Arc::default(),
         grants: Grants::default(),
         waiters: Arc::default(),
         claims: QueueConsumer {

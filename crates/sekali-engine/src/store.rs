@@ -75,13 +75,13 @@ pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{decode_origins, lock_entities, read_entity, save_entities};
 pub use handshakes::{HandshakeOutcome, NoteHandshake};
-pub(crate) use held::{CheckedEffect, ReadFitted, RecordFitted, wake_held};
+pub(crate) use held::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
 pub use inbox::{AdmissionResult, Admit, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
-    SettledMessage, WrittenMessages, has_message, read_placements, write_messages,
+    SettledMessage, WrittenMessages, has_message, read_handler_positions, write_messages,
 };
 pub use past::{
     AppliedEffects, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent, find_entity,
@@ -89,7 +89,7 @@ pub use past::{
 };
 pub(crate) use positions::{
     PositionRow, conflicting, is_any_waiting, is_other_held, missing_versions, record_positions,
-    waiting_since, wake_followers, wake_steps,
+    waiting_since, wake_followers, wake_transition_and_row_waits,
 };
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};

@@ -64,7 +64,7 @@ pub const WAIT_FOR_ROW: Duration = Duration::from_hours(24);
 /// Each pause is one second longer than the whole wait so far. So the pauses roughly double, without a count of attempts.
 ///
 /// Example: the row is looked for at 0 s, 1 s, 3 s and 7 s, and later once a minute. The last pause ends at `limit`.
-pub fn pause_of_wait(waited: Duration, limit: Duration) -> Option<Duration> {
+pub fn pause_before_next_check(waited: Duration, limit: Duration) -> Option<Duration> {
     const FIRST_PAUSE: Duration = Duration::from_secs(1);
     const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 

@@ -311,7 +311,7 @@ impl RowPlan<'_> {
     /// Returns the payment update of the event `origin`, if the effect has `states`.
     pub fn payment_update(&self, origin: &Arc<Origin>, is_timed: bool) -> Option<PaymentUpdate> {
         let (_, planned) = self.states.as_ref()?;
-        Some(planned.report(origin.clone(), is_timed, &self.values.columns))
+        Some(planned.payment_update(origin.clone(), is_timed, &self.values.columns))
     }
 }
 
@@ -326,7 +326,7 @@ pub struct PlannedState {
 
 impl PlannedState {
     /// Creates the payment update of the event `origin`, which gives a value to `columns`.
-    pub(crate) fn report(
+    pub(crate) fn payment_update(
         &self,
         origin: Arc<Origin>,
         is_timed: bool,

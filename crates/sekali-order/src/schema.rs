@@ -25,7 +25,7 @@ pub struct SourceRules<'s> {
     /// The tie-breaker for events that the sender does not order.
     pub tie: Tie,
     /// Which tie-breakers the user has configured for the source.
-    pub own_order: ConfiguredTieBreakers,
+    pub tie_breakers: ConfiguredTieBreakers,
     /// Set if versions must be contiguous.
     pub gaps: Option<GapRules>,
     /// Whether some of the source's events have neither a version nor a time.

@@ -282,7 +282,7 @@ impl<'s> Snapshot<'s> {
             let position = &entity_origins.events()[index];
             let origin = self
                 .facts
-                .origin_at(&owner, position, entity_origins.epoch)?;
+                .origin_at(&owner, position, entity_origins.epoch_ms)?;
             Ok((index, Arc::new(origin)))
         })?;
         let origin_by_index = BTreeMap::from_iter(indexed_origins);

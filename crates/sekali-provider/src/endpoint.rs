@@ -138,7 +138,7 @@ impl EndpointCheck {
                     lease,
                     checked_until: Some(leased.now_ms),
                     problem: None,
-                    rest: None,
+                    checkpoint: None,
                 })
                 .await?;
         }

@@ -218,13 +218,13 @@ impl ObjectFetch<'_> {
         let sources = self.fetcher.sources.clone();
         let object = read.clone();
         let plan = move || {
-            let event = object.event(&object.as_import(&event_type), object.at, None)?;
+            let event = object.event(&object.as_import(&event_type), object.at_ns, None)?;
             let candidate = Candidate::plan(
                 &sources,
                 &object.kind.source.id,
                 &event,
                 object.form(),
-                object.at / 1_000_000,
+                object.at_ns / 1_000_000,
             )?;
             Ok((event, CompareRows(sources, vec![candidate])))
         };

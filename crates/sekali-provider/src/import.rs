@@ -209,7 +209,7 @@ impl Importer {
             lease: lease.clone(),
             is_scheduled: false,
             now_ms: leased.now_ms,
-            rest: leased.manual_rest,
+            rest: leased.manual_checkpoint,
         };
         let result = lease
             .during(
@@ -231,7 +231,7 @@ impl Importer {
                 lease,
                 checked_until: None,
                 problem: None,
-                rest: turn.rest,
+                checkpoint: turn.rest,
             })
             .await?;
         result
@@ -273,7 +273,7 @@ impl Importer {
             lease: lease.clone(),
             is_scheduled: true,
             now_ms: leased.now_ms,
-            rest: leased.scheduled_rest,
+            rest: leased.scheduled_checkpoint,
         };
         let input = if job == ProviderJob::Unfinished {
             Input::Unfinished
@@ -308,7 +308,7 @@ impl Importer {
                 lease,
                 checked_until: Some(turn.now_ms),
                 problem: None,
-                rest: turn.rest,
+                checkpoint: turn.rest,
             })
             .await?;
         result?.log();

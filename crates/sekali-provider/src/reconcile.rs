@@ -91,7 +91,7 @@ impl Reconciler {
 
         let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
         let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
-        let checkpoint = ReconcileCheckpoint::decode(leased.manual_rest.as_deref())
+        let checkpoint = ReconcileCheckpoint::decode(leased.manual_checkpoint.as_deref())
             .filter(|checkpoint| checkpoint.is_asked_for(since, until, options.fill));
         let result = lease
             .during(
@@ -105,7 +105,7 @@ impl Reconciler {
                 lease,
                 checked_until: None,
                 problem: None,
-                rest: encode_checkpoint(&result),
+                checkpoint: encode_checkpoint(&result),
             })
             .await?;
         result.map(|(report, _)| report)
@@ -161,7 +161,7 @@ impl Reconciler {
             ..RunOptions::default()
         };
 
-        let checkpoint = ReconcileCheckpoint::decode(leased.scheduled_rest.as_deref());
+        let checkpoint = ReconcileCheckpoint::decode(leased.scheduled_checkpoint.as_deref());
         let progress = |progress| {
             tracing::debug!(target: "sekali::reconcile", event = "reconcile.progress", source = &*self.source.id, "{progress}");
         };
@@ -183,7 +183,7 @@ impl Reconciler {
                 lease,
                 checked_until: Some(checked_until),
                 problem,
-                rest: encode_checkpoint(&result),
+                checkpoint: encode_checkpoint(&result),
             })
             .await?;
         result?.0.log();

@@ -32,7 +32,7 @@ pub use customer::{
 };
 pub use linked::linked_events;
 pub use plan::{ErasurePlan, ErasureSelection, EventToErase, FindEntities, plan};
-pub use search::{FoundEntity, TextHolder, search};
+pub use search::{FoundEntity, TextMatches, search};
 pub use sekali_status::matching::{MatchMode, SearchHits};
 
 use kept::{DeleteKept, find_kept};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::side_paths::resend::{Recall, ResendObstacle, ResendableEvent};
+use sekali_engine::apply::side_paths::resend::{PrepareResend, ResendObstacle, ResendableEvent};
 use sekali_engine::sources::app::{AppEvent, LibraryAction, TooOld};
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{ReadPast, UnleasedEvent};
@@ -127,7 +127,8 @@ impl<'r> HandlerReplay<'r> {
                 .report
                 .handlers
                 .ok_or_else(|| unreachable(&client, TooOld))?;
-            registered.retain(|registration| client.application.gets(&registration.source));
+            registered
+                .retain(|registration| client.application.gets_events_from(&registration.source));
             targets.push(ListedApplication { client, registered });
         }
 
@@ -344,7 +345,7 @@ impl<'r> HandlerReplay<'r> {
         index: usize,
     ) -> Result<Result<ResendableEvent, ResendObstacle>> {
         let destination = self.targets[index].client.destination.as_ref();
-        Ok(match Recall::new(past, self.sources, destination) {
+        Ok(match PrepareResend::new(past, self.sources, destination) {
             Ok(recall) => Ok(self.store.read(recall).await?),
             Err(why) => Err(why),
         })

@@ -524,7 +524,8 @@ impl RebuildJob {
 
     /// Returns whether an event counts, which all do unless they occurred after `--until`.
     fn includes(&self, event: &Origin) -> bool {
-        self.until_ns.is_none_or(|until_ns| event.time <= until_ns)
+        self.until_ns
+            .is_none_or(|until_ns| event.time_ns <= until_ns)
     }
 
     /// Returns whether a column may hold a private value.

@@ -70,7 +70,7 @@ pub struct ConfiguredApplication {
 
 impl ConfiguredApplication {
     /// Returns whether this source sends events to the application.
-    pub fn gets(&self, source: &str) -> bool {
+    pub fn gets_events_from(&self, source: &str) -> bool {
         self.sources.iter().any(|id| id == source)
     }
 }

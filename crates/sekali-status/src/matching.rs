@@ -106,7 +106,7 @@ pub enum MatchMode {
 
 impl MatchMode {
     /// Returns whether content with these hits is a match.
-    pub fn takes(self, hits: &SearchHits) -> bool {
+    pub fn matches(self, hits: &SearchHits) -> bool {
         match self {
             Self::Whole => !hits.whole.is_empty(),
             Self::Partial => !hits.is_empty(),
@@ -273,7 +273,8 @@ mod tests {
             ),
         ] {
             assert!(
-                MatchMode::Whole.takes(&SearchHits::find(content.as_bytes(), "zoë+x@example.test")),
+                MatchMode::Whole
+                    .matches(&SearchHits::find(content.as_bytes(), "zoë+x@example.test")),
                 "{content}"
             );
             assert!(
@@ -301,7 +302,7 @@ mod tests {
             ("+4912345", "tel:+4912345"),
         ] {
             assert!(
-                MatchMode::Whole.takes(&SearchHits::find(content.as_bytes(), text)),
+                MatchMode::Whole.matches(&SearchHits::find(content.as_bytes(), text)),
                 "{content}"
             );
         }

@@ -106,7 +106,7 @@ impl NamespaceSurvey {
     }
 
     /// Returns how many namespaces have Sekali's tables.
-    pub fn set_count(&self) -> usize {
+    pub fn installation_count(&self) -> usize {
         self.installations().count()
     }
 
@@ -116,7 +116,7 @@ impl NamespaceSurvey {
     }
 
     /// Returns the namespace of an existing installation, if a configuration with this key would create a second one beside it.
-    pub fn other_set(&self, key: Option<&str>) -> Option<&str> {
+    pub fn other_installation(&self, key: Option<&str>) -> Option<&str> {
         if self.installation_for(key).is_some() {
             return None;
         }
@@ -150,7 +150,7 @@ impl NamespaceSurvey {
             return Err(Error::config(KEY, problem));
         }
 
-        match self.other_set(key) {
+        match self.other_installation(key) {
             Some(other) if settings.other_tables == OtherTables::Refuse => {
                 let problem = format!(
                     "Sekali's tables are in the schema {other}, and a second, empty set in {} would apply old events again. To use \

@@ -578,11 +578,13 @@ fn find_fields<'l>(
 
     // The first fault that matters is the one reported, and an unreadable body explains the others.
     if let Some(reason) = raw.body_problem {
-        fields.faults.insert(0, MappedKey::Body.fault(reason));
+        fields
+            .unusable_fields
+            .insert(0, MappedKey::Body.unusable_field(reason));
     }
     // The body is searched only if something is wrong.
     fields.has_nul =
-        !fields.faults.is_empty() && raw.body.windows(6).any(|text| text == br"\u0000");
+        !fields.unusable_fields.is_empty() && raw.body.windows(6).any(|text| text == br"\u0000");
     fields.may_be_opaque = reader.view.json().is_none() && mapping.may_be_opaque(arrival.headers);
 
     if let Some(object) = raw.object {

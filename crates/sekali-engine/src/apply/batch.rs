@@ -47,7 +47,7 @@ use super::write::{
 use crate::sources::handler::Event;
 use crate::store::{
     Attempt, PositionRow, StatusUpdate, conflicting, record_positions, settle, wake_followers,
-    wake_steps,
+    wake_transition_and_row_waits,
 };
 
 mod answers;
@@ -133,13 +133,13 @@ impl<'e> Batch<'e> {
     ) -> Result<Self> {
         let entity_events: Vec<(&EntityKey, &ClaimedEvent)> = events
             .iter()
-            .filter_map(|event| Some((event.event.key()?, &event.prepared.event)))
+            .filter_map(|event| Some((event.for_order.key()?, &event.matched.event)))
             .collect();
 
         // Only a version that counts changes is unique, so only such versions can conflict.
         let has_counted_versions = events
             .iter()
-            .any(|event| event.prepared.source.mapping.counts_changes());
+            .any(|event| event.matched.source.mapping.counts_changes());
         let conflicts = if has_counted_versions {
             conflicting(conn, &entity_events).await?
         } else {
@@ -150,7 +150,7 @@ impl<'e> Batch<'e> {
         // by their positions, so the positions are saved now. Otherwise they are saved with the results.
         let positions_saved = events
             .iter()
-            .any(|event| event.prepared.source.needs_entity_history());
+            .any(|event| event.matched.source.needs_entity_history());
         if positions_saved {
             record_positions(conn, entity_events.iter().map(position_row)).await?;
         }
@@ -194,8 +194,7 @@ impl<'e> Batch<'e> {
 
         for plans in readable_ahead(self.events) {
             let (event_index, plan_index) = plans[0];
-            let owner =
-                EventEffect::new(event_index, self.events[event_index].prepared, plan_index);
+            let owner = EventEffect::new(event_index, self.events[event_index].matched, plan_index);
             let began = self.writes.begin_unbuffered(conn, owner.effect).await?;
             let read = self
                 .loader
@@ -218,8 +217,8 @@ impl<'e> Batch<'e> {
     /// ends the transaction. It may be caused by an earlier event, whose buffered writes were flushed here.
     pub(crate) async fn process(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<()> {
         let began = Instant::now();
-        let matched = self.events[index].prepared;
-        let key = self.events[index].event.key();
+        let matched = self.events[index].matched;
+        let key = self.events[index].for_order.key();
 
         // With contiguous versions, the gate asks the database for gaps. So the earlier events must be written first.
         let is_contiguous = matched.source.ordering.contiguous;
@@ -278,7 +277,7 @@ impl<'e> Batch<'e> {
             && took_transition
         {
             self.save_statuses(conn).await?;
-            self.woken += wake_steps(conn, key, self.now_ms).await?;
+            self.woken += wake_transition_and_row_waits(conn, key, self.now_ms).await?;
         }
         Ok(())
     }
@@ -297,7 +296,7 @@ impl<'e> Batch<'e> {
             .iter_mut()
             .zip(self.pending_attempts.drain(..))
         {
-            let matched = self.events[outcome.index].prepared;
+            let matched = self.events[outcome.index].matched;
 
             // A write may have found out what the decision could not know, such as that an update found no row. The event's
             // status is then derived again. It keeps its message unless the new status has one.
@@ -365,7 +364,7 @@ impl<'e> Batch<'e> {
     /// that fails is an `Err`.
     async fn apply(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<EventDecision<'e>> {
         let event = &self.events[index];
-        let matched = event.prepared;
+        let matched = event.matched;
 
         let mode = DecisionMode::Apply(ApplyOptions {
             now_ms: self.now_ms,
@@ -402,7 +401,7 @@ impl<'e> Batch<'e> {
             }
         }
 
-        self.writes.begin_event(conn, event.event.key()).await?;
+        self.writes.begin_event(conn, event.for_order.key()).await?;
         for (plan_index, step) in steps {
             let owner = EventEffect::new(index, matched, plan_index);
             self.run_step(conn, owner, step, comparison.is_late())
@@ -429,7 +428,9 @@ impl<'e> Batch<'e> {
         update.message = update.message.or(note);
 
         if let Some(placement) = decision.placement {
-            self.messages.place(conn, matched, placement, None).await?;
+            self.messages
+                .assign_sort_keys(conn, matched, placement, None)
+                .await?;
         }
 
         Ok(EventDecision {
@@ -458,7 +459,7 @@ impl<'e> Batch<'e> {
                 take_transition(conn, &mut self.writes, owner, planned, on).await?
             }
             WriteStep::Message(planned) => self.messages.push(PendingMessage {
-                prepared: matched,
+                matched,
                 effect: owner.effect,
                 planned,
                 is_stale,

@@ -31,19 +31,19 @@ pub(super) async fn decide<'e, 's: 'e>(
     mode: DecisionMode,
 ) -> Result<Decision<'e>> {
     loader.forget_facts();
-    if let Some(values) = loader.guarded_ahead.remove(&event.event.seq) {
+    if let Some(values) = loader.guarded_ahead.remove(&event.for_order.seq) {
         loader.snapshot.facts.guarded = values;
     }
 
     loop {
-        let undecided = match order::decide(&event.event, mode, &loader.snapshot) {
+        let undecided = match order::decide(&event.for_order, mode, &loader.snapshot) {
             Ok(decision) => return Ok(decision),
             Err(undecided) => undecided,
         };
 
         // `load` reads Sekali's own tables, and returns the facts that have to come from the user's tables.
         for (plan_index, fact) in loader.load(conn, undecided).await? {
-            let owner = EventEffect::new(index, event.prepared, plan_index);
+            let owner = EventEffect::new(index, event.matched, plan_index);
 
             // The rows of a list must include those that buffered writes are about to add.
             if let MissingTableFact::Children(list, _) = &fact
@@ -89,7 +89,7 @@ impl<'s> SnapshotLoader<'s> {
         self.snapshot.facts = known;
 
         loop {
-            let undecided = match order::decide(&event.event, mode, &self.snapshot) {
+            let undecided = match order::decide(&event.for_order, mode, &self.snapshot) {
                 Ok(decision) => return Ok(decision),
                 Err(undecided) => undecided,
             };
@@ -107,7 +107,7 @@ impl<'s> SnapshotLoader<'s> {
 ///
 /// `followed` is the event's payment update for handlers that follow states. If there is one, it is recorded in the snapshot. The
 /// caller must have locked the entry of that payment history, and has to save it.
-pub(super) async fn place(
+pub(super) async fn compare_for_sending(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'_>,
     matched: &MatchedEvent,

@@ -107,13 +107,13 @@ impl MatchedEvent {
             has_waited_for_row: event.waited_for == Some(Reason::WaitingForRow),
             is_answered: self.answer.is_some(),
             needs_sort_key: source.effects.iter().any(Effect::is_for_app),
-            handler_states: self.followed(),
+            handler_states: self.handler_states(),
             plans: Vec::new(),
         }
     }
 
     /// Lists the event's payment updates for handlers that follow states. If several effects name one destination, the first counts.
-    pub(crate) fn followed(&self) -> Vec<HandlerStateUpdate> {
+    pub(crate) fn handler_states(&self) -> Vec<HandlerStateUpdate> {
         let plans = self.plans.iter().flat_map(|(_, plan)| plan);
         let mut updates: Vec<HandlerStateUpdate> = Vec::new();
         for update in plans.filter_map(|plan| plan.message()?.followed.as_ref()) {
@@ -128,8 +128,8 @@ impl MatchedEvent {
     }
 
     /// Returns the event's payment update for a destination's handlers, if they follow states.
-    pub(crate) fn followed_by(&self, destination: &str) -> Option<HandlerStateUpdate> {
-        self.followed()
+    pub(crate) fn handler_state_for(&self, destination: &str) -> Option<HandlerStateUpdate> {
+        self.handler_states()
             .into_iter()
             .find(|update| *update.destination == *destination)
     }
@@ -137,7 +137,7 @@ impl MatchedEvent {
     /// Returns when the event happened, in nanoseconds UTC, if its sender said so.
     ///
     /// Planning gives an untimed event the time of its arrival. That time is not returned.
-    pub(crate) fn occurred_at(&self) -> Option<i64> {
+    pub(crate) fn occurred_at_ns(&self) -> Option<i64> {
         if self.remapped.is_untimed {
             None
         } else {
@@ -167,7 +167,7 @@ impl MatchedEvent {
         AppEvent {
             placed,
             version: event.position.version,
-            occurred_at: self.occurred_at(),
+            occurred_at: self.occurred_at_ns(),
             ..AppEvent::new(message, Some(&self.source))
         }
     }

@@ -46,7 +46,7 @@ use super::prepare::MatchedEvent;
 use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Effect;
 use crate::sources::source::{Source, Sources};
-use crate::store::{CheckedEffect, ReadFitted, RecordFitted, wake_held};
+use crate::store::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
 
 mod locked_rows;
 
@@ -267,7 +267,7 @@ impl SchemaChecks {
     /// Fails if the database refuses an effect, unless it has accepted that effect before. A typo must stop a rollout, and a
     /// migration must not. An effect whose table is locked is checked once the lock is released.
     pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
-        let accepted_before = if_granted(store.read(ReadFitted).await)?.unwrap_or_default();
+        let accepted_before = if_granted(store.read(ReadCheckedEffects).await)?.unwrap_or_default();
         let all = Vec::from_iter(all_effects(store, sources));
         let locks = read_locks(store, &Vec::from_iter(&all)).await?;
 
@@ -313,7 +313,7 @@ impl SchemaChecks {
         // Later starts have to know which effects were accepted.
         let newly_accepted = Vec::from_iter(accepted_now.difference(&accepted_before).cloned());
         if !newly_accepted.is_empty() {
-            if_granted(store.write(RecordFitted(newly_accepted)).await)?;
+            if_granted(store.write(RecordCheckedEffects(newly_accepted)).await)?;
         }
 
         Ok(Self {

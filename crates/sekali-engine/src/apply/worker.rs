@@ -34,7 +34,7 @@ pub(crate) struct Worker {
     pub(crate) sources: Sources,
     pub(crate) owners: OwnerCache,
     /// Knows whether each effect matches its table, and so which events must be held.
-    pub(crate) fits: Arc<SchemaChecks>,
+    pub(crate) schema_checks: Arc<SchemaChecks>,
     /// The events that wait for a row, to wake them when a worker writes it.
     pub(crate) waiters: Arc<WaitingEvents>,
     /// Which optional tables of Sekali the database role may use.

@@ -57,7 +57,7 @@ pub(super) fn link_chains(
     for message in messages {
         let is_blocking =
             |predecessor: &Predecessor| !unblocks_successors(predecessor.status, blocks_on_dead);
-        let Some(predecessor) = message.before.filter(is_blocking) else {
+        let Some(predecessor) = message.predecessor.filter(is_blocking) else {
             chains.push(VecDeque::from([message]));
             continue;
         };
@@ -73,7 +73,10 @@ pub(super) fn link_chains(
         let next_attempt = if is_predecessor_postponed {
             LATER
         } else {
-            next_check(predecessor.status, predecessor.due_at.map(NextAttempt::At))
+            next_check(
+                predecessor.status,
+                predecessor.due_at_ms.map(NextAttempt::At),
+            )
         };
         postponed.push(postpone(&message, next_attempt));
     }
@@ -112,7 +115,7 @@ impl ChainTails {
             return ChainState::Ready(chain);
         }
 
-        let next_attempt = next_check(settled.status, settled.again);
+        let next_attempt = next_check(settled.status, settled.next_attempt);
         let postponed = chain.iter().map(|message| postpone(message, next_attempt));
         ChainState::Blocked(postponed.collect())
     }
@@ -148,7 +151,7 @@ pub(super) fn split_first(mut chain: Chain) -> (Option<LeasedMessage>, Vec<Settl
 fn postpone(message: &LeasedMessage, next_attempt: NextAttempt) -> SettledMessage {
     SettledMessage {
         reason: Some(Reason::WaitingForMessage),
-        again: Some(next_attempt),
+        next_attempt: Some(next_attempt),
         ..unattempted(message)
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use sekali_model::error::Failure;
 use sekali_model::observer::DeliveryAttempt;
 use sekali_model::reason::{Reason, Status};
-use sekali_model::retry::{WAIT_FOR_ROW, pause_of_wait};
+use sekali_model::retry::{WAIT_FOR_ROW, pause_before_next_check};
 
 use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
@@ -34,7 +34,7 @@ impl Relay {
         //
         // Example: a handler answers "wait" three times, and then accepts the message. That leaves two rows, and counts one attempt.
         let is_waiting = status == Status::Received;
-        let continues_wait = is_waiting && message.waits_since.is_some();
+        let continues_wait = is_waiting && message.waits_since_ms.is_some();
         let recorded_attempt = if continues_wait {
             None
         } else {
@@ -56,14 +56,14 @@ impl Relay {
                 .map(|failure| redacted_error(failure, message, &self.sources))
                 .or(handled.map(|handled| handled.summary.clone())),
             http_status: answer.http_status,
-            again: retry_in.map(to_ms).map(NextAttempt::In),
+            next_attempt: retry_in.map(to_ms).map(NextAttempt::In),
             attempt: recorded_attempt,
             attempts: used_attempts,
             duration_us: i64::try_from(result.took.as_micros()).unwrap_or(i64::MAX),
             ..unattempted(message)
         };
 
-        let since_received_ms = self.clock.now_ms().saturating_sub(message.received_at);
+        let since_received_ms = self.clock.now_ms().saturating_sub(message.received_at_ms);
         self.claims.observer.handed_on(DeliveryAttempt {
             destination: &state.destination.id,
             message_id: &message.id,
@@ -125,17 +125,17 @@ impl Relay {
         }
 
         // A wait that an application's handler asks for is limited by time, and not by attempts.
-        let is_for_app = message.placed.is_some();
+        let is_for_app = message.handler_position.is_some();
         if is_for_app && failure.reason == Reason::WaitingForRow {
             let waited_ms = message
-                .waits_since
+                .waits_since_ms
                 .map_or(0, |since_ms| self.clock.now_ms().saturating_sub(since_ms));
             let waited = Duration::from_secs(u64::try_from(waited_ms / 1000).unwrap_or(0));
             let limit = self
                 .sources
                 .get(&message.source)
                 .map_or(WAIT_FOR_ROW, |source| source.wait_for_row);
-            return match pause_of_wait(waited, limit) {
+            return match pause_before_next_check(waited, limit) {
                 Some(pause) => (Status::Received, Some(pause)),
                 None => (Status::DeadLetter, None),
             };
@@ -160,7 +160,7 @@ pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
         reason: None,
         message: None,
         http_status: None,
-        again: None,
+        next_attempt: None,
         attempt: None,
         attempts: message.attempt - 1,
         duration_us: 0,

@@ -150,7 +150,7 @@ impl Relay {
     ) -> Option<bool> {
         let settle = SettleMessages {
             settled: updates,
-            left: remainders,
+            remainders,
             lease_ms: self.claims.lease_ms(),
         };
         let written = settle.save(&self.claims.store).await;

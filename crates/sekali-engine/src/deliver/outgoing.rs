@@ -42,14 +42,14 @@ pub(super) async fn send(
     };
 
     // Only an application's handlers get the event's position. Any other publisher gets the plain message.
-    let (Some(handlers), Some(placed)) = (publisher.as_handlers(), &leased.placed) else {
+    let (Some(handlers), Some(placed)) = (publisher.as_handlers(), &leased.handler_position) else {
         return (publisher.send(&message).await, None);
     };
 
     let event = AppEvent {
         placed: placed.clone(),
         version: leased.version,
-        occurred_at: leased.occurred_at,
+        occurred_at: leased.occurred_at_ns,
         ..AppEvent::new(message, sources.get(&leased.source).map(|source| &**source))
     };
     match handlers.call(&event, observer).await {
@@ -104,7 +104,7 @@ pub(super) fn build_message(
         .outlet
         .as_ref()
         .is_some_and(|publisher| publisher.as_handlers().is_some());
-    let was_made_for_app = message.placed.is_some();
+    let was_made_for_app = message.handler_position.is_some();
     if is_app != was_made_for_app {
         // An application would get the message without its sort key. Any other destination would mistake it for a new event.
         let problem = format!(
@@ -147,7 +147,7 @@ pub(super) fn build_message(
         body: to.edited(body, &message.source, sources),
         is_stale: message.is_stale,
         attempt: message.attempt,
-        received_at: message.received_at,
+        received_at: message.received_at_ms,
         traceparent: message.traceparent.clone(),
     })
 }

@@ -63,7 +63,7 @@ impl Stepper {
             self.worker.clone().work(job, Arc::default()).await;
             self.check_store()?;
 
-            let may_have_more_work = claims.wake.take();
+            let may_have_more_work = claims.wake.take_pending();
             if !may_have_more_work {
                 return Ok(receipts);
             }
@@ -88,7 +88,9 @@ impl Stepper {
             token: lease.token.clone(),
             ..Leases::default()
         };
-        leases.deadline.holds(Instant::now(), claims.limits.lease);
+        leases
+            .deadline
+            .record_renewal(Instant::now(), claims.limits.lease);
 
         let admit = Admit {
             deliveries: deliveries.clone(),
@@ -115,7 +117,7 @@ impl Stepper {
             self.worker.clone().work(job, Arc::default()).await;
             self.check_store()?;
         }
-        self.worker.claims.wake.take();
+        self.worker.claims.wake.take_pending();
         Ok(())
     }
 

@@ -3,8 +3,8 @@
 //! Event workers and the message relay both use this module. For the relay, each destination counts as a source. A job goes
 //! through these steps:
 //!
-//! 1. [`QueueConsumer::next`] waits for work. Either the worker claims it from the database, or admission hands it over in memory.
-//! 2. [`QueueConsumer::read`] reads the leased rows, unless they are in memory already.
+//! 1. [`QueueConsumer::next_job`] waits for work. Either the worker claims it from the database, or admission hands it over in memory.
+//! 2. [`QueueConsumer::read_leased`] reads the leased rows, unless they are in memory already.
 //! 3. [`QueueConsumer::renew`] runs beside the work, so that no other worker takes over from one that is still alive.
 //! 4. [`QueueConsumer::release`] gives back whatever the worker leaves unfinished.
 //!
@@ -62,9 +62,9 @@ const READ_BACKOFF: Duration = Duration::from_millis(5);
 /// Leased work for one worker.
 pub(crate) struct LeasedJob {
     /// The leases on the job's rows. They can be empty, as [`found_nothing`] explains.
-    pub(crate) taken: Leases,
+    pub(crate) leases: Leases,
     /// A slot of each source that the claim included, even if that source had no work. Dropping the guard frees them.
-    pub(crate) holding: SlotGuard,
+    pub(crate) slots: SlotGuard,
     /// The events, if admission handed them over. Otherwise the worker has to read them.
     pub(crate) events: Option<HandedEvents>,
 }
@@ -104,11 +104,11 @@ impl QueueConsumer {
     ///
     /// Example: 300 events of one source are queued, a claim takes at most 256, and two workers are idle. A wake-up reaches the
     /// first worker. It claims 256 events and wakes the second worker, which claims the other 44.
-    pub(crate) async fn next(&self) -> Option<LeasedJob> {
+    pub(crate) async fn next_job(&self) -> Option<LeasedJob> {
         let mut stop = self.stop.clone();
         while !*stop.borrow() {
             // A wake-up may have come while no worker was idle. It does not say which source has work, so any of them may.
-            let was_woken = self.wake.take();
+            let was_woken = self.wake.take_pending();
             if was_woken {
                 self.scheduler.mark_all_pending();
             }
@@ -130,13 +130,13 @@ impl QueueConsumer {
 
             // The scheduler takes a slot of each source that it includes, and clears that source's pending flag.
             self.update_low_water_marks().await;
-            let (shares, slots) = self.scheduler.next();
+            let (shares, slots) = self.scheduler.next_claim();
             match self.claim(shares).await {
                 // Nothing is due. The slots are freed, and the worker goes idle unless some source is still claimable.
                 Ok(leases) if found_nothing(&leases) => {}
                 Ok(leases) => {
                     // A wake-up reaches only one worker. So that worker wakes the next one if there is more to claim.
-                    let has_work_left = leases.is_more || self.scheduler.is_any_claimable();
+                    let has_work_left = leases.has_more_work || self.scheduler.is_any_claimable();
                     if has_work_left {
                         self.wake.notify_one();
                     }
@@ -160,7 +160,7 @@ impl QueueConsumer {
 
     /// Claims once, without waiting and whether or not a source is pending. Returns `None` if nothing is due.
     pub(crate) async fn next_due(&self) -> Result<Option<LeasedJob>> {
-        let (shares, slots) = self.scheduler.next();
+        let (shares, slots) = self.scheduler.next_claim();
         let leases = self.claim(shares).await?;
         if found_nothing(&leases) {
             return Ok(None);
@@ -209,11 +209,11 @@ impl QueueConsumer {
         // Example: a claim for a lease of 30 s starts at 10:00:00 and returns at 10:00:02. The worker relies on it until 10:00:30.
         let began = Instant::now();
         let leases = self.store.write(claim).await?;
-        leases.deadline.holds(began, self.limits.lease);
+        leases.deadline.record_renewal(began, self.limits.lease);
 
         // A source whose due work did not all fit into this claim has a backlog, and becomes pending again.
         self.scheduler
-            .record_backlog(&included_sources, &leases.waiting);
+            .record_backlog(&included_sources, &leases.backlogged_sources);
         self.scheduler
             .count_claimed(leases.chunks.len() + leases.scheduled.len());
         Ok(leases)
@@ -247,7 +247,7 @@ impl QueueConsumer {
     /// a later claim. Rows that are *gone* (finished, erased or taken over) are removed from `leases`, and cause no retry.
     ///
     /// A database error is returned at once, and leaves `leases` unchanged.
-    pub(crate) async fn read<E, T>(
+    pub(crate) async fn read_leased<E, T>(
         &self,
         leases: &Mutex<Leases>,
         new_query: impl Fn(Leases) -> T,
@@ -261,7 +261,7 @@ impl QueueConsumer {
             let rows = self.store.read(new_query(current_leases)).await?;
             reads += 1;
 
-            let is_all_visible = rows.is_whole();
+            let is_all_visible = rows.is_complete();
             if is_all_visible || reads == MAX_READS {
                 lock_leases(leases).remove(|seq| rows.gone.contains(&seq));
                 return Ok(rows);
@@ -283,12 +283,14 @@ impl QueueConsumer {
 
             let renew = RenewLeases {
                 queue: self.queue,
-                taken: lock_leases(leases).clone(),
+                leases: lock_leases(leases).clone(),
                 lease_ms: self.lease_ms(),
             };
             let began = Instant::now();
             match self.store.write(renew).await {
-                Ok(()) => lock_leases(leases).deadline.holds(began, self.limits.lease),
+                Ok(()) => lock_leases(leases)
+                    .deadline
+                    .record_renewal(began, self.limits.lease),
                 Err(error) => self.store_failed("renew leases", &error),
             }
         }
@@ -307,7 +309,7 @@ impl QueueConsumer {
 
         let release = ReleaseLeases {
             queue: self.queue,
-            taken: leases,
+            leases,
         };
         if let Err(error) = self.store.write(release).await {
             tracing::warn!(
@@ -349,8 +351,8 @@ impl LeasedJob {
     /// Creates the job for a claim, whose rows still have to be read.
     fn claimed(leases: Leases, slots: SlotGuard) -> Self {
         Self {
-            taken: leases,
-            holding: slots,
+            leases,
+            slots,
             events: None,
         }
     }
@@ -361,7 +363,7 @@ impl LeasedJob {
 /// A claim can lease nothing and still have `is_more` set. That happens if it finds only chunks whose leases have expired. It
 /// then schedules their events one by one, for the next claims to take. Such a claim becomes a job with empty leases.
 fn found_nothing(leases: &Leases) -> bool {
-    leases.is_empty() && !leases.is_more
+    leases.is_empty() && !leases.has_more_work
 }
 
 /// Locks a worker's leases, which its work and their renewal share.

@@ -85,7 +85,7 @@ impl WakeSignal {
     }
 
     /// Consumes a pending wake-up, and returns whether there was one.
-    pub(crate) fn take(&self) -> bool {
+    pub(crate) fn take_pending(&self) -> bool {
         self.wait().now_or_never().is_some()
     }
 

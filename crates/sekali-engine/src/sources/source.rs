@@ -696,7 +696,7 @@ impl Source {
             equal_version: self.equal_version,
             sequence: self.mapping.sequence_for_order(),
             tie: self.tie,
-            own_order: self.own_order,
+            tie_breakers: self.own_order,
             gaps: self.ordering.contiguous.then(|| GapRules {
                 wait_ms: i64::try_from(Duration::from(self.ordering.gap_wait).as_millis())
                     .unwrap_or(i64::MAX),

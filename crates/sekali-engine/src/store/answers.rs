@@ -26,7 +26,7 @@ pub(crate) struct DeliveryAnswer {
     /// The sequence number of the delivery's event.
     pub(crate) seq: i64,
     /// When the delivery arrived, in milliseconds UTC.
-    pub(crate) received_at: i64,
+    pub(crate) received_at_ms: i64,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
     pub(crate) http_status: u16,
@@ -38,7 +38,7 @@ pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
     for answer in answers {
         rows.push([
             answer.seq.into(),
-            answer.received_at.into(),
+            answer.received_at_ms.into(),
             Value::Text(answer.status.code()),
             answer.reason.map(Reason::code).into(),
             i64::from(answer.http_status).into(),

@@ -16,7 +16,7 @@ pub struct Attempt {
     /// The attempt number, starting at 1. Operator actions have 0.
     pub(crate) attempt: i64,
     /// When the attempt started, in milliseconds UTC.
-    pub(crate) started_at: i64,
+    pub(crate) started_at_ms: i64,
     /// How long the attempt took, in microseconds.
     pub(crate) duration_us: i64,
     /// The event's status after the attempt.
@@ -70,7 +70,7 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
         rows.push([
             attempt.seq.into(),
             attempt.attempt.into(),
-            attempt.started_at.into(),
+            attempt.started_at_ms.into(),
             attempt.duration_us.into(),
             Value::Text(attempt.status.code()),
             attempt.reason.map(Reason::code).into(),
@@ -116,7 +116,7 @@ pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAtte
         let status = row.get("status")?;
         let has_run = !is_replay && status == Some(Status::Processed);
         Ok(PastAttempt {
-            started_at: row.get("started_at")?,
+            started_at_ms: row.get("started_at")?,
             was_newest: has_run && decisions.iter().all(|decision| !decision.stale),
             is_replay,
             status,

@@ -65,14 +65,14 @@ pub(super) struct NewChunk<'p> {
     /// The total size of the bodies.
     pub(super) bytes: i64,
     /// When the first event arrived, or the messages were written, in milliseconds UTC.
-    pub(super) received_at: i64,
+    pub(super) received_at_ms: i64,
 }
 
 /// A lease's expiry time and token.
 #[derive(Clone, Copy)]
 pub(super) struct Lease<'l> {
     /// When the lease expires, in milliseconds UTC on the database's clock.
-    pub(super) until: i64,
+    pub(super) until_ms: i64,
     pub(super) token: &'l str,
 }
 
@@ -103,8 +103,8 @@ fn row<'r>(
         Value::Text(seqs),
         event_count(&chunk.seqs).into(),
         chunk.bytes.into(),
-        chunk.received_at.into(),
-        lease.map(|lease| lease.until).into(),
+        chunk.received_at_ms.into(),
+        lease.map(|lease| lease.until_ms).into(),
         lease.map(|lease| lease.token).into(),
     ]
 }
@@ -177,7 +177,7 @@ impl ChunkTable {
         let mut rows = ValueRows::with_capacity(3, chunks.len());
         for chunk in chunks {
             let token = Value::Text(lease.token);
-            rows.push([chunk.id.into(), lease.until.into(), token]);
+            rows.push([chunk.id.into(), lease.until_ms.into(), token]);
         }
         BulkWrite::update(&self.lease, rows)
     }
@@ -214,7 +214,7 @@ impl ChunkTable {
             source: &chunk.source,
             seqs: taken.to_vec(),
             bytes: taken_bytes,
-            received_at: chunk.received_at,
+            received_at_ms: chunk.received_at,
         });
         let (_, id) = self
             .queue_leased(conn, &shrink_old_chunk, &new_chunk, lease)
@@ -273,7 +273,7 @@ impl ChunkTable {
     ) -> BulkWrite<'l> {
         let mut rows = ValueRows::with_capacity(3, 0);
         for id in chunk_ids {
-            rows.push([id.into(), Value::Text(lease.token), lease.until.into()]);
+            rows.push([id.into(), Value::Text(lease.token), lease.until_ms.into()]);
         }
         BulkWrite::update(&self.renew, rows)
     }
@@ -299,7 +299,7 @@ impl ChunkTable {
     ) -> Result<Vec<Option<(i64, i64)>>> {
         let mut rows = ValueRows::with_capacity(2, heads.len());
         for (source, head) in heads {
-            rows.push([Value::Text(source), head.chunk.into()]);
+            rows.push([Value::Text(source), head.chunk_id.into()]);
         }
         conn.select_all(&self.bounds, &rows, |_, row| {
             Ok(row.get::<Option<i64>>("first_id")?.zip(row.get("last_id")?))

@@ -39,9 +39,9 @@ pub(crate) struct FairShare {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueHead {
     /// No chunk has a lower id.
-    pub(crate) chunk: i64,
+    pub(crate) chunk_id: i64,
     /// No scheduled event is due before this time, in milliseconds UTC.
-    pub(crate) due_at: i64,
+    pub(crate) due_at_ms: i64,
 }
 
 impl FairShare {
@@ -96,7 +96,7 @@ impl Transaction for ClaimDueWork {
 
         Ok(Leases {
             queue_places: self.queue_places(&claimable),
-            claimed_at: now_ms,
+            claimed_at_ms: now_ms,
             token: self.token.clone(),
             chunks,
             arrivals: selection
@@ -106,9 +106,9 @@ impl Transaction for ClaimDueWork {
                 .collect(),
             deadline: LeaseDeadline::default(),
             is_takeover: selection.is_takeover,
-            is_more: claimable_count > taken_count,
-            waiting: selection.backlogged_sources,
-            answers: HashMap::new(),
+            has_more_work: claimable_count > taken_count,
+            backlogged_sources: selection.backlogged_sources,
+            waiting_deliveries: HashMap::new(),
             answered: Arc::default(),
             scheduled: selection.scheduled,
         })
@@ -172,7 +172,7 @@ impl ClaimDueWork {
         let sources = self
             .shares
             .iter()
-            .map(|share| (&share.source, share.from.chunk, share.chunk_limit()));
+            .map(|share| (&share.source, share.from.chunk_id, share.chunk_limit()));
         for (index, chunk) in chunks.lock_free(conn, sources, now_ms).await? {
             claimable[index].chunks.push(chunk);
         }
@@ -237,7 +237,7 @@ impl ClaimDueWork {
             chunks, scheduled, ..
         } = self.queue;
         let lease = Lease {
-            until: now_ms.saturating_add(self.lease_ms),
+            until_ms: now_ms.saturating_add(self.lease_ms),
             token: &self.token,
         };
 
@@ -254,7 +254,7 @@ impl ClaimDueWork {
         let changes = [
             scheduled.schedule_expired(&expired_chunks, now_ms),
             chunks.delete(&expired_chunks),
-            scheduled.take(selection.scheduled.iter().map(|seq| (*seq, lease))),
+            scheduled.lease_locked(selection.scheduled.iter().map(|seq| (*seq, lease))),
             chunks.lease(&selection.whole_chunks, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP)?;
@@ -360,7 +360,7 @@ impl<'c> ClaimCursor<'c> {
 /// Releases the leases on events or messages that were not processed. They keep their place in the queue.
 pub(crate) struct ReleaseLeases {
     pub(crate) queue: &'static QueueTables,
-    pub(crate) taken: Leases,
+    pub(crate) leases: Leases,
 }
 
 impl Transaction for ReleaseLeases {
@@ -373,11 +373,11 @@ impl Transaction for ReleaseLeases {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
-        let remainders = self.taken.remainders();
+        let remainders = self.leases.remainders();
         let [shrink_chunks, delete_chunks] = self.queue.chunks.shrink_or_delete(&remainders, None);
 
         let due_times = self.due_times(conn, now_ms).await?;
-        let release_scheduled = self.queue.scheduled.release(&due_times, &self.taken.token);
+        let release_scheduled = self.queue.scheduled.release(&due_times, &self.leases.token);
 
         conn.change_all(&[shrink_chunks, delete_chunks, release_scheduled])
             .await
@@ -400,7 +400,7 @@ impl ReleaseLeases {
             scheduled,
             queue_places,
             ..
-        } = &self.taken;
+        } = &self.leases;
 
         let mut earliest_by_source = BTreeMap::<&Arc<str>, i64>::new();
         for place in scheduled.iter().filter_map(|seq| queue_places.get(seq)) {
@@ -417,8 +417,8 @@ impl ReleaseLeases {
                 source: source.clone(),
                 max_len: 1,
                 from: QueueHead {
-                    chunk: 0,
-                    due_at: earliest_ms,
+                    chunk_id: 0,
+                    due_at_ms: earliest_ms,
                 },
             })
             .collect();
@@ -447,7 +447,7 @@ impl ReleaseLeases {
 /// Renews the leases on work in progress. Skips those that another worker took over.
 pub(crate) struct RenewLeases {
     pub(crate) queue: &'static QueueTables,
-    pub(crate) taken: Leases,
+    pub(crate) leases: Leases,
     pub(crate) lease_ms: i64,
 }
 
@@ -462,13 +462,13 @@ impl Transaction for RenewLeases {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let lease = Lease {
-            until: now_ms.saturating_add(self.lease_ms),
-            token: &self.taken.token,
+            until_ms: now_ms.saturating_add(self.lease_ms),
+            token: &self.leases.token,
         };
-        let chunk_ids = self.taken.chunks.iter().map(|(id, _)| *id);
+        let chunk_ids = self.leases.chunks.iter().map(|(id, _)| *id);
         let changes = [
             self.queue.chunks.renew(chunk_ids, &lease),
-            self.queue.scheduled.renew(&self.taken.scheduled, &lease),
+            self.queue.scheduled.renew(&self.leases.scheduled, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP).map(drop)
     }
@@ -487,12 +487,12 @@ pub(crate) struct QueueBounds {
     /// Each source's lowest and highest chunk id.
     pub(crate) chunks: Vec<Option<(i64, i64)>>,
     /// Each source's earliest due time in milliseconds UTC, if a scheduled event is due.
-    pub(crate) due_at: Vec<Option<i64>>,
+    pub(crate) due_at_ms: Vec<Option<i64>>,
     /// When the bounds were read, in milliseconds UTC on the database's clock.
-    pub(crate) now: i64,
+    pub(crate) now_ms: i64,
     /// The transaction ids `(oldest, next)`, if the database reports them. Transactions below `oldest` ended before
     /// this read. Transactions that began before this read ended are below `next`.
-    pub(crate) open: Option<(i64, i64)>,
+    pub(crate) open_transactions: Option<(i64, i64)>,
 }
 
 impl Transaction for ReadQueueBounds {
@@ -504,7 +504,7 @@ impl Transaction for ReadQueueBounds {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<QueueBounds> {
-        // The order matters for `QueueBounds::open`: `oldest` is read before the bounds, and `next` after them.
+        // The order matters for `QueueBounds::open_transactions`: `oldest` is read before the bounds, and `next` after them.
         let oldest = conn.oldest_transaction().await.step(Self::STEP)?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let chunks = self.queue.chunks.bounds(conn, &self.from).await?;
@@ -517,9 +517,9 @@ impl Transaction for ReadQueueBounds {
 
         Ok(QueueBounds {
             chunks,
-            due_at,
-            now,
-            open: oldest.zip(next),
+            due_at_ms: due_at,
+            now_ms: now,
+            open_transactions: oldest.zip(next),
         })
     }
 }
@@ -630,7 +630,7 @@ mod tests {
                     from: Vec::new(),
                 })
                 .await;
-            bounds.unwrap().open.unwrap()
+            bounds.unwrap().open_transactions.unwrap()
         };
 
         let transaction = OpenTransaction::default();

@@ -139,7 +139,7 @@ async fn select(
         let state = EntityState {
             position,
             is_deleted: row.get("deleted")?,
-            reset_at: row.get("reset_at")?,
+            reset_at_ms: row.get("reset_at")?,
             machine_state: row.get("state")?,
             origins: undecodable::read_json(row, "origins"),
             is_shared: row.get::<Option<i64>>("shared_at")?.is_some(),

@@ -115,7 +115,7 @@ impl ErasureKey {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ErasureMark {
     /// When the entity, customer or tenant was erased, in milliseconds UTC.
-    pub erased_at: Option<i64>,
+    pub erased_at_ms: Option<i64>,
     /// The highest version that the entity had.
     pub version: Option<i64>,
 }
@@ -130,7 +130,7 @@ impl ErasureMark {
     pub fn covers(self, position: &Position) -> bool {
         if let Some(occurred_at_ns) = position.occurred_at {
             let occurred_at_ms = occurred_at_ns.div_euclid(1_000_000);
-            self.erased_at
+            self.erased_at_ms
                 .is_some_and(|erased_at_ms| occurred_at_ms <= erased_at_ms)
         } else if let Some(version) = position.version {
             self.version.is_some_and(|highest| version <= highest)
@@ -157,7 +157,7 @@ impl ErasureMark {
 
         let (erased_at, version) = earlier.unwrap_or_default();
         let values = [
-            self.erased_at.max(erased_at).into(),
+            self.erased_at_ms.max(erased_at).into(),
             self.version.max(version).into(),
             mask.into(),
         ];
@@ -175,7 +175,7 @@ pub async fn revive(conn: &mut Conn<'_>, key: &ErasureKey, entity: &EntityKey) -
 
     let is_blank = states
         .values()
-        .all(|state| state.position.is_none() && state.reset_at.is_none());
+        .all(|state| state.position.is_none() && state.reset_at_ms.is_none());
     if is_blank {
         copy_entity(conn, &key.entity(entity), entity, str::to_owned).await?;
     }

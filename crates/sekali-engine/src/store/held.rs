@@ -68,9 +68,9 @@ pub(crate) struct CheckedEffect {
 }
 
 /// Reads all effects that have ever matched their tables.
-pub(crate) struct ReadFitted;
+pub(crate) struct ReadCheckedEffects;
 
-impl Transaction for ReadFitted {
+impl Transaction for ReadCheckedEffects {
     type Output = HashSet<CheckedEffect>;
     const STEP: &'static str = "read which effects have fitted their tables";
 
@@ -90,7 +90,7 @@ impl Transaction for ReadFitted {
 }
 
 /// Records that effects match their tables.
-pub(crate) struct RecordFitted(pub(crate) Vec<CheckedEffect>);
+pub(crate) struct RecordCheckedEffects(pub(crate) Vec<CheckedEffect>);
 
 static INSERT_CHECKED: Insert = Insert::new(
     "webhook_fitted_effects",
@@ -98,7 +98,7 @@ static INSERT_CHECKED: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
-impl Transaction for RecordFitted {
+impl Transaction for RecordCheckedEffects {
     type Output = u64;
     const STEP: &'static str = "record which effects fit their tables";
 

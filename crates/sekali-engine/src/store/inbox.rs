@@ -105,7 +105,7 @@ impl WorkerLease {
     /// Returns the lease as it is stored if it begins at `now_ms`.
     pub(super) fn starting(&self, now_ms: i64) -> Lease<'_> {
         Lease {
-            until: now_ms.saturating_add(self.ms),
+            until_ms: now_ms.saturating_add(self.ms),
             token: &self.token,
         }
     }
@@ -554,12 +554,12 @@ fn lease_to_requests<'r>(
             // If the lease is for retrying an older event, `known` has stored it already.
             let request_lease = receipt.lease.as_ref().filter(|lease| lease.is_new)?;
             let lease = Lease {
-                until: now_ms.saturating_add(lease_ms),
+                until_ms: now_ms.saturating_add(lease_ms),
                 token: &request_lease.token,
             };
             Some((receipt.seq?, lease))
         });
-    queue::EVENTS.scheduled.take(leases)
+    queue::EVENTS.scheduled.lease_locked(leases)
 }
 
 /// Groups the due events into one chunk per source. Events that are scheduled, leased to a request or settled are in no chunk.
@@ -574,7 +574,7 @@ fn chunks_of<'d>(in_arrival_order: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'
             source,
             seqs: Vec::new(),
             bytes: 0,
-            received_at: delivery.received_at,
+            received_at_ms: delivery.received_at,
         });
         chunk.seqs.push(*seq);
         chunk.bytes += i64::try_from(delivery.event.body.len()).unwrap_or(i64::MAX);

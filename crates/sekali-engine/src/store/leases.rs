@@ -35,16 +35,16 @@ pub(crate) struct Leases {
     /// Where each scheduled event was in the queue before it was claimed, by `seq`.
     pub(crate) queue_places: HashMap<i64, QueuePlace>,
     /// When the claim ran, in milliseconds UTC on the database's clock.
-    pub(crate) claimed_at: i64,
+    pub(crate) claimed_at_ms: i64,
     pub(crate) deadline: LeaseDeadline,
     /// Whether the claim took an event whose previous lease expired. Such an event is always claimed alone.
     pub(crate) is_takeover: bool,
     /// Whether another claim may find work immediately.
-    pub(crate) is_more: bool,
+    pub(crate) has_more_work: bool,
     /// The sources or destinations that have more work than this claim took.
-    pub(crate) waiting: Vec<Arc<str>>,
+    pub(crate) backlogged_sources: Vec<Arc<str>>,
     /// The synchronous deliveries that wait for these events, by event `seq`.
-    pub(crate) answers: HashMap<i64, WaitingDelivery>,
+    pub(crate) waiting_deliveries: HashMap<i64, WaitingDelivery>,
     /// The results for those deliveries, by event `seq`.
     pub(crate) answered: Arc<Mutex<HashMap<i64, Answered>>>,
 }
@@ -65,7 +65,7 @@ impl LeaseDeadline {
     ///
     /// The lease is counted from `began`, the time at which that statement started. The database read its clock later, so the
     /// deadline errs on the early side.
-    pub(crate) fn holds(&self, began: Instant, lease: Duration) {
+    pub(crate) fn record_renewal(&self, began: Instant, lease: Duration) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(began + lease);
     }
 
@@ -80,7 +80,7 @@ impl LeaseDeadline {
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingDelivery {
     /// When the delivery arrived, in milliseconds UTC.
-    pub(crate) received_at: i64,
+    pub(crate) received_at_ms: i64,
     /// Whether the request is still waiting. If it was already answered, its delivery row is not updated.
     pub(crate) is_caller_waiting: Arc<AtomicBool>,
     /// Whether the previous lease on the delivery's event expired.
@@ -99,7 +99,7 @@ impl Leases {
         for leases in requests {
             joint.token = leases.token;
             joint.scheduled.extend(leases.scheduled);
-            joint.answers.extend(leases.answers);
+            joint.waiting_deliveries.extend(leases.waiting_deliveries);
         }
         joint
     }
@@ -107,14 +107,14 @@ impl Leases {
     /// Updates one request's leases after its events ran under the `joint` leases from [`Self::join_requests`].
     ///
     /// Moves the results of the request's events here, and drops the events that `joint` no longer holds.
-    pub(crate) fn follow(&mut self, joint: &Self) {
+    pub(crate) fn update_from_joint(&mut self, joint: &Self) {
         let mut answered = joint
             .answered
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         for seq in &self.scheduled {
             if let Some(result) = answered.remove(seq) {
-                self.note(*seq, || result);
+                self.record_answer(*seq, || result);
             }
         }
 
@@ -122,10 +122,10 @@ impl Leases {
     }
 
     /// Returns when the delivery arrived whose sender still waits for event `seq`, in milliseconds UTC.
-    pub(crate) fn waited_for(&self, seq: i64) -> Option<i64> {
-        let delivery = self.answers.get(&seq)?;
+    pub(crate) fn waiting_delivery_at_ms(&self, seq: i64) -> Option<i64> {
+        let delivery = self.waiting_deliveries.get(&seq)?;
         if delivery.is_caller_waiting.load(Ordering::Relaxed) {
-            Some(delivery.received_at)
+            Some(delivery.received_at_ms)
         } else {
             None
         }
@@ -136,8 +136,8 @@ impl Leases {
     }
 
     /// Records an event's result if it belongs to a synchronous request.
-    pub(crate) fn note(&self, seq: i64, answered: impl FnOnce() -> Answered) {
-        if self.answers.contains_key(&seq) {
+    pub(crate) fn record_answer(&self, seq: i64, answered: impl FnOnce() -> Answered) {
+        if self.waiting_deliveries.contains_key(&seq) {
             let mut results = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
             results.insert(seq, answered());
         }
@@ -156,7 +156,7 @@ impl Leases {
     }
 
     /// Splits off the matching events. A chunk moves as a whole if any of its events matches.
-    pub(crate) fn part(&mut self, matches: impl Fn(i64) -> bool) -> Self {
+    pub(crate) fn split_off(&mut self, matches: impl Fn(i64) -> bool) -> Self {
         let has_match = |(_, seqs): &(i64, Vec<i64>)| seqs.iter().any(|seq| matches(*seq));
         let (chunks, other_chunks) = std::mem::take(&mut self.chunks)
             .into_iter()
@@ -190,7 +190,7 @@ impl Leases {
     }
 
     /// Counts how many of `seqs` are leased, from the start up to the first event that is not.
-    pub(crate) fn holding(&self, seqs: impl Iterator<Item = i64>) -> usize {
+    pub(crate) fn leased_prefix_len(&self, seqs: impl Iterator<Item = i64>) -> usize {
         let scheduled: HashSet<i64> = self.scheduled.iter().copied().collect();
         let in_chunks: HashSet<i64> = self
             .chunks
@@ -227,7 +227,7 @@ impl Leases {
 #[derive(Debug)]
 pub(crate) struct LeasedRows<T> {
     /// Rows that are still leased, in claim order.
-    pub(crate) held: Vec<T>,
+    pub(crate) leased: Vec<T>,
     /// Rows that have since been finished, erased or taken over.
     pub(crate) gone: Vec<i64>,
     /// Rows that are not visible to this read, although they were stored before they were queued.
@@ -239,7 +239,7 @@ pub(crate) struct LeasedRows<T> {
 impl<T> From<Vec<T>> for LeasedRows<T> {
     fn from(held: Vec<T>) -> Self {
         Self {
-            held,
+            leased: held,
             gone: Vec::new(),
             unseen: Vec::new(),
             without_payload: 0,
@@ -249,7 +249,7 @@ impl<T> From<Vec<T>> for LeasedRows<T> {
 
 impl<T> LeasedRows<T> {
     /// Returns whether every row and payload was visible.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.unseen.is_empty() && self.without_payload == 0
     }
 }
@@ -287,7 +287,7 @@ pub(super) async fn read_leased<T: Send>(
             continue;
         };
         match visible_row {
-            Some(row) => rows.held.push(row),
+            Some(row) => rows.leased.push(row),
             None => rows.gone.push(seq),
         }
     }
@@ -296,7 +296,7 @@ pub(super) async fn read_leased<T: Send>(
 
 /// Reads the events that a claim took.
 pub(crate) struct ReadLeasedEvents {
-    pub(crate) taken: Leases,
+    pub(crate) leases: Leases,
 }
 
 /// Reads an event with its payload. The join is a left join, so that an event whose payload is not visible is still found.
@@ -323,14 +323,14 @@ impl Transaction for ReadLeasedEvents {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<ClaimedEvent>> {
         let read = |row: &NamedRow<'_>, token: Option<&str>| {
             if is_still_leased(row, token)? {
-                decode_event(row, token, &self.taken).map(Some)
+                decode_event(row, token, &self.leases).map(Some)
             } else {
                 Ok(None)
             }
         };
-        let mut events = read_leased(conn, &self.taken, &EVENTS, read).await?;
+        let mut events = read_leased(conn, &self.leases, &EVENTS, read).await?;
 
-        let without_body = events.held.iter().filter(|event| event.body.is_none());
+        let without_body = events.leased.iter().filter(|event| event.body.is_none());
         events.without_payload = without_body.count();
         Ok(events)
     }
@@ -395,7 +395,7 @@ fn decode_event(
 
     let was_taken_over = leases.is_takeover
         || leases
-            .answers
+            .waiting_deliveries
             .get(&seq)
             .is_some_and(|delivery| delivery.was_taken_over);
     let response: Option<Vec<u8>> = row.get("response")?;
@@ -416,7 +416,7 @@ fn decode_event(
             .get::<Option<Vec<u8>>>("payload_hash")?
             .unwrap_or_default(),
         received_at: received_at_ms,
-        waited_ms: leases.claimed_at.saturating_sub(due_at_ms).max(0),
+        waited_ms: leases.claimed_at_ms.saturating_sub(due_at_ms).max(0),
         // The claim already counted the attempt of a scheduled event, but not that of an event in a chunk.
         attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
         was_taken_over,

@@ -251,7 +251,7 @@ pub async fn find_admission(
     let found = conn.query_one(BY_ID, &id, |row| {
         Ok(AdmissionTime {
             seq: row.get("seq")?,
-            received_at: row.get("received_at")?,
+            received_at_ms: row.get("received_at")?,
         })
     });
     found.await.step("find an event by its id")

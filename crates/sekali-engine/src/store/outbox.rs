@@ -53,7 +53,7 @@ pub(crate) struct NewMessage<'m> {
     /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
     pub(crate) problem: Option<&'m str>,
     /// The event's position for an application's handlers. `None` if the message goes to another kind of destination.
-    pub(crate) placed: Option<&'m HandlerPosition>,
+    pub(crate) handler_position: Option<&'m HandlerPosition>,
 }
 
 /// Inserts messages. MySQL does not report new rows, so there `lease_token` gets a random tag by which they are found again.
@@ -131,17 +131,17 @@ impl WrittenMessages<'_> {
             entity_type: event.entity_type.clone(),
             entity_id: event.entity_id.clone(),
             version: event.position.version,
-            occurred_at: event.position.occurred_at,
-            received_at: event.received_at,
+            occurred_at_ns: event.position.occurred_at,
+            received_at_ms: event.received_at,
             traceparent: event.traceparent.clone(),
             headers: event.headers.clone(),
             body: Some(body),
             is_damaged: false,
             is_transformed: message.body.is_some(),
             original: None,
-            placed: message.placed.cloned(),
-            waits_since: None,
-            before: None,
+            handler_position: message.handler_position.cloned(),
+            waits_since_ms: None,
+            predecessor: None,
         })
     }
 }
@@ -180,7 +180,7 @@ pub(crate) async fn write_messages<'m>(
                 source: message.destination,
                 seqs: Vec::new(),
                 bytes: 0,
-                received_at: now_ms,
+                received_at_ms: now_ms,
             });
         chunk.seqs.push(seq);
         chunk.bytes += message.bytes;
@@ -231,7 +231,7 @@ async fn insert(
 
         // The column `latest_only` is 1 or null.
         let is_latest_only = message
-            .placed
+            .handler_position
             .is_some_and(|position| position.is_latest_only);
         let latest_only = if is_latest_only { Some(1_i64) } else { None };
 
@@ -251,11 +251,11 @@ async fn insert(
             message.problem.into(),
             next_attempt_at_ms.into(),
             message
-                .placed
+                .handler_position
                 .map(|position| position.sort_key.as_str())
                 .into(),
             message
-                .placed
+                .handler_position
                 .and_then(|position| position.replayed_at)
                 .into(),
             latest_only.into(),
@@ -286,7 +286,7 @@ pub(crate) async fn has_message(
 }
 
 /// Reads the handler position, with its sort key, of each message that an event has for an application.
-pub(crate) async fn read_placements(
+pub(crate) async fn read_handler_positions(
     conn: &mut Conn<'_>,
     inbox_seq: i64,
     destination: &str,
@@ -328,9 +328,9 @@ pub(crate) struct LeasedMessage {
     pub(crate) entity_id: String,
     pub(crate) version: Option<i64>,
     /// The event's time, in nanoseconds UTC.
-    pub(crate) occurred_at: Option<i64>,
+    pub(crate) occurred_at_ns: Option<i64>,
     /// When the event arrived, in milliseconds UTC.
-    pub(crate) received_at: i64,
+    pub(crate) received_at_ms: i64,
     pub(crate) traceparent: Option<String>,
     /// The stored headers of the event's delivery.
     pub(crate) headers: String,
@@ -343,11 +343,11 @@ pub(crate) struct LeasedMessage {
     /// The event's own body, if `body` is transformed and the source is one of [`ReadMessages::with_claims`].
     pub(crate) original: Option<Bytes>,
     /// The event's position for an application's handlers. `None` if the message was made for another kind of destination.
-    pub(crate) placed: Option<HandlerPosition>,
+    pub(crate) handler_position: Option<HandlerPosition>,
     /// Since when a handler has asked the message to wait, in milliseconds UTC.
-    pub(crate) waits_since: Option<i64>,
+    pub(crate) waits_since_ms: Option<i64>,
     /// The nearest earlier message with the same order key that is blocking or sent. If it is blocking, it must finish first.
-    pub(crate) before: Option<Predecessor>,
+    pub(crate) predecessor: Option<Predecessor>,
 }
 
 /// An earlier message with the same order key.
@@ -356,12 +356,12 @@ pub(crate) struct Predecessor {
     pub(crate) seq: i64,
     pub(crate) status: Status,
     /// Its due time in milliseconds UTC, if it is scheduled.
-    pub(crate) due_at: Option<i64>,
+    pub(crate) due_at_ms: Option<i64>,
 }
 
 /// Reads the messages that a claim took.
 pub(crate) struct ReadMessages {
-    pub(crate) taken: Leases,
+    pub(crate) leases: Leases,
     /// The destinations at which a dead letter blocks later messages.
     pub(crate) blocking: Arc<HashSet<Arc<str>>>,
     /// The sources whose events can contradict their signatures. The relay checks that against the signed body, so it needs the
@@ -423,10 +423,11 @@ impl Transaction for ReadMessages {
                 Ok(None)
             }
         };
-        let mut messages = read_leased(conn, &self.taken, &LEASED, read).await?;
+        let mut messages = read_leased(conn, &self.leases, &LEASED, read).await?;
 
-        self.read_original_bodies(conn, &mut messages.held).await?;
-        self.read_predecessors(conn, &mut messages.held).await?;
+        self.read_original_bodies(conn, &mut messages.leased)
+            .await?;
+        self.read_predecessors(conn, &mut messages.leased).await?;
         Ok(messages)
     }
 }
@@ -448,7 +449,7 @@ impl ReadMessages {
         Ok(())
     }
 
-    /// Sets [`LeasedMessage::before`] for the messages that have an order key.
+    /// Sets [`LeasedMessage::predecessor`] for the messages that have an order key.
     async fn read_predecessors(
         &self,
         conn: &mut Conn<'_>,
@@ -478,13 +479,13 @@ impl ReadMessages {
                 status: row
                     .get::<Option<Status>>("processing_status")?
                     .unwrap_or(Status::Received),
-                due_at: row.get("next_attempt_at")?,
+                due_at_ms: row.get("next_attempt_at")?,
             };
             Ok((index, predecessor))
         });
         for (index, predecessor) in found.await.step(Self::STEP)? {
             let (message_index, _) = ordered[index];
-            messages[message_index].before = Some(predecessor);
+            messages[message_index].predecessor = Some(predecessor);
         }
         Ok(())
     }
@@ -527,17 +528,17 @@ fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessa
         entity_type: row.get("entity_type")?,
         entity_id: row.get("entity_id")?,
         version: row.get("source_version")?,
-        occurred_at: row.get("occurred_at")?,
-        received_at: row.get("received_at")?,
+        occurred_at_ns: row.get("occurred_at")?,
+        received_at_ms: row.get("received_at")?,
         traceparent: row.get("traceparent")?,
         headers: row.get::<Option<String>>("headers")?.unwrap_or_default(),
         body,
         is_damaged,
         is_transformed: row.get("is_transformed")?,
         original: None,
-        placed: handler_position(row)?,
-        waits_since: row.get("waits_since")?,
-        before: None,
+        handler_position: handler_position(row)?,
+        waits_since_ms: row.get("waits_since")?,
+        predecessor: None,
     })
 }
 

@@ -240,7 +240,11 @@ pub(crate) async fn wake_followers(
 }
 
 /// Wakes the entity's events that wait for a state transition or a row. Returns how many it woke.
-pub(crate) async fn wake_steps(conn: &mut Conn<'_>, key: &EntityKey, now_ms: i64) -> Result<u64> {
+pub(crate) async fn wake_transition_and_row_waits(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    now_ms: i64,
+) -> Result<u64> {
     let mut values = columns(key).to_vec();
     values.push(now_ms.into());
     wake(conn, WAITING_FOR_TRANSITION_OR_ROW, &values, now_ms).await

@@ -32,7 +32,7 @@ pub(crate) struct LeaseToPuller {
     pub(crate) leases: Vec<MessageToLease>,
     pub(crate) token: String,
     /// The remainders of the messages' chunks. Their leases are released.
-    pub(crate) left: Vec<ChunkRemainder>,
+    pub(crate) remainders: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
@@ -40,9 +40,9 @@ pub(crate) struct LeaseToPuller {
 #[derive(Debug)]
 pub(crate) struct GrantedLeases {
     /// When the leases began, in milliseconds UTC.
-    pub(crate) now: i64,
+    pub(crate) now_ms: i64,
     /// When they expire, in milliseconds UTC.
-    pub(crate) until: i64,
+    pub(crate) until_ms: i64,
     /// The fencing token of each message.
     pub(crate) fences: Vec<i64>,
 }
@@ -67,14 +67,15 @@ impl Transaction for LeaseToPuller {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<GrantedLeases> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let lease = Lease {
-            until: now.saturating_add(self.lease_ms),
+            until_ms: now.saturating_add(self.lease_ms),
             token: &self.token,
         };
 
         // A scheduled message has its own lease already, which only gets a new end. A message in a chunk leaves that chunk.
         let scheduled = self.seqs_where(|message| message.is_scheduled);
         let in_chunks = self.seqs_where(|message| !message.is_scheduled);
-        let [shrink_chunks, delete_chunks] = MESSAGES.chunks.shrink_or_delete(&self.left, None);
+        let [shrink_chunks, delete_chunks] =
+            MESSAGES.chunks.shrink_or_delete(&self.remainders, None);
         let changes = [
             MESSAGES.scheduled.renew(&scheduled, &lease),
             MESSAGES.scheduled.lease_from_chunk(&in_chunks, &lease),
@@ -85,15 +86,15 @@ impl Transaction for LeaseToPuller {
         let counts = conn.change_all(&changes).await.step(Self::STEP)?;
 
         // The first four writes must together have changed every message and every chunk.
-        let expected = (self.leases.len() + self.left.len()) as u64;
+        let expected = (self.leases.len() + self.remainders.len()) as u64;
         if counts[..4].iter().sum::<u64>() != expected {
             let problem = "another worker took over the messages".into();
             return Err(Error::Conflict { problem });
         }
 
         Ok(GrantedLeases {
-            now,
-            until: lease.until,
+            now_ms: now,
+            until_ms: lease.until_ms,
             fences: self.read_fences(conn).await?,
         })
     }
@@ -155,13 +156,13 @@ impl Transaction for ExtendLease {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let lease = Lease {
-            until: now_ms.saturating_add(self.lease_ms),
+            until_ms: now_ms.saturating_add(self.lease_ms),
             token: &self.token,
         };
         let renew = MESSAGES.scheduled.renew(&[self.seq], &lease);
         let renewed = conn.change(renew).await.step(Self::STEP)?;
         Ok(if renewed == 1 {
-            Some(lease.until)
+            Some(lease.until_ms)
         } else {
             None
         })

@@ -245,7 +245,7 @@ pub fn operator_attempt(seq: i64, now_ms: i64, status: Status, reason: Reason) -
     Attempt {
         seq,
         attempt: 0,
-        started_at: now_ms,
+        started_at_ms: now_ms,
         duration_us: 0,
         status,
         reason: Some(reason),

@@ -16,7 +16,7 @@ pub struct EventState {
     /// What went wrong, or what else a reader should know.
     pub message: Option<String>,
     /// When the event is next due, in milliseconds UTC.
-    pub due_at: Option<i64>,
+    pub due_at_ms: Option<i64>,
 }
 
 /// Reads the states of all events from `from_seq` on.
@@ -38,7 +38,7 @@ impl Transaction for ReadEventResults {
                 status: row.get("processing_status")?,
                 reason: row.get("status_reason")?,
                 message: row.get("error_message")?,
-                due_at: row.get("next_attempt_at")?,
+                due_at_ms: row.get("next_attempt_at")?,
             })
         })
         .await

@@ -42,7 +42,7 @@ impl ScheduledTable {
                 Value::Text(&share.source),
                 now_ms.into(),
                 share.limit().into(),
-                share.from.due_at.into(),
+                share.from.due_at_ms.into(),
             ]);
         }
 
@@ -69,7 +69,7 @@ impl ScheduledTable {
         let mut rows = ValueRows::with_capacity(4, heads.len());
         for (source, head) in heads {
             let source = Value::Text(source);
-            rows.push([source, now_ms.into(), head.due_at.into(), 1.into()]);
+            rows.push([source, now_ms.into(), head.due_at_ms.into(), 1.into()]);
         }
 
         let mut earliest = vec![None; heads.len()];
@@ -83,13 +83,13 @@ impl ScheduledTable {
     }
 
     /// Builds the update that leases events, and counts an attempt for each. This transaction must have locked them.
-    pub(super) fn take<'l>(
+    pub(super) fn lease_locked<'l>(
         &'static self,
         events: impl Iterator<Item = (i64, Lease<'l>)>,
     ) -> BulkWrite<'l> {
         let mut rows = ValueRows::with_capacity(3, events.size_hint().0);
         for (seq, lease) in events {
-            rows.push([seq.into(), lease.until.into(), Value::Text(lease.token)]);
+            rows.push([seq.into(), lease.until_ms.into(), Value::Text(lease.token)]);
         }
         BulkWrite::update(&self.lease_locked, rows)
     }
@@ -104,7 +104,7 @@ impl ScheduledTable {
         now_ms: i64,
     ) -> BulkWrite<'static> {
         let lease = Lease {
-            until: now_ms,
+            until_ms: now_ms,
             token: "expired",
         };
         let seqs: Vec<i64> = chunks
@@ -156,7 +156,11 @@ impl ScheduledTable {
 fn lease_rows<'l>(seqs: &[i64], lease: &Lease<'l>) -> ValueRows<'l> {
     let mut rows = ValueRows::with_capacity(3, seqs.len());
     for seq in seqs {
-        rows.push([(*seq).into(), lease.until.into(), Value::Text(lease.token)]);
+        rows.push([
+            (*seq).into(),
+            lease.until_ms.into(),
+            Value::Text(lease.token),
+        ]);
     }
     rows
 }

@@ -42,7 +42,7 @@ pub(crate) struct StatusUpdate {
     pub(crate) was_tried: bool,
     pub(crate) message: Option<String>,
     /// When to try again in milliseconds UTC, if the status is pending.
-    pub(crate) next_attempt_at: Option<i64>,
+    pub(crate) next_attempt_at_ms: Option<i64>,
     /// The number of attempts that count toward the retry limit. Excludes this one if the event only waited.
     pub(crate) attempts: i64,
 }
@@ -112,7 +112,7 @@ fn save_states<'s>(
         };
         let due_at_ms = match update.status {
             Status::DeadLetter => Some(NEVER_MS),
-            _ => update.next_attempt_at,
+            _ => update.next_attempt_at_ms,
         };
         let row = [
             update.seq.into(),
@@ -175,7 +175,7 @@ async fn save_details(conn: &mut Conn<'_>, updates: &[&StatusUpdate]) -> Result<
 /// Everything to write after an attempt to apply a batch of events.
 pub(crate) struct AttemptResults<'e> {
     /// The events' new states.
-    pub(crate) settlements: Vec<&'e StatusUpdate>,
+    pub(crate) status_updates: Vec<&'e StatusUpdate>,
     pub(crate) attempts: &'e [Attempt],
     /// The entities' new states, or `None` if nothing was applied.
     pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
@@ -186,17 +186,17 @@ pub(crate) struct AttemptResults<'e> {
     /// The keys of rows that the events name.
     pub(crate) row_keys: &'e [RowKeyEntry],
     /// The remainders of the events' chunks.
-    pub(crate) left: &'e [ChunkRemainder],
+    pub(crate) remainders: &'e [ChunkRemainder],
     /// The new end of the leases on those chunks, in milliseconds UTC.
-    pub(crate) until: i64,
+    pub(crate) until_ms: i64,
     /// Answers to store with the events.
-    pub(crate) kept: &'e [EncodedAnswer],
+    pub(crate) stored_answers: &'e [EncodedAnswer],
     /// The outcomes of synchronous deliveries.
     pub(crate) answers: &'e [DeliveryAnswer],
     /// The message chunks to queue.
     pub(crate) messages: &'e [EncodedChunk<'e>],
     /// The message chunks that are handed over to the relay in memory. They are inserted with the relay's lease.
-    pub(crate) handed: &'e [(&'e EncodedChunk<'e>, &'e WorkerLease)],
+    pub(crate) handed_over: &'e [(&'e EncodedChunk<'e>, &'e WorkerLease)],
 }
 
 impl AttemptResults<'_> {
@@ -205,11 +205,16 @@ impl AttemptResults<'_> {
     /// Fails if a lease was taken over, which rolls back the transaction.
     pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<i64>> {
         const STEP: &str = "settle events";
-        let [shrink_chunks, delete_chunks] =
-            EVENTS.chunks.shrink_or_delete(self.left, Some(self.until));
+        let [shrink_chunks, delete_chunks] = EVENTS
+            .chunks
+            .shrink_or_delete(self.remainders, Some(self.until_ms));
         // The lease check below relies on the order of the first three writes.
         let mut changes = vec![
-            save_states(self.settlements.iter().copied(), self.kept, now_ms),
+            save_states(
+                self.status_updates.iter().copied(),
+                self.stored_answers,
+                now_ms,
+            ),
             shrink_chunks,
             delete_chunks,
             attempts::record(self.attempts),
@@ -226,8 +231,8 @@ impl AttemptResults<'_> {
         // Each chunk that is handed over needs an insert of its own, which returns its id. The other writes share the round trip of
         // the first such insert. If there is none, they run alone.
         let mut counts = None;
-        let mut chunk_ids = Vec::with_capacity(self.handed.len());
-        for (chunk, lease) in self.handed {
+        let mut chunk_ids = Vec::with_capacity(self.handed_over.len());
+        for (chunk, lease) in self.handed_over {
             let is_first = counts.is_none();
             let before = if is_first { &changes[..] } else { &[] };
             let (counts_of_before, id) = MESSAGES
@@ -245,14 +250,14 @@ impl AttemptResults<'_> {
             None => conn.change_all(&changes).await.step(STEP)?,
         };
 
-        let holds_all_events = counts[0] == self.settlements.len() as u64;
-        let holds_all_chunks = counts[1] + counts[2] == self.left.len() as u64;
+        let holds_all_events = counts[0] == self.status_updates.len() as u64;
+        let holds_all_chunks = counts[1] + counts[2] == self.remainders.len() as u64;
         if !holds_all_events || !holds_all_chunks {
             let seq = self.attempts.first().map_or(0, |first| first.seq);
             return Err(Error::LostLease { seq });
         }
 
-        save_details(conn, &self.settlements).await?;
+        save_details(conn, &self.status_updates).await?;
         Ok(chunk_ids)
     }
 }
@@ -267,7 +272,7 @@ const ALIGN_WAITS_FROM_MS: i64 = 10_000;
 #[derive(Clone)]
 pub(crate) struct FailedAttempt {
     /// The event's new state. Its due time is computed from `next_attempt_in_ms`.
-    pub(crate) settlement: StatusUpdate,
+    pub(crate) update: StatusUpdate,
     /// The retry delay, measured on the database's clock.
     pub(crate) next_attempt_in_ms: Option<i64>,
     /// `None` if the event only continues to wait.
@@ -284,7 +289,7 @@ pub(crate) struct FailedAttempt {
 impl FailedAttempt {
     /// Returns the event's new state, with a due time that is counted from `now_ms`.
     fn status_update(&self, now_ms: i64) -> StatusUpdate {
-        let waits_for_row = self.settlement.reason == Some(Reason::WaitingForRow);
+        let waits_for_row = self.update.reason == Some(Reason::WaitingForRow);
         let due_at_ms = |delay_ms: i64| {
             let exact_ms = now_ms.saturating_add(delay_ms);
             if waits_for_row && delay_ms >= ALIGN_WAITS_FROM_MS {
@@ -294,14 +299,14 @@ impl FailedAttempt {
             }
         };
         StatusUpdate {
-            next_attempt_at: self.next_attempt_in_ms.map(due_at_ms),
-            ..self.settlement.clone()
+            next_attempt_at_ms: self.next_attempt_in_ms.map(due_at_ms),
+            ..self.update.clone()
         }
     }
 
     /// Returns the event's entry for the position index, if it has an entity.
     fn position(&self) -> Option<PositionRow<'_>> {
-        Some((self.entity.as_ref()?, self.version, self.settlement.seq))
+        Some((self.entity.as_ref()?, self.version, self.update.seq))
     }
 }
 
@@ -309,7 +314,7 @@ impl FailedAttempt {
 pub(crate) struct RecordFailures {
     pub(crate) failed: Vec<FailedAttempt>,
     /// The remainders of the events' chunks.
-    pub(crate) left: Vec<ChunkRemainder>,
+    pub(crate) remainders: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
@@ -331,19 +336,19 @@ impl Transaction for RecordFailures {
         let answers: Vec<_> = all().filter_map(|failed| failed.answer).collect();
 
         let results = AttemptResults {
-            settlements: updates.iter().collect(),
+            status_updates: updates.iter().collect(),
             attempts: &attempts,
             entities: None,
             origins: &[],
             // An event that failed before it reached the gate is not in the position index yet.
             positions: all().filter_map(FailedAttempt::position).collect(),
             row_keys: &row_keys,
-            left: &self.left,
-            until: now_ms.saturating_add(self.lease_ms),
-            kept: &[],
+            remainders: &self.remainders,
+            until_ms: now_ms.saturating_add(self.lease_ms),
+            stored_answers: &[],
             answers: &answers,
             messages: &[],
-            handed: &[],
+            handed_over: &[],
         };
         results.write(conn, now_ms).await?;
 
@@ -353,7 +358,7 @@ impl Transaction for RecordFailures {
         for failed in &self.failed {
             if let Some(entity) = &failed.entity
                 && failed.has_followers
-                && !failed.settlement.status.is_pending()
+                && !failed.update.status.is_pending()
             {
                 wake_followers(conn, entity, failed.version, now_ms).await?;
             }

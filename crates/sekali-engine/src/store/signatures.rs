@@ -65,7 +65,7 @@ pub struct RejectedDeliveries {
     /// Why the last one was rejected.
     pub reason: Reason,
     /// When the last one arrived, in milliseconds UTC.
-    pub latest_at: i64,
+    pub latest_at_ms: i64,
 }
 
 /// The sources whose deliveries keep being refused.
@@ -181,7 +181,7 @@ impl Transaction for ReadRefusedSources {
                     rejected: sample.bad_count,
                     deliveries: sample.len,
                     reason,
-                    latest_at: sample.newest.received_at_ms,
+                    latest_at_ms: sample.newest.received_at_ms,
                 });
             }
         }

@@ -89,7 +89,7 @@ pub(crate) async fn is_idle(store: &Store) -> bool {
 pub(crate) struct DueEvents {
     pub(crate) source: String,
     /// The `seq` of the oldest event.
-    pub(crate) oldest: i64,
+    pub(crate) oldest_seq: i64,
     /// Why the oldest event is not applied, if a worker has recorded that.
     pub(crate) error: Option<String>,
     count: i64,
@@ -166,7 +166,7 @@ impl Transaction for ReadDue {
         let mut sources = read_due(conn, now_ms).await?;
 
         for due in sources.values_mut() {
-            let stored = read_message(conn, due.oldest).await?;
+            let stored = read_message(conn, due.oldest_seq).await?;
             match StallMessage::parse(&stored) {
                 // An event that was held keeps its message until its next attempt, although the lock may be gone.
                 Some(StallMessage::Lock(_)) | None => {}
@@ -176,7 +176,7 @@ impl Transaction for ReadDue {
 
         // If a source has held events with a known cause, they are reported in place of its due events.
         for mut held in read_held(conn, now_ms).await? {
-            let stored = read_message(conn, held.oldest).await?;
+            let stored = read_message(conn, held.oldest_seq).await?;
             let Some(message) = StallMessage::parse(&stored) else {
                 continue;
             };
@@ -230,7 +230,7 @@ async fn read_due(conn: &mut Conn<'_>, now_ms: i64) -> Result<BTreeMap<String, D
     for part in in_chunks.into_iter().chain(scheduled) {
         let due = sources.entry(part.source.clone()).or_insert(DueEvents {
             source: part.source,
-            oldest: part.oldest_seq,
+            oldest_seq: part.oldest_seq,
             error: None,
             count: 0,
             due_for_ms: 0,
@@ -239,7 +239,7 @@ async fn read_due(conn: &mut Conn<'_>, now_ms: i64) -> Result<BTreeMap<String, D
             waits_for_provider: false,
         });
         due.count += part.events;
-        due.oldest = due.oldest.min(part.oldest_seq);
+        due.oldest_seq = due.oldest_seq.min(part.oldest_seq);
         due.due_for_ms = due
             .due_for_ms
             .max(now_ms.saturating_sub(part.first_due_at_ms));
@@ -254,7 +254,7 @@ async fn read_held(conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<DueEvents>> {
     let held = conn.query(HELD, &values, |row| {
         Ok(DueEvents {
             source: row.get("source")?,
-            oldest: row.get("oldest_seq")?,
+            oldest_seq: row.get("oldest_seq")?,
             error: None,
             count: row.get("held")?,
             due_for_ms: now_ms.saturating_sub(row.get("since")?),

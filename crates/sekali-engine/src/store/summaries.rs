@@ -56,7 +56,7 @@ async fn select(
                 rank: row.get("type_rank")?,
                 event_id: row.get("event_id")?,
             },
-            received_at: row.get("received_at")?,
+            received_at_ms: row.get("received_at")?,
             status: row.get("processing_status")?,
             is_accepted_variant: row.get("bypass_equal")?,
             precedes_reset: row.get("resets")?,

@@ -12,7 +12,7 @@ use super::positions::wake_seqs;
 #[derive(Clone)]
 pub(crate) struct RowWait {
     /// When the wait began, in milliseconds UTC.
-    pub(crate) since: i64,
+    pub(crate) since_ms: i64,
     /// Why the event's last try failed.
     pub(crate) message: String,
 }
@@ -42,12 +42,18 @@ impl Transaction for ReadWaits {
             let message = row
                 .get::<Option<String>>("error_message")?
                 .unwrap_or_default();
-            Ok((self.0[index], RowWait { since, message }))
+            Ok((
+                self.0[index],
+                RowWait {
+                    since_ms: since,
+                    message,
+                },
+            ))
         });
         let mut waits = waits.await.step(Self::STEP)?;
 
         // A redriven event may have waited more than once. The map keeps the last entry for a key, so sort the latest wait last.
-        waits.sort_by_key(|(_, wait)| wait.since);
+        waits.sort_by_key(|(_, wait)| wait.since_ms);
         Ok(waits.into_iter().collect())
     }
 }

@@ -46,7 +46,8 @@ impl ConnectionLimits {
 
     /// Divides the descriptors. A quarter of them, from 64 to [`RESERVE`], is kept back, and the three listeners share the rest.
     ///
-    /// Example: of 1024 descriptors, 256 are kept back. The internal listener and the console get 96 each, and webhooks get 576.
+    /// Example: of 1024 descriptors, 256 are kept back. If `wanted` is 4096, the internal listener and the console get 96 each, and
+    /// webhooks get 576.
     fn within(descriptors: usize, wanted: usize) -> Self {
         let spare = descriptors.saturating_sub((descriptors / 4).clamp(64, RESERVE));
         let internal = (spare / 8)

@@ -84,7 +84,7 @@ pub(super) struct EffectDecider<'a, 's> {
     checks_rows_first: bool,
     order: EventOrder<'a, 's>,
     /// The index of the present plan, which is the one that is being decided.
-    index: usize,
+    plan_index: usize,
     /// The rows that the event's earlier effects create (`true`) or delete (`false`). Those writes have not run yet, so the
     /// database cannot show them. The map stays empty unless rows are checked first.
     touched_rows: HashMap<RowId, bool>,
@@ -117,7 +117,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             now_ms: options.map_or(0, |options| options.now_ms),
             checks_rows_first: options.is_none_or(|options| options.checks_rows_first),
             order: EventOrder::new(event, entity, comparison, snapshot)?,
-            index: 0,
+            plan_index: 0,
             touched_rows: HashMap::default(),
             lookup_is_gone: HashMap::default(),
             replaced_lists: HashSet::default(),
@@ -129,7 +129,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
     pub(super) fn decide_all(&mut self) -> Result<Vec<EffectDecision<'s>>> {
         let mut decisions = Vec::with_capacity(self.event.plans.len());
         for (index, plan) in self.event.plans.iter().enumerate() {
-            self.index = index;
+            self.plan_index = index;
 
             // The decision starts as the gate's: a `latest_wins` effect of a stale event is skipped, and any other effect runs.
             let mut decision = EffectDecision::new(plan, &self.comparison);
@@ -178,7 +178,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler
                 if !decision.runs() => {}
             PlanAction::Transition(transition) => self.add_transition(transition, decision)?,
-            PlanAction::Message => self.push(PlannedWrite::Run),
+            PlanAction::Message => self.push_write(PlannedWrite::Run),
             PlanAction::Handler => {
                 // A handler may write anything, so it counts as writing the entity's whole row in each ordered table.
                 //
@@ -186,7 +186,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 for table in self.event.source.tables {
                     self.record_table_write(table, &TableWrite::ANYTHING);
                 }
-                self.push(PlannedWrite::Run);
+                self.push_write(PlannedWrite::Run);
             }
         }
         Ok(())
@@ -241,16 +241,16 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Returns the plan that is being decided.
     fn plan(&self) -> &'a Plan<'s> {
-        &self.event.plans[self.index]
+        &self.event.plans[self.plan_index]
     }
 
     /// Adds a write of the present plan.
-    fn push(&mut self, write: PlannedWrite<'s>) {
-        self.writes.push((self.index, write));
+    fn push_write(&mut self, write: PlannedWrite<'s>) {
+        self.writes.push((self.plan_index, write));
     }
 
     /// Notes for the event's later effects whether a row exists after the present one.
-    fn touch(&mut self, id: &RowId, exists: bool) {
+    fn note_row_exists(&mut self, id: &RowId, exists: bool) {
         if self.checks_rows_first {
             self.touched_rows.insert(id.clone(), exists);
         }
@@ -267,8 +267,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
     }
 
     /// Names a fact that the caller has to read from the user's tables for the present plan.
-    fn need(&self, fact: MissingTableFact) -> MissingFact {
-        MissingFact::Table(self.index, fact)
+    fn missing_table_fact(&self, fact: MissingTableFact) -> MissingFact {
+        MissingFact::Table(self.plan_index, fact)
     }
 
     /// Returns the exit that makes a dead letter of the event. Its message names the present plan's effect.

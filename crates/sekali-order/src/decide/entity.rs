@@ -165,7 +165,7 @@ impl<'a, 's> EntityBefore<'a, 's> {
     /// Returns the time of the entity's last reset, if the event had already arrived by then.
     fn reset_after_arrival_ms(&self) -> Option<i64> {
         self.origins
-            .epoch
+            .epoch_ms
             .filter(|reset_ms| self.event.received_at_ms <= *reset_ms)
     }
 
@@ -213,14 +213,14 @@ impl<'a, 's> EntityBefore<'a, 's> {
         Ok(earlier_attempts_are_pruned
             || attempts
                 .iter()
-                .any(|attempt| attempt.was_newest && attempt.started_at <= time_ms))
+                .any(|attempt| attempt.was_newest && attempt.started_at_ms <= time_ms))
     }
 
     /// Returns whether an attempt after `time_ms` has applied this event as its entity's newest event.
     fn was_applied_after(&self, time_ms: i64) -> Result<bool> {
         let attempts = self.facts.attempts(self.event.seq)?;
         Ok(attempts.iter().any(|attempt| {
-            attempt.was_newest && !attempt.is_replay && attempt.started_at > time_ms
+            attempt.was_newest && !attempt.is_replay && attempt.started_at_ms > time_ms
         }))
     }
 

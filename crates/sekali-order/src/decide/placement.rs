@@ -21,7 +21,7 @@ use crate::decision::{Comparison, Placement};
 use crate::event::OrderEvent;
 use crate::mode::DecisionMode;
 use crate::rules::compare::{Freshness, moment};
-use crate::rules::sort_key::{Generation, SortKey, TiePlace, revise};
+use crate::rules::sort_key::{SortKey, TieGeneration, TiePlace, revise};
 use crate::rules::tick::{MAX_CHAIN, SequenceValue};
 use crate::snapshot::Snapshot;
 use crate::snapshot::facts::{EventSummary, RECENT_EVENTS};
@@ -49,7 +49,7 @@ pub(super) fn place(
         mode,
         snapshot,
         last: entity.and_then(EntityBefore::last_position),
-        last_reset_ms: entity.and_then(|entity| entity.origins.epoch),
+        last_reset_ms: entity.and_then(|entity| entity.origins.epoch_ms),
     };
 
     // Only floors and chains depend on other events, so most sources need no query here.
@@ -118,7 +118,7 @@ impl<'a> SortKeyBuilder<'a> {
         // The key of a newer, timed event must be above every untimed event that arrived after its date. If the list of recent
         // events is full and does not reach back to that date, the whole history is read.
         let arrived_after_event_time = |other: &EventSummary| {
-            let received_at_ns = other.received_at.saturating_mul(NS_PER_MS);
+            let received_at_ns = other.received_at_ms.saturating_mul(NS_PER_MS);
             let occurred_at_ns = event.position.occurred_at;
             occurred_at_ns.is_none_or(|time_ns| received_at_ns >= time_ns)
         };
@@ -148,7 +148,7 @@ impl<'a> SortKeyBuilder<'a> {
     fn may_have_key(&self, other: &EventSummary) -> bool {
         let arrived_after_reset = self
             .last_reset_ms
-            .is_none_or(|reset_ms| other.received_at > reset_ms);
+            .is_none_or(|reset_ms| other.received_at_ms > reset_ms);
         let is_forward = matches!(self.mode, DecisionMode::Forward);
         arrived_after_reset
             && !other.position.is_import()
@@ -202,7 +202,7 @@ impl<'a> SortKeyBuilder<'a> {
             event_id: untimed.event_id.to_owned(),
         };
         let tie = TiePlace::Arrival {
-            received_at: untimed.received_at_ms,
+            received_at_ms: untimed.received_at_ms,
             seq: untimed.seq,
         };
         Ok(Some(self.key(position, None, tie)))
@@ -229,7 +229,7 @@ impl<'a> SortKeyBuilder<'a> {
             if is_untimed && arrived_after_found && self.follows_untimed(other, predecessors)? {
                 found = Some(UntimedArrival {
                     seq: other.seq,
-                    received_at_ms: other.received_at,
+                    received_at_ms: other.received_at_ms,
                     event_id: &other.position.event_id,
                 });
             }
@@ -344,7 +344,7 @@ impl<'a> SortKeyBuilder<'a> {
     fn key(&self, position: Position, sequence: Option<SequenceValue>, tie: TiePlace) -> SortKey {
         SortKey {
             after: None,
-            epoch: self.last_reset_ms,
+            epoch_ms: self.last_reset_ms,
             outranks_versions: self.event.remapped.drops_version,
             position,
             sequence,
@@ -354,7 +354,7 @@ impl<'a> SortKeyBuilder<'a> {
 
     fn place_by_arrival(&self) -> TiePlace {
         TiePlace::Arrival {
-            received_at: self.event.received_at_ms,
+            received_at_ms: self.event.received_at_ms,
             seq: self.event.seq,
         }
     }
@@ -426,7 +426,7 @@ impl<'a> SortKeyBuilder<'a> {
         position: &Position,
         recent: &[EventSummary],
         new_order: &TiedEvents<'_>,
-        generation: Generation,
+        generation: TieGeneration,
     ) -> Result<Vec<(i64, TiePlace)>> {
         let has_complete_chain = new_order.is_linked && generation.tied <= MAX_CHAIN;
         if has_complete_chain {
@@ -479,14 +479,14 @@ impl<'a> SortKeyBuilder<'a> {
 }
 
 /// Sums up what is known about the tie at `position`. Each new event raises the result, so revised keys are above earlier ones.
-fn generation_of(recent: &[EventSummary], position: &Position) -> Generation {
-    let last_arrival_ms = recent.iter().map(|event| event.received_at).max();
+fn generation_of(recent: &[EventSummary], position: &Position) -> TieGeneration {
+    let last_arrival_ms = recent.iter().map(|event| event.received_at_ms).max();
     let tied = recent
         .iter()
         .filter(|event| moment(&event.position) == moment(position))
         .count();
-    Generation {
-        received_at: last_arrival_ms.unwrap_or(0),
+    TieGeneration {
+        received_at_ms: last_arrival_ms.unwrap_or(0),
         tied,
         known: recent.len(),
     }

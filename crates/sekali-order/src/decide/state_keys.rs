@@ -68,7 +68,7 @@ pub(super) fn place<'s>(
     let last = entity.and_then(|entity| entity.state.position.as_ref());
     let event_origin = Origin {
         position: PositionedEvent::of(event).position_after(last),
-        epoch: entity.and_then(|entity| entity.origins.epoch),
+        epoch_ms: entity.and_then(|entity| entity.origins.epoch_ms),
         ..event.origin()
     };
 
@@ -76,7 +76,7 @@ pub(super) fn place<'s>(
         let builder = StateKeyBuilder {
             event,
             followed,
-            update: followed.report(Arc::new(event_origin.clone()), event.is_timed()),
+            update: followed.payment_update(Arc::new(event_origin.clone()), event.is_timed()),
             last,
             comparison: decision.comparison,
             usual_placement: placement,
@@ -154,7 +154,7 @@ impl StateKeyBuilder<'_, '_> {
             return Ok(None);
         };
         let order = last_event
-            .followed
+            .handler_states
             .iter()
             .find(|order| order.spans_entities && order.destination == self.followed.destination);
         let Some(order) = order else {
@@ -185,7 +185,7 @@ impl StateKeyBuilder<'_, '_> {
         let is_of_entity = |other: &PaymentUpdate| event_origin.has_entity_of(&other.origin);
         history
             .0
-            .retain(|other| !is_of_entity(other) || other.origin.epoch >= event_origin.epoch);
+            .retain(|other| !is_of_entity(other) || other.origin.epoch_ms >= event_origin.epoch_ms);
 
         // If the entity has events but the history has none of them, they were sent before the effect followed states.
         let mut last_arrival_ms = event.received_at_ms;
@@ -213,10 +213,10 @@ impl StateKeyBuilder<'_, '_> {
     /// Example: "`a` is paid" and "`b` has expired" were sent. Then the user turns on `follow_states`, and a late "`a` is pending"
     /// arrives. With the first two in the history, the payment wins, and is sent again.
     fn restore_history(&self, history: &mut PaymentHistory) -> Result<i64> {
-        let last_reset_ms = self.update.origin.epoch;
+        let last_reset_ms = self.update.origin.epoch_ms;
         let was_sent = |other: &&EventSummary| {
             let arrived_after_reset =
-                last_reset_ms.is_none_or(|reset_ms| other.received_at > reset_ms);
+                last_reset_ms.is_none_or(|reset_ms| other.received_at_ms > reset_ms);
             let has_finished = matches!(
                 self.snapshot.status(other),
                 Some(Status::Processed | Status::IgnoredOutOfOrder)
@@ -234,7 +234,7 @@ impl StateKeyBuilder<'_, '_> {
             self.add_stored_update(history, update, wins_ties);
         }
 
-        let last_arrival_ms = sent.iter().map(|other| other.received_at).max();
+        let last_arrival_ms = sent.iter().map(|other| other.received_at_ms).max();
         Ok(last_arrival_ms.unwrap_or(0))
     }
 
@@ -245,7 +245,7 @@ impl StateKeyBuilder<'_, '_> {
     fn add_event(&self, history: &mut PaymentHistory) -> Result<()> {
         let update = &self.update;
         let states = &self.followed.states;
-        let tie_breakers = self.event.source.own_order;
+        let tie_breakers = self.event.source.tie_breakers;
         let mut comparer = OriginComparer::new(
             self.event,
             Origin::clone(&update.origin),
@@ -295,13 +295,13 @@ impl StateKeyBuilder<'_, '_> {
     /// Returns what another event of the entity says about this order. Returns `None` if it says nothing, or its body is gone.
     fn stored_update(&self, seq: i64) -> Result<Option<PaymentUpdate>> {
         let past = self.snapshot.facts.past(seq)?;
-        let Some(update) = past.and_then(|past| past.report(&self.followed.entry)) else {
+        let Some(update) = past.and_then(|past| past.payment_update(&self.followed.entry)) else {
             return Ok(None);
         };
 
         // A stored event is read without an epoch, and would look older than the entity's last reset.
         let origin = Origin {
-            epoch: self.update.origin.epoch,
+            epoch_ms: self.update.origin.epoch_ms,
             ..Origin::clone(&update.origin)
         };
         Ok(Some(update.with_origin(Arc::new(origin))))
@@ -322,7 +322,7 @@ impl StateKeyBuilder<'_, '_> {
                 added.has_entity_of(other) && moment(&added.position) == moment(&other.position);
             (wins_ties && are_tied) || added.is_newer(other)
         };
-        let tie_breakers = self.event.source.own_order;
+        let tie_breakers = self.event.source.tie_breakers;
         history.add(update, &self.followed.states, tie_breakers, is_newer);
     }
 
@@ -386,7 +386,7 @@ impl StateKeyBuilder<'_, '_> {
             // receipt, that message runs nothing, so the event must be sent again for `latest`. After a restore of Sekali's
             // database, the only hint of such a receipt is that the event is dated before the previous winner.
             let is_dated_before_previous =
-                previous_winner.is_some_and(|previous| previous.time > event_origin.time);
+                previous_winner.is_some_and(|previous| previous.time_ns > event_origin.time_ns);
             let may_have_receipt =
                 self.is_replay || !event.is_first_attempt || is_dated_before_previous;
             let other_event_wins = !winner.origin.is(event_origin);
@@ -421,7 +421,7 @@ impl StateKeyBuilder<'_, '_> {
     /// Describes sending the winner again with `key`. The winner is lost if its body is gone, or the effect no longer sends it.
     fn resend(&self, winner: &Origin, key: HighestKey) -> Result<LatestResend> {
         let past = self.snapshot.facts.past_of(&winner.event())?;
-        let Some(update) = past.and_then(|past| past.report(&self.followed.entry)) else {
+        let Some(update) = past.and_then(|past| past.payment_update(&self.followed.entry)) else {
             return Ok(LatestResend::Lost(winner.position.event_id.clone()));
         };
         Ok(LatestResend::Event {

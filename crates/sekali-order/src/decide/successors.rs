@@ -84,8 +84,8 @@ fn add_successors(
 
     for &tied in chain {
         let arrived_after_reset = origins
-            .epoch
-            .is_none_or(|reset_ms| tied.received_at > reset_ms);
+            .epoch_ms
+            .is_none_or(|reset_ms| tied.received_at_ms > reset_ms);
         let has_finished = matches!(
             snapshot.status(tied),
             Some(Status::Processed | Status::IgnoredOutOfOrder)

@@ -68,7 +68,7 @@ pub struct WriteWithValues<'w> {
     /// The digests of the values in columns that name a parent.
     pub parents: &'w Parents,
     /// If the effect has `states`: the event's payment update, those states, and the tie-breakers of the event's source.
-    pub report: Option<(&'w PaymentUpdate, &'w States, ConfiguredTieBreakers)>,
+    pub payment_update: Option<(&'w PaymentUpdate, &'w States, ConfiguredTieBreakers)>,
 }
 
 /// A write whose values only the user's table has.
@@ -90,9 +90,9 @@ pub struct FoldedRow<'w, V> {
     /// The index of the newest write that may have set a version column.
     version: Option<usize>,
     /// The row's list and parents. Whether it has left that list is not decided yet: see [`Self::has_left`].
-    pub child: ListPosition,
+    pub list_position: ListPosition,
     /// The row's payment history, if its effects have `states`.
-    pub reports: PaymentHistory,
+    pub payments: PaymentHistory,
     /// The columns for which a losing payment attempt has a value.
     pub hidden_columns: Vec<String>,
 }
@@ -106,7 +106,7 @@ pub enum ProtectedColumns {
     Column,
     /// The application has marked the order as paid. These are the columns for which payment attempts have values. They keep their
     /// values and their origins.
-    Reported(Vec<String>),
+    PaymentColumns(Vec<String>),
 }
 
 /// Folds the writes of a row, whose table has these ordered `columns`.
@@ -124,8 +124,8 @@ pub fn fold<'w, V: Copy>(
         writes,
         origins: RowOrigins::default(),
         version: None,
-        child: ListPosition::default(),
-        reports: unreadable_payments,
+        list_position: ListPosition::default(),
+        payments: unreadable_payments,
         hidden_columns: Vec::new(),
     };
 
@@ -150,13 +150,13 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
     ///
     /// Returns all updates of the row, including those that the history has dropped as obsolete.
     fn complete_payment_history(&mut self, ranks: &EventRanks) -> Vec<PaymentUpdate> {
-        let mut all_updates = self.reports.0.clone();
+        let mut all_updates = self.payments.0.clone();
         for write in &self.writes {
             if let WriteValues::Computed(computed, _) = &write.values
-                && let Some((update, states, tie_breakers)) = computed.report
+                && let Some((update, states, tie_breakers)) = computed.payment_update
             {
                 let update = update.with_origin(write.origin.clone());
-                self.reports
+                self.payments
                     .add(&update, states, tie_breakers, |one, other| {
                         ranks.is_newer(one, other)
                     });
@@ -173,14 +173,14 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
     /// `failure_reason` becomes one of the [`hidden_columns`](Self::hidden_columns).
     fn drop_losing_attempts(&mut self, mut all_updates: Vec<PaymentUpdate>) {
         let winning_attempt = self
-            .reports
+            .payments
             .winning_update()
             .map_or("", |update| &update.attempt);
 
         self.writes.retain(|write| {
             // An effect without `states` belongs to no attempt, even if another effect of the same event does.
             if let WriteValues::Computed(computed, _) = &write.values
-                && computed.report.is_none()
+                && computed.payment_update.is_none()
             {
                 return true;
             }
@@ -189,7 +189,7 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             let is_payment_event = all_updates.iter().any(is_of_this_event);
             !is_payment_event
                 || self
-                    .reports
+                    .payments
                     .of_attempt(winning_attempt)
                     .any(is_of_this_event)
         });
@@ -220,7 +220,7 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
         // every event that arrived before it, even a newer one.
         let overwrites = |other_index: &usize| {
             let other = &self.writes[*other_index].origin;
-            let wins_by_order = is_newer(origin, other, &self.reports, ranks);
+            let wins_by_order = is_newer(origin, other, &self.payments, ranks);
             let wins_by_arrival = values.is_unordered() && origin.seq > other.seq;
             other.is(origin) || wins_by_order || wins_by_arrival
         };
@@ -237,7 +237,7 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
         }
 
         if let WriteValues::Computed(write, _) = values {
-            self.child.record(
+            self.list_position.record(
                 write.parents,
                 write.list,
                 write.effect.key.columns,
@@ -252,14 +252,14 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             write.is_some_and(|write| write.values.computed().is_none())
         };
 
-        let mut position = self.child.clone();
+        let mut position = self.list_position.clone();
         position.set_parents(&stored.parents, |column| {
             lacks_values(self.of_column(column))
         });
         if stored.list.is_some() && lacks_values(self.presence()) {
             position.list.clone_from(&stored.list);
         }
-        self.child = position;
+        self.list_position = position;
     }
 
     /// Returns the write that decides whether the row exists.
@@ -290,7 +290,7 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
     ///
     /// `value` is what the user's row has in that column, and `computed` is what the events would give it. `stored` is the row's
     /// order before the rebuild.
-    pub fn guarded(
+    pub fn protected_columns(
         &self,
         guard: &Guard,
         value: &str,
@@ -300,11 +300,11 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
         let Some(winning_write) = self.of_column(&guard.column) else {
             return ProtectedColumns::Nothing;
         };
-        let history = &self.reports;
+        let history = &self.payments;
 
         if self.is_paid_elsewhere(guard, value, stored) && computed != Some(value) {
             let columns = history.0.iter().flat_map(|update| update.columns.clone());
-            return ProtectedColumns::Reported(columns.collect());
+            return ProtectedColumns::PaymentColumns(columns.collect());
         }
         if !guard.keeps(value) {
             return ProtectedColumns::Nothing;
@@ -330,7 +330,7 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
 
     /// Returns whether `value` in a guard's column shows a payment that the events do not explain.
     fn is_paid_elsewhere(&self, guard: &Guard, value: &str, stored: &SharedRow) -> bool {
-        let history = &self.reports;
+        let history = &self.payments;
 
         // If no attempt was ever paid, any sign of money in the row is the application's.
         //
@@ -359,7 +359,7 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
 
     /// Returns whether an update, or a write whose values are unknown, may have given the row another parent than its upserts did.
     pub fn may_have_moved(&self) -> bool {
-        self.child
+        self.list_position
             .parents
             .keys()
             .filter_map(|column| self.of_column(column))

@@ -23,7 +23,7 @@ pub struct RankedEvent {
     /// The event, with the position that its entity had or would have had after it.
     pub event: EventSummary,
     /// When the entity was last reset, in milliseconds UTC. `None` if it never was, or if the reset discarded this event.
-    pub epoch: Option<i64>,
+    pub epoch_ms: Option<i64>,
     /// Whether the event is newer than the entity's stored position.
     pub follows_position: bool,
     /// If a reset discarded this event: the inbox number of the last event that arrived before the reset.
@@ -148,7 +148,7 @@ pub fn rank(
         let is_last = sorter.is_last(&event);
         ranked.push(RankedEvent {
             event,
-            epoch: if is_discarded { None } else { origins.epoch },
+            epoch_ms: if is_discarded { None } else { origins.epoch_ms },
             follows_position,
             discarded_until: if is_discarded {
                 last_seq_before_reset
@@ -170,7 +170,7 @@ fn move_replayed_after_reset(
     origins: &EntityOrigins,
     facts: &Facts<'_>,
 ) -> Result<Vec<EventSummary>> {
-    let Some(reset_ms) = origins.epoch else {
+    let Some(reset_ms) = origins.epoch_ms else {
         return Ok(history.to_vec());
     };
     let Some(last_before_reset) = history.iter().rposition(|event| event.precedes_reset) else {
@@ -190,7 +190,7 @@ fn move_replayed_after_reset(
             .any(|origin| origin.event_id == event.position.event_id);
         let was_applied_since = attempts
             .iter()
-            .any(|attempt| attempt.was_newest && attempt.started_at > reset_ms);
+            .any(|attempt| attempt.was_newest && attempt.started_at_ms > reset_ms);
 
         if is_origin || was_applied_since {
             replayed.push(EventSummary {

@@ -106,8 +106,8 @@ impl HandlerStateUpdate {
     }
 
     /// Creates the payment update of the event `origin`. It has no columns, because no row is written.
-    pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool) -> PaymentUpdate {
-        self.state.report(origin, is_timed, &[])
+    pub(crate) fn payment_update(&self, origin: Arc<Origin>, is_timed: bool) -> PaymentUpdate {
+        self.state.payment_update(origin, is_timed, &[])
     }
 
     /// Returns the key that `event` has, given its order's `entry`. `usual_key` is the key that it would have without states.
@@ -189,7 +189,7 @@ impl KeyPrefix {
     ///
     /// The versions and resets of different entities cannot be compared, so only their times count.
     fn highest_across_entities(entry: &SharedRow) -> Self {
-        let times_ns = entry.payments.0.iter().map(|update| update.origin.time);
+        let times_ns = entry.payments.0.iter().map(|update| update.origin.time_ns);
         Self {
             time: times_ns.max(),
             rank: i64::MAX,
@@ -227,12 +227,12 @@ impl KeyPrefix {
             }
         };
 
-        let mut highest = prefix_of(leading.epoch, &leading.position);
+        let mut highest = prefix_of(leading.epoch_ms, &leading.position);
         for update in &entry.payments.0 {
-            highest = highest.max(prefix_of(update.origin.epoch, &update.origin.position));
+            highest = highest.max(prefix_of(update.origin.epoch_ms, &update.origin.position));
         }
         if let Some(position) = entity_position {
-            highest = highest.max(prefix_of(leading.epoch, position));
+            highest = highest.max(prefix_of(leading.epoch_ms, position));
         }
         highest
     }
@@ -271,7 +271,7 @@ impl HighestKey {
         let moment = self.moment;
         let key = SortKey {
             after: None,
-            epoch: moment.epoch,
+            epoch_ms: moment.epoch,
             outranks_versions: moment.outranks_versions,
             position: Position {
                 version: moment.version,
@@ -281,7 +281,7 @@ impl HighestKey {
             },
             sequence: None,
             tie: TiePlace::Arrival {
-                received_at: self.issued_at,
+                received_at_ms: self.issued_at,
                 seq: 0,
             },
         };

@@ -42,7 +42,7 @@ pub struct SortKey {
     /// Example: a deletion without a time arrives at 12:00, and then a restore that is dated 11:59. The restore follows the deletion.
     pub after: Option<Box<SortKey>>,
     /// When an operator last reset the entity before this event, in milliseconds UTC.
-    pub epoch: Option<i64>,
+    pub epoch_ms: Option<i64>,
     /// Whether earlier events of the entity have versions that no longer count. The key then sorts above every version.
     pub outranks_versions: bool,
     /// The event's version, time and rank. It also has the event's id, which is compared last, after `tie`.
@@ -69,19 +69,19 @@ pub enum TiePlace {
     /// The arrival decides. Restoring the database from a backup turns `seq` back, so `seq` only counts within one millisecond.
     Arrival {
         /// When the event was received, in milliseconds UTC.
-        received_at: i64,
+        received_at_ms: i64,
         /// The event's number in the inbox.
         seq: i64,
     },
     /// The event has this index in a revised order of the tied events, which replaces all earlier orders.
-    Revised(Generation, usize),
+    Revised(TieGeneration, usize),
 }
 
 /// What was known when tied events were put in order. It rises with every new event, so a later revision sorts above an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Generation {
+pub struct TieGeneration {
     /// The latest arrival among the known events, in milliseconds UTC.
-    pub received_at: i64,
+    pub received_at_ms: i64,
     /// The number of tied events.
     pub tied: usize,
     /// The number of known events up to and including the tied ones.
@@ -100,7 +100,7 @@ pub struct Generation {
 pub(crate) fn revise(
     before: &[i64],
     after: &[i64],
-    generation: Generation,
+    generation: TieGeneration,
 ) -> Vec<(i64, TiePlace)> {
     let is_tie = after.len() >= 2;
     if !is_tie {
@@ -164,7 +164,7 @@ impl fmt::Display for SortKey {
             earlier.fmt(f)?;
         }
 
-        write_number(f, self.epoch.map_or(0, non_negative))?;
+        write_number(f, self.epoch_ms.map_or(0, non_negative))?;
         write_number(f, self.version_number())?;
         write_optional(f, self.position.occurred_at)?;
         write_optional(f, Some(self.position.rank))?;
@@ -213,12 +213,13 @@ impl TiePlace {
             Self::Overruled(time_ns) => &[0, time_ns.map_or(0, to_unsigned)],
             Self::First(tied) => &[1, u64::from(u8::MAX).saturating_sub(tied as u64)],
             Self::Id => &[2],
-            Self::Arrival { received_at, seq } => {
-                &[3, non_negative(received_at), 0, non_negative(seq)]
-            }
+            Self::Arrival {
+                received_at_ms,
+                seq,
+            } => &[3, non_negative(received_at_ms), 0, non_negative(seq)],
             Self::Revised(generation, index) => &[
                 3,
-                non_negative(generation.received_at),
+                non_negative(generation.received_at_ms),
                 generation.tied as u64,
                 generation.known as u64,
                 index as u64,
@@ -242,7 +243,7 @@ mod tests {
     fn key(position: Position, tie: TiePlace) -> SortKey {
         SortKey {
             after: None,
-            epoch: None,
+            epoch_ms: None,
             outranks_versions: false,
             position,
             sequence: None,
@@ -297,11 +298,14 @@ mod tests {
 
     #[test]
     fn each_field_takes_precedence_over_the_next() {
-        let arrival = |received_at, seq| TiePlace::Arrival { received_at, seq };
+        let arrival = |received_at_ms, seq| TiePlace::Arrival {
+            received_at_ms,
+            seq,
+        };
         let revised = |tied, index| {
             TiePlace::Revised(
-                Generation {
-                    received_at: 16,
+                TieGeneration {
+                    received_at_ms: 16,
                     tied,
                     known: 9,
                 },
@@ -348,7 +352,7 @@ mod tests {
                 ..key(at(0), TiePlace::Id)
             },
             SortKey {
-                epoch: Some(1),
+                epoch_ms: Some(1),
                 ..key(at(0), TiePlace::Id)
             },
         ];
@@ -361,7 +365,7 @@ mod tests {
     #[test]
     fn the_form_that_applications_have_stored_is_kept() {
         let tie = TiePlace::Arrival {
-            received_at: 1_767_225_600_500,
+            received_at_ms: 1_767_225_600_500,
             seq: 7,
         };
         assert_eq!(
@@ -373,8 +377,8 @@ mod tests {
 
     #[test]
     fn only_the_events_from_the_first_difference_on_are_raised() {
-        let generation = Generation {
-            received_at: 1,
+        let generation = TieGeneration {
+            received_at_ms: 1,
             tied: 3,
             known: 3,
         };

@@ -103,7 +103,7 @@ impl States {
         let versions_differ = is_same_entity && position.version != other_position.version;
         let sender_orders_them =
             one.is_timed && other.is_timed && (times_differ || versions_differ);
-        let reset_is_between = is_same_entity && one.origin.epoch != other.origin.epoch;
+        let reset_is_between = is_same_entity && one.origin.epoch_ms != other.origin.epoch_ms;
         if sender_orders_them || reset_is_between {
             return None;
         }
@@ -422,8 +422,8 @@ pub(super) mod tests {
                 entity,
                 position,
                 seq: 0,
-                time: time.unwrap_or(0),
-                epoch: None,
+                time_ns: time.unwrap_or(0),
+                epoch_ms: None,
             }),
             attempt: attempt.to_owned(),
             state: Some((state.to_owned(), states().rank_of(state))),

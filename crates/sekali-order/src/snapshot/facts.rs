@@ -128,8 +128,8 @@ impl<'s> Facts<'s> {
         let admission = self.admission(&event)?.unwrap_or_default();
 
         Ok(Origin {
-            epoch: epoch_ms,
-            ..Origin::new(key, position, admission.seq, admission.received_at)
+            epoch_ms,
+            ..Origin::new(key, position, admission.seq, admission.received_at_ms)
         })
     }
 
@@ -200,7 +200,7 @@ pub struct AdmissionTime {
     /// The event's number in the inbox.
     pub seq: i64,
     /// The time, in milliseconds UTC.
-    pub received_at: i64,
+    pub received_at_ms: i64,
 }
 
 /// An event's metadata, without its body.
@@ -213,7 +213,7 @@ pub struct EventSummary {
     /// The event's position among its entity's events.
     pub position: Position,
     /// When the event arrived, in milliseconds UTC.
-    pub received_at: i64,
+    pub received_at_ms: i64,
     /// The event's status, or `None` if a later release wrote a status that this one does not know.
     pub status: Option<Status>,
     /// Whether it is a variant that an operator accepted.
@@ -226,7 +226,7 @@ pub struct EventSummary {
 #[derive(Clone, Debug)]
 pub struct PastAttempt {
     /// When the attempt started, in milliseconds UTC.
-    pub started_at: i64,
+    pub started_at_ms: i64,
     /// Whether the event was applied as its entity's newest.
     pub was_newest: bool,
     /// Whether it is an operator's replay instead of an attempt.
@@ -251,7 +251,7 @@ pub struct PayloadFacts {
     /// Whether the event has a version or a time.
     pub is_placed: bool,
     /// When the event arrived, in milliseconds UTC.
-    pub received_at: i64,
+    pub received_at_ms: i64,
     /// What the preset's rules say about the event. If its body is erased, its type still decides.
     pub remapped: RemappedEvent,
     /// Whether the event's body is still stored.

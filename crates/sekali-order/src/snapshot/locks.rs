@@ -151,7 +151,7 @@ impl Snapshot<'_> {
 
     /// Returns what else has to be locked, now that the first entries are read: the rows that the locked lists may delete, and the
     /// lists that the locked rows belong to.
-    pub fn relatives(&self) -> (Vec<RowId>, Vec<ListId>) {
+    pub fn related_rows_and_lists(&self) -> (Vec<RowId>, Vec<ListId>) {
         let rows = self
             .entries
             .lists()

@@ -27,7 +27,7 @@ pub struct PastEvent<'s> {
     /// The event's payment update for each row whose effect has `states`, and for each order whose states handlers follow.
     payment_updates: HashMap<RowId, PaymentUpdate>,
     /// What the event says to each destination with `follow_states`.
-    pub(crate) followed: Vec<HandlerStateUpdate>,
+    pub(crate) handler_states: Vec<HandlerStateUpdate>,
     /// The lists that the event has in full, each with the name of its effect.
     lists: Vec<(ListId, &'s str)>,
     /// The event's statements, each with the name of its effect.
@@ -38,7 +38,7 @@ pub struct PastEvent<'s> {
 #[derive(Debug)]
 pub(crate) struct PastWrite<'s> {
     effect: &'s str,
-    pub(crate) place: PastValue,
+    pub(crate) pointer: PastValue,
     pub(crate) change: RowChange,
     pub(crate) values: RowValues<'s>,
 }
@@ -68,13 +68,13 @@ impl<'s> From<OrderEvent<'s>> for PastEvent<'s> {
             origin: Arc::new(event.origin()),
             rows: HashMap::default(),
             payment_updates: HashMap::default(),
-            followed: event.handler_states,
+            handler_states: event.handler_states,
             lists: Vec::new(),
             statements: Vec::new(),
         };
 
-        for handler_update in &past.followed {
-            let update = handler_update.report(past.origin.clone(), is_timed);
+        for handler_update in &past.handler_states {
+            let update = handler_update.payment_update(past.origin.clone(), is_timed);
             past.payment_updates
                 .insert(handler_update.entry.clone(), update);
         }
@@ -123,7 +123,7 @@ impl<'s> PastEvent<'s> {
             if let Some(id) = values.id.clone() {
                 self.rows.entry(id).or_default().push(PastWrite {
                     effect,
-                    place: PastValue { seq, plan, element },
+                    pointer: PastValue { seq, plan, element },
                     change,
                     values,
                 });
@@ -132,7 +132,7 @@ impl<'s> PastEvent<'s> {
     }
 
     /// Returns the event's payment update for a row, or for the entry of an order.
-    pub(crate) fn report(&self, id: &RowId) -> Option<&PaymentUpdate> {
+    pub(crate) fn payment_update(&self, id: &RowId) -> Option<&PaymentUpdate> {
         self.payment_updates.get(id)
     }
 

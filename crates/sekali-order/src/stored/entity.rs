@@ -14,7 +14,7 @@ pub struct EntityState {
     /// Whether the entity is a tombstone: its last effect was a delete.
     pub is_deleted: bool,
     /// When an operator reset the entity, in milliseconds UTC. It is cleared when the next event moves the position.
-    pub reset_at: Option<i64>,
+    pub reset_at_ms: Option<i64>,
     /// Whether the rows that the entity owns have entries in `webhook_origins`, because another entity wrote one of them.
     pub is_shared: bool,
     /// The current state of the entity's state machine, if that is not stored in a user's row.
@@ -35,7 +35,7 @@ impl EntityState {
         )?;
 
         // A reset that no event has followed yet is not in the JSON.
-        origins.epoch = self.reset_at.or(origins.epoch);
+        origins.epoch_ms = self.reset_at_ms.or(origins.epoch_ms);
         Ok(origins)
     }
 

@@ -180,7 +180,7 @@ impl LockedEntries {
 
     /// Returns the entries to lock for these rows and lists. The rows must not be locked yet, and lists that already are get skipped.
     ///
-    /// A row whose key names its parent's list is locked through that list alone. Pass it to [`Self::add_residents`] afterwards.
+    /// A row whose key names its parent's list is locked through that list alone. Pass it to [`Self::add_rows_of_lists`] afterwards.
     pub fn to_lock<'r>(
         &self,
         rows: &[RowWithList<'r>],
@@ -208,7 +208,7 @@ impl LockedEntries {
     /// Adds the rows that are locked through their parents' lists. Those lists must have been [added](Self::add).
     ///
     /// If a list's entry does not have a row's state, the row's own entry has to be read. Returns those entries.
-    pub fn add_residents<'r>(
+    pub fn add_rows_of_lists<'r>(
         &mut self,
         rows: Vec<RowWithList<'r>>,
     ) -> BTreeMap<EntryKey, UnreadEntry<'r>> {
@@ -266,7 +266,7 @@ impl LockedEntries {
     }
 
     /// Returns the state of an unlocked row, if its parent's list was read and has that state.
-    pub fn state_at_home(&self, parent_list: &ListId, id: &RowId) -> Option<SharedRow> {
+    pub fn state_in_list(&self, parent_list: &ListId, id: &RowId) -> Option<SharedRow> {
         self.any_entry(parent_list)?.state_of(id)
     }
 

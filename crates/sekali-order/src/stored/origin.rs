@@ -22,9 +22,9 @@ pub struct Origin {
     /// The event's number in the inbox, or 0 if that is unknown.
     pub seq: i64,
     /// When the event happened, or else when it was admitted, in nanoseconds UTC.
-    pub time: i64,
+    pub time_ns: i64,
     /// When the entity was last reset before the event was applied, in milliseconds UTC.
-    pub epoch: Option<i64>,
+    pub epoch_ms: Option<i64>,
 }
 
 impl Origin {
@@ -35,8 +35,8 @@ impl Origin {
             entity: entity.clone(),
             position: position.clone(),
             seq,
-            time: position.occurred_at.unwrap_or(received_at_ns),
-            epoch: None,
+            time_ns: position.occurred_at.unwrap_or(received_at_ns),
+            epoch_ms: None,
         }
     }
 
@@ -67,8 +67,8 @@ impl Origin {
     ///
     /// Example: a customer's version 7 of 10:00 and a subscription's version 1 of 10:05 write the same column. The subscription wins.
     pub fn is_newer_across_entities(&self, other: &Self) -> bool {
-        if self.time != other.time {
-            return self.time > other.time;
+        if self.time_ns != other.time_ns {
+            return self.time_ns > other.time_ns;
         }
 
         // An erasure has replaced the id of a masked entity. It may really be the other entity, so its id must not break the tie.
@@ -104,8 +104,8 @@ impl Origin {
         // A reset starts the entity's order over.
         //
         // Example: the entity is reset after version 9, and then version 1 is applied. Version 1 is newer.
-        if self.epoch != other.epoch {
-            return self.epoch > other.epoch;
+        if self.epoch_ms != other.epoch_ms {
+            return self.epoch_ms > other.epoch_ms;
         }
 
         let position = &self.position;
@@ -156,8 +156,8 @@ impl From<Origin> for StoredOrigin {
                 position.event_id,
             ),
             origin.seq,
-            origin.time,
-            origin.epoch,
+            origin.time_ns,
+            origin.epoch_ms,
         )
     }
 }
@@ -181,8 +181,8 @@ impl From<StoredOrigin> for Origin {
                 event_id,
             },
             seq,
-            time: time_ns,
-            epoch,
+            time_ns,
+            epoch_ms: epoch,
         }
     }
 }

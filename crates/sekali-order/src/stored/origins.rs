@@ -57,7 +57,7 @@ pub struct EntityOrigins {
     /// with rows, so all writes up to its own count as entity-only again.
     shared: BTreeMap<String, EventIndex>,
     /// When the entity was last reset, in milliseconds UTC.
-    pub epoch: Option<i64>,
+    pub epoch_ms: Option<i64>,
     /// The newest event that came from the sender. It is only stored while the entity's last event is an imported object.
     pub last_sent: Option<Position>,
 }
@@ -286,7 +286,7 @@ impl EntityOrigins {
             unlisted: TableRow::all_from(stored.unlisted, is_unlisted_deleted),
             tables,
             shared: stored.shared,
-            epoch: stored.epoch,
+            epoch_ms: stored.epoch,
             last_sent: stored.last_sent.map(Position::from),
         })
     }
@@ -337,7 +337,7 @@ impl EntityOrigins {
         let is_default = unlisted == default_row
             && self.tables.is_empty()
             && self.shared.is_empty()
-            && self.epoch.is_none()
+            && self.epoch_ms.is_none()
             && self.last_sent.is_none();
         if is_default {
             return None;
@@ -358,7 +358,7 @@ impl EntityOrigins {
                 .map(|(table, row)| (table, StoredOwnRow::from_row(row, is_tombstone)))
                 .collect(),
             shared: self.shared,
-            epoch: self.epoch,
+            epoch: self.epoch_ms,
             last_sent: self.last_sent.as_ref().map(StoredPosition::from),
         };
         serde_json::to_string(&stored).ok()

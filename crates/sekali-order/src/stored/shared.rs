@@ -237,7 +237,7 @@ struct StoredList<'l> {
 
 impl SharedList {
     /// Adds a row to the list, or removes it. `key_columns` names the columns of the row's key.
-    pub fn place(&mut self, key_columns: &str, values: &KeyValues, is_member: bool) {
+    pub fn set_member(&mut self, key_columns: &str, values: &KeyValues, is_member: bool) {
         // If the configured key has changed, the stored values belong to other columns and no longer name any row.
         if self.key != key_columns {
             key_columns.clone_into(&mut self.key);

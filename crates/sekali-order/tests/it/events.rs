@@ -143,7 +143,7 @@ pub(crate) fn at(second: i64, id: &str) -> Sent {
         equal_version: EqualVersion::TieBreak,
         sequence: None,
         tie: Tie::Id,
-        own_order: ConfiguredTieBreakers::default(),
+        tie_breakers: ConfiguredTieBreakers::default(),
         gaps: None,
         has_untimed: false,
         deletion_rank: None,

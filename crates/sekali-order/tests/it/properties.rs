@@ -123,7 +123,7 @@ fn a_rebuild_ends_in_the_rows_of_the_workers() {
                 columns: plan.values.columns.clone(),
                 list: None,
                 parents: &plan.parents,
-                report: None,
+                payment_update: None,
             };
             writes
                 .entry(plan.values.id.clone().unwrap())

@@ -120,7 +120,7 @@ impl World {
             AppliedStatus::of(&decision.effects, &decision.comparison, false);
         self.inbox[index].status = status;
         self.inbox[index].attempts.push(PastAttempt {
-            started_at: now,
+            started_at_ms: now,
             was_newest: status == Status::Processed && !decision.comparison.is_late(),
             is_replay: false,
             status: Some(status),
@@ -185,7 +185,7 @@ impl World {
         let state = self.entities.get_mut(&last.sent.event.entity).unwrap();
         state.position = None;
         state.origins = None;
-        state.reset_at = Some(START + self.elapsed_ms);
+        state.reset_at_ms = Some(START + self.elapsed_ms);
     }
 
     /// Writes a value as the application does. An item whose `person` is `theirs` belongs to every parent.
@@ -424,7 +424,7 @@ impl World {
             }
             MissingFact::WaitingSince(key, version) => {
                 let waiting = self.with_versions(&key, version..i64::MAX, true);
-                let since = waiting.map(|event| event.received_at).min();
+                let since = waiting.map(|event| event.received_at_ms).min();
                 facts.waiting_since.insert((key, version), since);
             }
             MissingFact::Admission(name) => {
@@ -433,9 +433,13 @@ impl World {
                     received_at_ms: received_at,
                     ..
                 } = self.inbox[self.index_of(&name.event_id)].sent.event;
-                facts
-                    .admissions
-                    .insert(name, Some(AdmissionTime { seq, received_at }));
+                facts.admissions.insert(
+                    name,
+                    Some(AdmissionTime {
+                        seq,
+                        received_at_ms: received_at,
+                    }),
+                );
             }
             MissingFact::Attempts(seq) => {
                 _ = facts
@@ -614,7 +618,7 @@ impl Stored {
             seq: event.seq,
             event_type: String::new(),
             position,
-            received_at: event.received_at_ms,
+            received_at_ms: event.received_at_ms,
             status: Some(self.status),
             is_accepted_variant: event.is_accepted_variant,
             precedes_reset: self.precedes_reset,
@@ -625,7 +629,7 @@ impl Stored {
         let event = &self.sent.event;
         PayloadFacts {
             is_placed: event.is_timed(),
-            received_at: event.received_at_ms,
+            received_at_ms: event.received_at_ms,
             remapped: event.remapped.clone(),
             has_body: self.has_body,
             sequence: event.sequence,

@@ -41,7 +41,7 @@ pub(crate) struct FetchedObject {
     pub(crate) json: Arc<RawValue>,
     pub(crate) tenant: String,
     /// When it was in this state, in nanoseconds UTC.
-    pub(crate) at: i64,
+    pub(crate) at_ns: i64,
 }
 
 /// When an object entered the state that one of its event types reports.
@@ -140,14 +140,14 @@ impl FetchedObject {
             id: id.to_owned(),
             json: to_raw_value(&json).unwrap_or_default().into(),
             tenant: tenant.to_owned(),
-            at: Clock::System.now_ms() * 1_000_000,
+            at_ns: Clock::System.now_ms() * 1_000_000,
         }
     }
 
     /// Returns an event that names its entity, whatever its state.
     pub(crate) fn any_event(&self) -> Result<NewEvent, String> {
         let event_type = self.kind.object.type_patterns().next().unwrap_or_default();
-        self.event(&self.as_import(&event_type), self.at, None)
+        self.event(&self.as_import(&event_type), self.at_ns, None)
     }
 
     pub(crate) fn item(&self) -> ResponseItem<'_> {
@@ -183,7 +183,7 @@ impl FetchedObject {
         Some(
             pointers
                 .find_map(|at| self.time_ms(at))
-                .unwrap_or(self.at / 1_000_000),
+                .unwrap_or(self.at_ns / 1_000_000),
         )
     }
 
@@ -262,8 +262,8 @@ impl FetchedObject {
             event_id: Some(format!("{IMPORT_PREFIX}{:032x}", fastrand::u128(..))),
             event_type: event_type.to_owned(),
             tenant: self.tenant.clone(),
-            read_at: self.at,
-            created_at: self.created_ms().map(|at| at * 1_000_000),
+            read_at_ns: self.at_ns,
+            created_at_ns: self.created_ms().map(|at| at * 1_000_000),
         }
     }
 
@@ -281,7 +281,7 @@ impl FetchedObject {
             event_id: None,
             ..self.as_import(&event_type)
         };
-        let mut event = self.event(&description, self.at, None)?;
+        let mut event = self.event(&description, self.at_ns, None)?;
 
         if let Some(code) = source
             .objects

@@ -75,7 +75,7 @@ impl<'r> ObjectReader<'r> {
     }
 
     /// Returns the database's time in nanoseconds. It may be slightly behind, but never ahead.
-    pub(crate) fn now(&self) -> i64 {
+    pub(crate) fn now_ns(&self) -> i64 {
         self.clock.0 + nanos(self.clock.1.elapsed())
     }
 
@@ -92,9 +92,9 @@ impl<'r> ObjectReader<'r> {
             Some(Ok(date)) if self.source.fetch().is_none() => {
                 // The header has only whole seconds. Our clock orders two reads within the same second.
                 let latest = date.timestamp().as_second().saturating_mul(SECOND_NS);
-                (self.now() - SECOND_NS).clamp(latest.saturating_sub(SECOND_NS), latest)
+                (self.now_ns() - SECOND_NS).clamp(latest.saturating_sub(SECOND_NS), latest)
             }
-            _ => self.now(),
+            _ => self.now_ns(),
         };
 
         let took = response
@@ -238,7 +238,7 @@ impl<'r> ObjectReader<'r> {
                 id,
                 json: json.into(),
                 tenant: self.client.tenant.clone(),
-                at,
+                at_ns: at,
             });
         }
         Ok(reads)

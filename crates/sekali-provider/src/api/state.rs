@@ -122,8 +122,8 @@ pub(crate) struct LeasedState {
     /// When the newest pruned event was received, in milliseconds UTC.
     pub(crate) pruned_until: Option<i64>,
     /// The checkpoints from which the next command and the next scheduled run continue, as JSON.
-    pub(crate) manual_rest: Option<String>,
-    pub(crate) scheduled_rest: Option<String>,
+    pub(crate) manual_checkpoint: Option<String>,
+    pub(crate) scheduled_checkpoint: Option<String>,
 }
 
 static NEW_SOURCE: Insert = Insert::new(
@@ -167,8 +167,8 @@ impl Transaction for LeaseRun {
                         now_ms,
                         checked_until: row.get("checked_until")?,
                         pruned_until: row.get("pruned_until")?,
-                        manual_rest: row.get("manual_rest")?,
-                        scheduled_rest: row.get("scheduled_rest")?,
+                        manual_checkpoint: row.get("manual_rest")?,
+                        scheduled_checkpoint: row.get("scheduled_rest")?,
                     },
                 ))
             })
@@ -219,7 +219,7 @@ pub(crate) struct FinishRun {
     pub(crate) checked_until: Option<i64>,
     pub(crate) problem: Option<String>,
     /// Where the next run continues, as JSON.
-    pub(crate) rest: Option<String>,
+    pub(crate) checkpoint: Option<String>,
 }
 
 impl Transaction for FinishRun {
@@ -238,13 +238,16 @@ impl Transaction for FinishRun {
                 now_ms.into(),
                 until.into(),
                 self.problem.as_deref().into(),
-                self.rest.as_deref().into(),
+                self.checkpoint.as_deref().into(),
             ]);
             conn.execute(SCHEDULE, &values).await.step(STEP)?;
         } else {
-            conn.execute(MANUAL, &self.lease.after(&[self.rest.as_deref().into()]))
-                .await
-                .step(STEP)?;
+            conn.execute(
+                MANUAL,
+                &self.lease.after(&[self.checkpoint.as_deref().into()]),
+            )
+            .await
+            .step(STEP)?;
         }
 
         conn.execute(RELEASE, &self.lease.after(&[]))

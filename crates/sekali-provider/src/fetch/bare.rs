@@ -94,7 +94,7 @@ impl ObjectFetch<'_> {
 
         let mut events = Vec::new();
         let mut may_skip_reversal = false;
-        for (read_at, state) in (read.at..).zip(self.kind.states(read.item()).rev()) {
+        for (read_at, state) in (read.at_ns..).zip(self.kind.states(read.item()).rev()) {
             let Some((id, event_type)) =
                 expand(state.fact.as_ref()).zip(expand(state.types.first()))
             else {
@@ -104,10 +104,10 @@ impl ObjectFetch<'_> {
             let description = ObjectEvent {
                 purpose: ObjectPurpose::Fact,
                 event_id: Some(id),
-                read_at,
+                read_at_ns: read_at,
                 ..read.as_import(&event_type)
             };
-            let event = match read.event(&description, read.at, None) {
+            let event = match read.event(&description, read.at_ns, None) {
                 Ok(event) if self.is_erased(&event, read.created_ms()).await? => {
                     return Ok(erased());
                 }

@@ -59,7 +59,7 @@ impl<'f> ObjectFetch<'f> {
                 id: notice.id.clone(),
                 json,
                 tenant: event.scope.clone(),
-                at: self.reader.now(),
+                at_ns: self.reader.now_ns(),
             };
             return self
                 .complete(event, notice, &read, ObjectPurpose::Fact)
@@ -97,7 +97,7 @@ impl<'f> ObjectFetch<'f> {
                             .await?,
                     );
                     // All notices show the same state. Each gets a later nanosecond, so that none of them counts as late.
-                    reads[0].at += 1;
+                    reads[0].at_ns += 1;
                 }
                 return Ok(outcomes);
             }
@@ -126,7 +126,7 @@ impl<'f> ObjectFetch<'f> {
             event_id: Some(notice.event_id.clone()),
             ..read.as_import(&notice.event_type)
         };
-        let occurred_at = thin.position.occurred_at.unwrap_or(read.at);
+        let occurred_at = thin.position.occurred_at.unwrap_or(read.at_ns);
         Ok(match read.event(&description, occurred_at, None) {
             Ok(event)
                 if self

@@ -130,7 +130,7 @@ impl Run<'_> {
                 id,
                 json,
                 tenant: tenant.clone(),
-                at,
+                at_ns: at,
             });
         }
         self.take(page).await?;

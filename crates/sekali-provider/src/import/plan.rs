@@ -201,7 +201,7 @@ impl Planner {
                 context: skipping(skipped.clone()),
                 ..self.event(read, event_type, before as i64)?
             };
-            let now_ms = self.undated_at.unwrap_or(read.at) / 1_000_000;
+            let now_ms = self.undated_at.unwrap_or(read.at_ns) / 1_000_000;
             let candidate =
                 Candidate::plan(&self.sources, &source.id, &event, read.form(), now_ms)?;
             let rows = Vec::from_iter(
@@ -255,12 +255,12 @@ impl Planner {
     ) -> Result<NewEvent, String> {
         let own = ObjectEvent {
             origin: self.origin,
-            read_at: read.at - before,
+            read_at_ns: read.at_ns - before,
             ..read.as_import(event_type)
         };
         read.event(
             &own,
-            self.undated_at.unwrap_or(read.at),
+            self.undated_at.unwrap_or(read.at_ns),
             self.api_version.as_deref(),
         )
     }

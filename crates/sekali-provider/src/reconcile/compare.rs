@@ -462,7 +462,7 @@ impl ReconcileRun<'_> {
             }
         }
 
-        // The log has the newest first. The sort is stable, so the events of one second end up in the reverse of the log's order.
+        // This assumes that the log has the newest first. The sort is stable, so the events of one second end up in the reverse of the log's order.
         events.reverse();
         events.sort_by_key(|event| event.at_ms);
         self.fill(events).await

@@ -38,7 +38,8 @@ pub(super) async fn find_kept(
     for request in store.read(ReadKept).await? {
         let whole = [request.head.as_bytes(), &request.body].concat();
         let search = selection.search.as_ref();
-        if search.is_some_and(|(text, matching)| matching.takes(&SearchHits::find(&whole, text))) {
+        if search.is_some_and(|(text, matching)| matching.matches(&SearchHits::find(&whole, text)))
+        {
             kept.to_delete.push(request.id);
             continue;
         }

@@ -65,10 +65,10 @@ impl ErasureSelection {
     }
 
     /// Selects what a search for `text` has found.
-    pub fn of_search(text: &str, found: &super::TextHolder, matching: MatchMode) -> Self {
+    pub fn of_search(text: &str, found: &super::TextMatches, matching: MatchMode) -> Self {
         let mut words = BTreeSet::from([text.to_owned()]);
         let mut take = |hits: &SearchHits| {
-            let is_taken = matching.takes(hits);
+            let is_taken = matching.matches(hits);
             if is_taken {
                 words.extend(hits.words().iter().cloned());
             }

@@ -94,7 +94,7 @@ static CONTENT_TABLES: [ContentTable; 6] = [
 /// The entities, events and requests that contain a text.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct TextHolder {
+pub struct TextMatches {
     /// The entities.
     pub entities: BTreeMap<EntityKey, FoundEntity>,
     /// The events that have no entity, by number.
@@ -149,7 +149,7 @@ pub async fn search(
     text: &str,
     secret_fields: Vec<String>,
     progress: impl Fn(usize),
-) -> Result<TextHolder> {
+) -> Result<TextMatches> {
     let query = Arc::new(TextQuery {
         text: text.to_owned(),
         secret_fields,
@@ -258,16 +258,16 @@ struct FindEntitiesOfText {
 }
 
 impl Transaction for FindEntitiesOfText {
-    type Output = TextHolder;
+    type Output = TextMatches;
     const STEP: &'static str = STEP;
 
     fn within(&self) -> Duration {
         SCAN_TIMEOUT
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<TextHolder> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<TextMatches> {
         const ENTITIES: &str = "select source, scope, entity_type, entity_id from webhook_entities";
-        let mut found = TextHolder::default();
+        let mut found = TextMatches::default();
         conn.query(ENTITIES, &[], |row| {
             let id: String = row.get("entity_id")?;
             let hits = SearchHits::find(id.as_bytes(), &self.query.text);

@@ -53,7 +53,7 @@ impl Transaction for SaveMarks {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         for (mask, version) in &self.marks {
             ErasureMark {
-                erased_at: self.erased_at,
+                erased_at_ms: self.erased_at,
                 version: *version,
             }
             .save(conn, mask)

@@ -272,7 +272,7 @@ impl BuildTransaction<'_> {
         );
 
         let schema = self.loader.snapshot.schema;
-        let list = schema.list_of(&id.shape.table, &folded.child);
+        let list = schema.list_of(&id.shape.table, &folded.list_position);
         let has_left = self
             .has_left(conn, id, &stored.list_position, &folded)
             .await?;
@@ -321,12 +321,12 @@ impl BuildTransaction<'_> {
                 // A row that is left over stays in its list, so that the parent's next list deletes it.
                 let list_position = ListPosition {
                     has_left: has_left && written != RowWriteResult::LeftOver,
-                    ..folded.child.clone()
+                    ..folded.list_position.clone()
                 };
                 let row = SharedRow {
                     origins,
                     list_position,
-                    payments: folded.reports.clone(),
+                    payments: folded.payments.clone(),
                     ..stored
                 };
                 self.record_shared(conn, id, row, list).await?;
@@ -484,7 +484,7 @@ impl BuildTransaction<'_> {
             let is_member = !row.list_position.has_left && !row.origins.is_deleted;
             self.loader
                 .change_list(conn, &list, |list| {
-                    list.place(&id.shape.columns, &id.values, is_member)
+                    list.set_member(&id.shape.columns, &id.values, is_member)
                 })
                 .await?;
         }
@@ -513,7 +513,7 @@ impl BuildTransaction<'_> {
         if let Some(newest) = newest
             && !newest.has_run
             && newest.follows_position
-            && state.reset_at.is_none()
+            && state.reset_at_ms.is_none()
         {
             let origins = decode_origins(key, state)?;
             state.position = Some(newest.origin.position.clone());
@@ -587,7 +587,7 @@ impl KnownEvent {
         // A write without values is certain only if it names this very row. If it names another row by the same key columns, it
         // has not changed this one.
         for write in &event.opaque {
-            match &write.reach {
+            match &write.changed_rows {
                 ChangedRows::Row(row) if row == id => {
                     all.push(kept(self.origin.clone(), write, true))
                 }

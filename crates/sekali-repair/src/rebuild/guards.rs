@@ -68,11 +68,11 @@ impl RowWriter<'_> {
                 write.and_then(|(_, write)| write.effect.cell(&write.cells, column).into_text());
             match self
                 .folded
-                .guarded(guard, &value, computed.as_deref(), stored)
+                .protected_columns(guard, &value, computed.as_deref(), stored)
             {
                 ProtectedColumns::Nothing => {}
                 ProtectedColumns::Column => columns.kept.push(column.clone()),
-                ProtectedColumns::Reported(names) => {
+                ProtectedColumns::PaymentColumns(names) => {
                     columns.kept.extend_from_slice(&names);
                     columns.unwritten.extend(names);
                 }

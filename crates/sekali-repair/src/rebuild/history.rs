@@ -190,7 +190,11 @@ impl<'j> EntityHistories<'j> {
         (source, key): (&Arc<Source>, &EntityKey),
         ranked: &RankedEvent,
     ) -> Result<Option<KnownEvent>> {
-        let RankedEvent { event, epoch, .. } = ranked;
+        let RankedEvent {
+            event,
+            epoch_ms: epoch,
+            ..
+        } = ranked;
         let stored_origin =
             |snapshot: &Snapshot<'_>| snapshot.facts.origin_at(key, &event.position, *epoch);
         let mut has_run = matches!(event.status, Some(Status::Processed | Status::Erased));
@@ -222,7 +226,7 @@ impl<'j> EntityHistories<'j> {
         Ok(Some(KnownEvent {
             origin: Arc::new(Origin {
                 position: event.position.clone(),
-                epoch: *epoch,
+                epoch_ms: *epoch,
                 ..origin
             }),
             writes,

@@ -151,7 +151,7 @@ impl Transaction for ScanEvents {
             let may_have_run =
                 status.is_none_or(|status| status == Status::Processed || status.is_pending());
             for write in event.opaque {
-                match &write.reach {
+                match &write.changed_rows {
                     ChangedRows::Row(id) => {
                         keys.insert(hash(id));
                     }

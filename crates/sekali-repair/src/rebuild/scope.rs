@@ -63,7 +63,7 @@ impl RebuildScope {
         }
         let ordered = event.opaque.iter().filter(|write| !write.is_unordered);
         ordered
-            .filter_map(|write| match &write.reach {
+            .filter_map(|write| match &write.changed_rows {
                 ChangedRows::Row(id) => Some(id),
                 ChangedRows::Entity | ChangedRows::Table => None,
             })

@@ -13,13 +13,14 @@ pub(super) type RebuiltRow<'w> = rebuild::FoldedRow<'w, EventWrite<'w>>;
 /// Describes a write whose values are known to the fold.
 pub(super) fn computed<'w>(event: &'w TableEvent, write: &'w ComputedWrite) -> RebuiltValues<'w> {
     let states = write.effect.states.as_ref().map(|rule| &rule.states);
-    let payment_update = write.report.as_ref().zip(states);
+    let payment_update = write.payment_update.as_ref().zip(states);
     let computed = WriteWithValues {
         effect: write.effect.for_order(),
         columns: write.effect.given(Some(&write.cells)),
         list: write.list.as_ref(),
         parents: &write.parents,
-        report: payment_update.map(|(update, states)| (update, states, event.source.own_order)),
+        payment_update: payment_update
+            .map(|(update, states)| (update, states, event.source.own_order)),
     };
     RebuiltValues::Computed(computed, (event, write))
 }

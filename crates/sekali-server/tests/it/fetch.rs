@@ -7,9 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    CA, Connection, Reply, Server, Shop, Start, TestStore, TlsServer, assert_has, eventually,
-};
+use crate::support::{CA, Connection, Reply, Shop, Start, TestStore, TlsServer, eventually};
 
 mod bare;
 mod endpoint;

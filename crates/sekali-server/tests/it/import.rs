@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use serde_json::{Value, json};
 
-use crate::support::{CA, Server, Shop, Start, TestStore, assert_has};
+use crate::support::{CA, Shop, Start, TestStore, assert_has};
 
 mod files;
 mod live;

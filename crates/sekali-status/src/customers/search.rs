@@ -153,7 +153,7 @@ impl Viewer {
         let mut customer = event.customer(&self.sources);
 
         let has_address = |body: &[u8]| {
-            Matches::is_address(text) && MatchMode::Whole.takes(&SearchHits::find(body, text))
+            Matches::is_address(text) && MatchMode::Whole.matches(&SearchHits::find(body, text))
         };
         let has_id = |customer: &Option<CustomerKey>| {
             customer

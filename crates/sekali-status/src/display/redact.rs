@@ -11,7 +11,7 @@ use sekali_verify::Pointer;
 use crate::reports::{EventHistory, EventRow, ReadEvents};
 
 /// Removes private values and hashes from an event's history.
-pub async fn redact_story(
+pub async fn redact_history(
     history: &mut EventHistory,
     store: &Store,
     paths: &[Pointer],

@@ -76,7 +76,7 @@ impl HandlerOverview {
         sources: &[String],
         now_ms: i64,
     ) -> Self {
-        let is_sent = |source: &str| all.iter().any(|other| other.gets(source));
+        let is_sent = |source: &str| all.iter().any(|other| other.gets_events_from(source));
 
         // `health` gives a deploy some time before it reports a handler as missing. This list must not call an absent handler
         // active, so it asks as if that time had passed.
@@ -85,7 +85,8 @@ impl HandlerOverview {
         // One process may serve several destinations, and lists all of its handlers to each. Leave out the handlers whose source
         // sends only to another destination.
         let mut handlers = lines(application, record);
-        handlers.retain(|line| application.gets(&line.source) || !is_sent(&line.source));
+        handlers
+            .retain(|line| application.gets_events_from(&line.source) || !is_sent(&line.source));
 
         for line in &mut handlers {
             let source = record.sources.get(&line.source);
@@ -132,7 +133,11 @@ fn lines(application: &ConfiguredApplication, record: &ApplicationRecord) -> Vec
         line.kind = Some(handler.kind);
         line.types.extend_from_slice(&handler.types);
     }
-    for (id, source) in record.sources.iter().filter(|(id, _)| application.gets(id)) {
+    for (id, source) in record
+        .sources
+        .iter()
+        .filter(|(id, _)| application.gets_events_from(id))
+    {
         for (event_type, of_type) in &source.types {
             for name in of_type.handlers.keys() {
                 let line = lines.entry((id, name)).or_default();
@@ -155,7 +160,11 @@ fn unmatched(
     record: &ApplicationRecord,
 ) -> Vec<UnmatchedType> {
     let mut found = Vec::new();
-    for (id, source) in record.sources.iter().filter(|(id, _)| application.gets(id)) {
+    for (id, source) in record
+        .sources
+        .iter()
+        .filter(|(id, _)| application.gets_events_from(id))
+    {
         let types = source.types.iter();
         let types =
             types.filter(|(_, of_type)| !of_type.has_matched && of_type.handlers.is_empty());

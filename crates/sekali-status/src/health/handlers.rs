@@ -62,7 +62,7 @@ impl ApplicationGroup<'_> {
         let (mut missing, mut typo) = (Vec::new(), None);
         for (application, record) in &self.applications {
             let found = record.missing(now_ms).into_iter();
-            for item in found.filter(|item| application.gets(item.source)) {
+            for item in found.filter(|item| application.gets_events_from(item.source)) {
                 typo = typo.or_else(|| record.typo_of(item.source, item.event_type));
                 missing.push(item);
             }
@@ -105,7 +105,7 @@ impl ApplicationGroup<'_> {
         let mut last = BTreeMap::<&str, i64>::new();
         for (application, record) in &self.applications {
             for (source, handler, at) in record.returned() {
-                if application.gets(source) && now_ms - at < REMINDS_FOR_MS {
+                if application.gets_events_from(source) && now_ms - at < REMINDS_FOR_MS {
                     let latest = last.entry(handler).or_default();
                     *latest = at.max(*latest);
                 }
@@ -140,7 +140,7 @@ impl ApplicationGroup<'_> {
             record
                 .beside()
                 .into_iter()
-                .filter(|item| application.gets(item.source))
+                .filter(|item| application.gets_events_from(item.source))
         });
         self.problem(
             ProblemKind::HandlerWritesBeside,

@@ -21,7 +21,7 @@ pub struct ProblemSpec {
     pub level: DoctorLevel,
     /// The cases in which its detector lowers the level, in Markdown.
     pub level_exceptions: &'static str,
-    /// The problems that explain this one. While one of them exists, the verdict leaves this one out.
+    /// The problems that explain this one. The verdict leaves this one out while such a problem has the same subject, as [`HiddenBy`] describes.
     pub hidden_by: HiddenBy,
     /// How an operator dismisses the problem, to say that it is intended.
     pub dismissal: DismissalRule,

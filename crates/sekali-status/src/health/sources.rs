@@ -151,7 +151,7 @@ fn rejected(found: &RejectedDeliveries) -> HealthProblem {
         rejected,
         deliveries,
         reason,
-        latest_at,
+        latest_at_ms: latest_at,
     } = found;
     let text = format!("{source}: {rejected} of {deliveries} deliveries were rejected");
     let detail = format!(

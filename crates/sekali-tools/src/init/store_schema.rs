@@ -23,10 +23,10 @@ fn choose(survey: &NamespaceSurvey) -> Option<&str> {
     } else {
         "sekali"
     };
-    match survey.set_count() {
+    match survey.installation_count() {
         0 => survey.may_create(new).then_some(new),
         // If the key has placed the tables, a file without it would not start.
-        1 => survey.other_set(None),
+        1 => survey.other_installation(None),
         _ => {
             output::note(
                 "warning: several schemas of this database have Sekali's tables; choose one with store.schema",

@@ -217,7 +217,7 @@ impl Target {
 fn sort_key(position: &Position, received_at: i64) -> String {
     let key = SortKey {
         after: None,
-        epoch: None,
+        epoch_ms: None,
         outranks_versions: false,
         position: Position {
             rank: if position.is_placed() {
@@ -229,7 +229,7 @@ fn sort_key(position: &Position, received_at: i64) -> String {
         },
         sequence: None,
         tie: TiePlace::Arrival {
-            received_at,
+            received_at_ms: received_at,
             seq: 0,
         },
     };

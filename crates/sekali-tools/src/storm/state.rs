@@ -81,7 +81,7 @@ impl State {
                 is_long && !value.contains([' ', '"', ','])
             };
             let is_generated =
-                noise.grain < MaskUnit::Words || is_key || runs[0].0.iter().all(is_token);
+                noise.unit < MaskUnit::Words || is_key || runs[0].0.iter().all(is_token);
             if !is_generated || !noise.makes_alike(&runs) {
                 return Err(self.column_name(index));
             }

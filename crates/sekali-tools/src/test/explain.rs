@@ -510,7 +510,7 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
     let varying = |is_whole: bool| {
         let all = found.normalizer.varying.iter();
         let meant = all.filter(|(column, noise)| {
-            (noise.grain == MaskUnit::Values) == is_whole
+            (noise.unit == MaskUnit::Values) == is_whole
                 && !found.normalizer.ignored.contains(*column)
         });
         meant

@@ -329,7 +329,7 @@ impl<'s> Runner<'s> {
                     [*index.context("another program stores events in the test database")?];
                 due.extend(
                     result
-                        .due_at
+                        .due_at_ms
                         .filter(|_| result.status.is_some_and(Status::is_pending)),
                 );
                 delivery.has_waited_for_row |= result.reason == Some(Reason::WaitingForRow);

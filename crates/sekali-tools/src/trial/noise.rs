@@ -53,7 +53,7 @@ pub(crate) enum NoiseCause {
 /// What varies in one column.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Noise {
-    pub(crate) grain: MaskUnit,
+    pub(crate) unit: MaskUnit,
     /// The values and words that repeated runs had in common.
     stable: BTreeSet<String>,
     /// The index of a clock, and the minutes by which times were ahead of it in every run.
@@ -88,7 +88,7 @@ impl Noise {
     /// Masks every value but these.
     pub(crate) fn all_but(stable: BTreeSet<String>) -> Self {
         Self {
-            grain: MaskUnit::Values,
+            unit: MaskUnit::Values,
             stable,
             ..Self::default()
         }
@@ -124,7 +124,7 @@ impl Noise {
             MaskUnit::Values,
         ] {
             if !self.makes_alike(runs) {
-                self.grain = self.grain.max(coarser);
+                self.unit = self.unit.max(coarser);
             }
         }
     }
@@ -156,7 +156,7 @@ impl Noise {
         if words(value).all(is_plain) && words(value).any(|word| self.is_written(word)) {
             return value.to_owned();
         }
-        if self.grain == MaskUnit::Values && !self.is_stable(value) {
+        if self.unit == MaskUnit::Values && !self.is_stable(value) {
             return VARIES.to_owned();
         }
 
@@ -170,14 +170,14 @@ impl Noise {
             let needed = match known {
                 _ if self.is_stable(word) || self.is_written(word) => return None,
                 Some((_, 0)) => MaskUnit::Present,
-                Some((_, minutes)) if self.grain < MaskUnit::Times => {
+                Some((_, minutes)) if self.unit < MaskUnit::Times => {
                     return Some(format!("<varies {minutes:+} min>"));
                 }
                 _ if time.is_some() => MaskUnit::Times,
                 _ if word.len() >= SHORTEST_TOKEN => MaskUnit::Tokens,
                 _ => MaskUnit::Words,
             };
-            (self.grain >= needed).then(|| VARIES.to_owned())
+            (self.unit >= needed).then(|| VARIES.to_owned())
         })
     }
 }

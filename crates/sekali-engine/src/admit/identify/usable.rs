@@ -112,7 +112,7 @@ pub(super) fn decide_initial_state(
     now_ms: i64,
 ) -> Result<AdmissionVerdict, Reason> {
     let unreadable_field = fields
-        .faults
+        .unusable_fields
         .iter()
         .copied()
         .find(|fault| required.is_violated_by(fault));
@@ -147,7 +147,7 @@ pub(super) fn decide_initial_state(
 
     // This is a dead letter with either setting of `unusable`.
     if source.require_version && fields.version.is_none() {
-        let fault = MappedKey::Version.fault(Reason::VersionMissing);
+        let fault = MappedKey::Version.unusable_field(Reason::VersionMissing);
         return Ok(AdmissionVerdict::dead_letter(fault));
     }
 
@@ -197,7 +197,7 @@ fn unreadable_body(source: &Source, fields: &MappedFields<'_>) -> Option<Unusabl
     }
 
     let noted_fault = fields
-        .faults
+        .unusable_fields
         .iter()
         .find(|fault| fault.key == MappedKey::Body);
     if let Some(fault) = noted_fault {
@@ -210,7 +210,7 @@ fn unreadable_body(source: &Source, fields: &MappedFields<'_>) -> Option<Unusabl
     if is_expected_form {
         None
     } else {
-        Some(MappedKey::Body.fault(Reason::BodyNotJson))
+        Some(MappedKey::Body.unusable_field(Reason::BodyNotJson))
     }
 }
 
@@ -223,17 +223,17 @@ fn missing_field(
     let mapping = &source.mapping;
     let needs_entity = required.entity && mapping.has_entity();
     if needs_entity && fields.entity_id.is_none() {
-        return Some(MappedKey::EntityId.fault(Reason::EntityMissing));
+        return Some(MappedKey::EntityId.unusable_field(Reason::EntityMissing));
     }
     if needs_entity && !mapping.entity_type.is_empty() && fields.entity_type.is_none() {
-        return Some(MappedKey::EntityType.fault(Reason::EntityMissing));
+        return Some(MappedKey::EntityType.unusable_field(Reason::EntityMissing));
     }
 
     // With `require_version`, the caller reports the missing version instead.
     let lacks_position =
         fields.version.is_none() && fields.occurred_at.is_none() && !fields.is_untimed;
     if required.position && lacks_position && !source.require_version {
-        return Some(MappedKey::OccurredAt.fault(Reason::PositionMissing));
+        return Some(MappedKey::OccurredAt.unusable_field(Reason::PositionMissing));
     }
     None
 }

@@ -68,7 +68,7 @@ impl Transaction for FindAwaited {
                 EventWithValues::of(conn, self.sources.tables(), &self.events[*index]).await?,
             );
         }
-        let seqs = events.iter().map(|event| event.event.seq).collect();
+        let seqs = events.iter().map(|event| event.for_order.seq).collect();
         let waits = ReadWaits(seqs).run(conn).await?;
 
         // Read with a few statements what the decisions would otherwise ask for event by event.
@@ -76,7 +76,7 @@ impl Transaction for FindAwaited {
         let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now_ms);
         loader.is_read_only = true;
         let looked_up_rows = read_ahead(conn, &mut loader, &events).await?;
-        let time_offset = events[0].prepared.source.time_offset();
+        let time_offset = events[0].matched.source.time_offset();
         let mut contested = look_for(conn, contested_rows(&loader, &events), time_offset)
             .await
             .step(Self::STEP)?;
@@ -87,14 +87,14 @@ impl Transaction for FindAwaited {
         for (event, index) in events.iter().zip(&self.indexes) {
             // A transition waits without having failed, and so without a message. Trying it is as cheap as predicting it.
             let Some(wait) = waits
-                .get(&event.event.seq)
+                .get(&event.for_order.seq)
                 .filter(|wait| !wait.message.is_empty())
             else {
                 continue;
             };
 
             let mut known = known_facts(&mut loader, event, &looked_up_rows);
-            let of_event = contested.extract_if(.., |((seq, _), ..)| *seq == event.event.seq);
+            let of_event = contested.extract_if(.., |((seq, _), ..)| *seq == event.for_order.seq);
             for ((_, plan_index), _, exists) in of_event {
                 known.exists.insert((plan_index, 0), exists);
             }
@@ -107,7 +107,7 @@ impl Transaction for FindAwaited {
                 && let Ok(steps) = steps(conn, &loader, event, decision.writes).await?
             {
                 let retry = RetryPrediction {
-                    matched: event.prepared,
+                    matched: event.matched,
                     steps,
                     message: &wait.message,
                 };
@@ -157,7 +157,7 @@ async fn read_ahead(
     loader
         .lock_batch(
             conn,
-            &Vec::from_iter(events.iter().map(|event| &event.event)),
+            &Vec::from_iter(events.iter().map(|event| &event.for_order)),
         )
         .await?;
     for plans in readable_ahead(events) {
@@ -172,7 +172,7 @@ async fn read_ahead(
     for event in events {
         let is_written = |id: &RowId| {
             event
-                .event
+                .for_order
                 .plans
                 .iter()
                 .any(|plan| plan.rows().any(|written| written == id))
@@ -180,7 +180,7 @@ async fn read_ahead(
         lookups.extend(event.looked_up.iter().filter(|(id, _)| !is_written(id)));
     }
     let values = lookups.iter().map(|(_, value)| *value).collect();
-    let Ok(found) = LookupResults::of(conn, values, events[0].prepared.source.time_offset())
+    let Ok(found) = LookupResults::of(conn, values, events[0].matched.source.time_offset())
         .await
         .step(STEP)?
     else {
@@ -205,7 +205,7 @@ fn known_facts<'s>(
     found: &HashMap<RowId, bool>,
 ) -> Facts<'s> {
     let lists = event
-        .event
+        .for_order
         .plans
         .iter()
         .filter_map(|plan| match &plan.action {
@@ -221,7 +221,7 @@ fn known_facts<'s>(
             .collect(),
         guarded: loader
             .guarded_ahead
-            .remove(&event.event.seq)
+            .remove(&event.for_order.seq)
             .unwrap_or_default(),
         // Each list counts as empty. Its rows would only add deletes, and those end no wait.
         children: lists.map(|list| (list.id.clone(), Vec::new())).collect(),
@@ -236,15 +236,15 @@ fn contested_rows<'e>(
 ) -> Vec<((i64, usize), AwaitedRow<'e>)> {
     let mut rows = Vec::new();
     for event in events {
-        for (index, plan) in event.event.plans.iter().enumerate() {
+        for (index, plan) in event.for_order.plans.iter().enumerate() {
             if let Some(shared) = plan.row(0).and_then(|id| loader.snapshot.entries.row(id))
                 && shared.waiting.len() > 1
-                && let Some(EffectPlan::Row(planned_row)) = event.prepared.plan(index)
+                && let Some(EffectPlan::Row(planned_row)) = event.matched.plan(index)
                 && let effect = &planned_row.effect
                 && let Some(row) =
                     row_by_key(&effect.key, &effect.finder, &planned_row.cells, false)
             {
-                rows.push(((event.event.seq, index), row));
+                rows.push(((event.for_order.seq, index), row));
             }
         }
     }

@@ -14,7 +14,7 @@ impl Batch<'_> {
     pub(crate) fn answers(&self) -> Vec<(i64, StoredAnswer)> {
         let mut answers = Vec::new();
         for outcome in &self.done {
-            let matched = self.events[outcome.index].prepared;
+            let matched = self.events[outcome.index].matched;
             let update = &outcome.update;
             if update.status.is_applied() && matched.source.is_synchronous() {
                 answers.push((update.seq, self.answer_of(matched, update)));
@@ -54,8 +54,8 @@ impl Batch<'_> {
         self.done
             .iter()
             .filter_map(|outcome| {
-                let received_at_ms = leases.waited_for(outcome.update.seq)?;
-                let source = &self.events[outcome.index].prepared.source;
+                let received_at_ms = leases.waiting_delivery_at_ms(outcome.update.seq)?;
+                let source = &self.events[outcome.index].matched.source;
                 let answer = delivery_answer(source, &outcome.update, received_at_ms);
                 let stored = answers.iter().find(|(seq, _)| *seq == answer.seq);
                 Some(DeliveryAnswer {

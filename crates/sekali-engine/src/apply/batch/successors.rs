@@ -30,7 +30,7 @@ impl Batch<'_> {
         successor: &Successor,
     ) -> Result<bool> {
         let current = &self.events[index];
-        let source = &current.prepared.source;
+        let source = &current.matched.source;
         let seq = successor.event.seq;
         let Some(stored) = prepare_stored(conn, source, seq, Effect::is_ordered_row).await? else {
             return Ok(false);
@@ -42,9 +42,9 @@ impl Batch<'_> {
 
         // Today's revision may give the successor another entity, but its order is stored with the current event's entity.
         let mut event = EventWithValues::of(conn, self.loader.sources.tables(), &stored).await?;
-        event.event.entity.clone_from(&current.event.entity);
-        event.event.needs_sort_key = false;
-        self.loader.lock_batch(conn, &[&event.event]).await?;
+        event.for_order.entity.clone_from(&current.for_order.entity);
+        event.for_order.needs_sort_key = false;
+        self.loader.lock_batch(conn, &[&event.for_order]).await?;
 
         let mut writes = self.writes.empty_copy();
         let mode = DecisionMode::Rewrite(successor.freshness);

@@ -155,7 +155,7 @@ impl Transaction for Apply {
         for matched in batch_events {
             events.push(EventWithValues::of(conn, self.sources.tables(), matched).await?);
         }
-        let order_events: Vec<_> = events.iter().map(|event| &event.event).collect();
+        let order_events: Vec<_> = events.iter().map(|event| &event.for_order).collect();
 
         // The first event that ever writes a table decides who owns its rows. Other writers of the table wait until that is
         // committed, so it is committed at once, before any slow effect. SQLite has no other writers to hold up.
@@ -241,17 +241,17 @@ impl Apply {
         // The events that are not in `done` stay in their chunks, under a renewed lease.
         let results = AttemptResults {
             row_keys: &row_keys,
-            kept: &encoded_answers,
+            stored_answers: &encoded_answers,
             answers: &delivery_answers,
             messages: &queued,
-            handed: &leased,
-            settlements: batch.unsaved_statuses().collect(),
+            handed_over: &leased,
+            status_updates: batch.unsaved_statuses().collect(),
             attempts: &batch.attempts,
             entities: Some(&batch.loader.snapshot.entities),
             origins: &batch.loader.changed(),
             positions: batch.unsaved_positions(),
-            left: &self.leases.remainders_after(|seq| done_seqs.contains(&seq)),
-            until: now_ms.saturating_add(self.lease_ms),
+            remainders: &self.leases.remainders_after(|seq| done_seqs.contains(&seq)),
+            until_ms: now_ms.saturating_add(self.lease_ms),
         };
         let chunk_ids = results.write(conn, now_ms).await?;
 

@@ -66,7 +66,7 @@ impl Transaction for NoteWaiting {
             let matched = &self.events[*index];
             let mut event = EventWithValues::of(conn, self.sources.tables(), matched)
                 .await?
-                .event;
+                .for_order;
             let mut plans = matched.plans.iter().map(|(_, plan)| plan.as_ref().ok());
             event
                 .plans

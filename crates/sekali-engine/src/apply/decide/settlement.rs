@@ -113,7 +113,7 @@ pub(crate) fn waiting(matched: &MatchedEvent, reason: Reason, until_ms: i64) -> 
     StatusUpdate {
         status: Status::Received,
         reason: Some(reason),
-        next_attempt_at: Some(until_ms),
+        next_attempt_at_ms: Some(until_ms),
         attempts: matched.event.attempt - 1,
         ..processed(matched)
     }
@@ -152,7 +152,7 @@ fn processed(matched: &MatchedEvent) -> StatusUpdate {
         detail: None,
         was_tried: matched.event.waited_for.is_some(),
         message: None,
-        next_attempt_at: None,
+        next_attempt_at_ms: None,
         attempts: matched.event.attempt,
     }
 }
@@ -170,7 +170,7 @@ pub(crate) fn delivery_answer(
     };
     DeliveryAnswer {
         seq: update.seq,
-        received_at: received_at_ms,
+        received_at_ms,
         status: update.status,
         reason: update.reason,
         http_status: source.http_status(outcome),
@@ -206,7 +206,7 @@ pub(crate) fn attempt_rows(
     let row = Attempt {
         seq: event.seq,
         attempt: event.attempt,
-        started_at: now_ms.saturating_sub(saturating_i64(matched.took.as_millis())),
+        started_at_ms: now_ms.saturating_sub(saturating_i64(matched.took.as_millis())),
         duration_us: saturating_i64((matched.took + took).as_micros()),
         status: update.status,
         reason: update.reason,

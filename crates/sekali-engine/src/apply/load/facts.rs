@@ -44,7 +44,7 @@ impl<'s> SnapshotLoader<'s> {
         self.lock_entries(conn, &locks.rows, &locks.lists).await?;
 
         // A list may delete its rows, and a row may belong to lists. The entries that were just read name those.
-        let (members, lists) = self.snapshot.relatives();
+        let (members, lists) = self.snapshot.related_rows_and_lists();
         self.lock(conn, &members, &lists).await?;
 
         // If only a shared row's owner knows some of the row's origins, they move into the row's entry.

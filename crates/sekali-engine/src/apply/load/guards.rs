@@ -52,10 +52,10 @@ impl SnapshotLoader<'_> {
             .map(|(effect, cells)| effect.key(cells))
             .collect();
 
-        let time_offset = events[plans[0].0].prepared.source.time_offset();
+        let time_offset = events[plans[0].0].matched.source.time_offset();
         let found = self.read_rows(conn, rows[0].0, &keys, time_offset).await?;
         for (&(event_index, plan_index), values) in plans.iter().zip(found) {
-            let of_event = self.guarded_ahead.entry(events[event_index].event.seq);
+            let of_event = self.guarded_ahead.entry(events[event_index].for_order.seq);
             of_event.or_default().insert(plan_index, values);
         }
         Ok(())
@@ -116,7 +116,7 @@ pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans
     let mut earlier_rows = HashSet::default();
     let mut earlier_effects: Vec<&Effect> = Vec::new();
     for (event_index, event) in events.iter().enumerate() {
-        let plans = &event.event.plans;
+        let plans = &event.for_order.plans;
         for plan_index in guarded_plans(event) {
             let Some((guarded, cells)) = event.row(plan_index, 0) else {
                 continue;
@@ -146,7 +146,7 @@ pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans
 
         for (plan_index, plan) in plans.iter().enumerate() {
             earlier_rows.extend(plan.rows());
-            let effect = event.prepared.effect(plan_index);
+            let effect = event.matched.effect(plan_index);
             if !earlier_effects
                 .iter()
                 .any(|other| std::ptr::eq(*other, effect))
@@ -165,7 +165,7 @@ pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans
 
 /// Lists the indexes of an event's plans whose write a guard may stop.
 fn guarded_plans<'p>(event: &'p EventWithValues<'_>) -> impl Iterator<Item = usize> + 'p {
-    let plans = event.event.plans.iter().enumerate();
+    let plans = event.for_order.plans.iter().enumerate();
     plans
         .filter(|(_, plan)| matches!(&plan.action, PlanAction::Row(row) if row.may_be_guarded()))
         .map(|(plan_index, _)| plan_index)

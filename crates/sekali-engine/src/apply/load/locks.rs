@@ -102,7 +102,7 @@ impl SnapshotLoader<'_> {
         add_entries(entries, wanted, stored)?;
 
         // The list's entry may store the state of such a row too. Otherwise the row's entry is read, under the list's lock.
-        let unread = entries.add_residents(rows);
+        let unread = entries.add_rows_of_lists(rows);
         let stored = read_origins(conn, &Vec::from_iter(unread.keys())).await?;
         add_entries(entries, unread, stored)
     }
@@ -154,7 +154,7 @@ impl SnapshotLoader<'_> {
         // The row's state may be stored in the entry of its parent's list.
         if let Some((_, Some(list))) = owners.with_lists([id]).pop() {
             self.peek_list(conn, &list).await?;
-            if let Some(row) = self.snapshot.entries.state_at_home(&list, id) {
+            if let Some(row) = self.snapshot.entries.state_in_list(&list, id) {
                 return Ok(row);
             }
         }

@@ -31,9 +31,9 @@ pub(crate) type LookedUp = HashMap<RowId, PendingLookup>;
 /// An event in two forms, whose plans have the same indexes.
 pub(crate) struct EventWithValues<'e> {
     /// The event with the values that its effects would write.
-    pub(crate) prepared: &'e MatchedEvent,
+    pub(crate) matched: &'e MatchedEvent,
     /// The event as the order sees it.
-    pub(crate) event: OrderEvent<'e>,
+    pub(crate) for_order: OrderEvent<'e>,
     pub(crate) looked_up: LookedUp,
 }
 
@@ -45,16 +45,16 @@ impl<'e> EventWithValues<'e> {
     ) -> Result<Self> {
         let (event, looked_up) = describe(conn, tables, &matched.source, matched).await?;
         Ok(Self {
-            prepared: matched,
-            event,
+            matched,
+            for_order: event,
             looked_up,
         })
     }
 
     /// Returns the effect and the cells of a plan's row. `element` selects a row of a list, and is 0 for any other plan.
     pub(crate) fn row(&self, index: usize, element: usize) -> Option<(&'e RowEffect, &'e [Cell])> {
-        let shape = self.event.plans[index].key()?.shape;
-        self.prepared.plan(index)?.row_values(shape, element)
+        let shape = self.for_order.plans[index].key()?.shape;
+        self.matched.plan(index)?.row_values(shape, element)
     }
 }
 

@@ -20,10 +20,10 @@ impl<'s> SnapshotLoader<'s> {
         index: usize,
         fact: MissingTableFact,
     ) -> Result<(), DbError> {
-        let time_offset = event.prepared.source.time_offset();
+        let time_offset = event.matched.source.time_offset();
         let row = |element| event.row(index, element).ok_or(DbError::Gone);
 
-        match (fact, event.prepared.plan(index)) {
+        match (fact, event.matched.plan(index)) {
             (MissingTableFact::Found(rows), _) => {
                 let found = self.find(conn, event, &rows).await?;
                 for (row_index, id) in rows.into_iter().enumerate() {
@@ -98,7 +98,7 @@ impl<'s> SnapshotLoader<'s> {
         let lookups: Vec<_> = rows.iter().map(lookup_of).collect::<Result<_, _>>()?;
 
         let found =
-            LookupResults::of(conn, lookups.clone(), event.prepared.source.time_offset()).await?;
+            LookupResults::of(conn, lookups.clone(), event.matched.source.time_offset()).await?;
         Ok(found.map(|found| {
             lookups
                 .into_iter()

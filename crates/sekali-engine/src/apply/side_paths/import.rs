@@ -64,7 +64,7 @@ pub async fn compare(
     let mut slots = Vec::new();
     for (index, candidate) in candidates.iter().enumerate() {
         let mut one = EventWithValues::of(conn, sources.tables(), &candidate.prepared).await?;
-        one.event.needs_sort_key = false;
+        one.for_order.needs_sort_key = false;
         slots.extend(row::slots(index, &one, &candidate.form));
         planned.push(one);
     }

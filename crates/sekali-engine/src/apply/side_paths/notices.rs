@@ -64,7 +64,8 @@ impl Worker {
 
         // Reads can be slow. So keep only the slots of these sources, and let the worker go on while this job runs in the background.
         if let Some(turn) = turn {
-            turn.holding.keep(|source| by_source.contains_key(source));
+            turn.slots
+                .keep_only(|source| by_source.contains_key(source));
             turn.is_slow.notify_one();
         }
 
@@ -227,6 +228,6 @@ impl Worker {
                 (StallMessage::Provider(cause).to_string(), held)
             }
         };
-        self.leave(notice, leases, &message, next).await;
+        self.record_next_state(notice, leases, &message, next).await;
     }
 }

@@ -14,11 +14,11 @@ use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
 use sekali_order::DecisionMode;
 
-use crate::apply::decide::place;
+use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::apply::worker::Worker;
-use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned};
+use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned_messages};
 use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
@@ -298,7 +298,8 @@ async fn messages_for<'e>(
     now_ms: i64,
 ) -> Result<MessageBuffer<'e>> {
     let is_for_app = |matched| {
-        planned(matched).any(|message| *message.planned.to == *to && message.effect.is_for_app())
+        planned_messages(matched)
+            .any(|message| *message.planned.to == *to && message.effect.is_for_app())
     };
 
     // Lock what the sort keys depend on, entities first. An entity is needed if its events report the values that they replace,
@@ -313,7 +314,7 @@ async fn messages_for<'e>(
     loader.lock_entities(conn, linked_entities, &[]).await?;
     let followed_entries: Vec<_> = events
         .iter()
-        .filter_map(|event| Some(event.matched.followed_by(to)?.entry().clone()))
+        .filter_map(|event| Some(event.matched.handler_state_for(to)?.entry().clone()))
         .collect();
     loader.lock_entries(conn, &followed_entries, &[]).await?;
 
@@ -324,7 +325,7 @@ async fn messages_for<'e>(
         ..
     } in events
     {
-        for message in planned(matched).filter(|message| *message.planned.to == *to) {
+        for message in planned_messages(matched).filter(|message| *message.planned.to == *to) {
             messages.push(PendingMessage {
                 is_stale: *is_superseded,
                 ..message
@@ -332,8 +333,8 @@ async fn messages_for<'e>(
         }
 
         if is_for_app(matched) {
-            let followed = matched.followed_by(to);
-            let (_, placement) = place(
+            let followed = matched.handler_state_for(to);
+            let (_, placement) = compare_for_sending(
                 conn,
                 &mut loader,
                 matched,
@@ -343,7 +344,9 @@ async fn messages_for<'e>(
             )
             .await?;
             if let Some(placement) = placement {
-                messages.place(conn, matched, placement, Some(to)).await?;
+                messages
+                    .assign_sort_keys(conn, matched, placement, Some(to))
+                    .await?;
             }
         }
     }

@@ -10,14 +10,14 @@ use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Reason;
 use sekali_order::{DecisionMode, SortKey, TiePlace};
 
-use crate::apply::decide::place;
+use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{Exclusion, MatchedEvent, prepare};
-use crate::apply::write::messages::planned;
+use crate::apply::write::messages::planned_messages;
 use crate::sources::app::{AppEvent, FORWARD};
 use crate::sources::outbox::Destination;
 use crate::sources::source::{ORIGIN_HEADER, Sources};
-use crate::store::{UnleasedEvent, read_attempts, read_placements};
+use crate::store::{UnleasedEvent, read_attempts, read_handler_positions};
 
 /// A stored event, ready to be sent.
 pub struct ResendableEvent {
@@ -65,7 +65,7 @@ fn is_for_latest_only(matched: &MatchedEvent, to: Option<&Destination>) -> bool 
 }
 
 /// A stored event that is to be sent again. As a transaction, it reads the sort keys that the event was sent with.
-pub struct Recall {
+pub struct PrepareResend {
     matched: MatchedEvent,
     sources: Sources,
     /// The id of the destination, or [`FORWARD`].
@@ -73,7 +73,7 @@ pub struct Recall {
     body: bytes::Bytes,
 }
 
-impl Recall {
+impl PrepareResend {
     /// Prepares an event for a destination. If `to` is `None`, it prepares the event for the forward of its source.
     pub fn new(
         past: UnleasedEvent,
@@ -91,7 +91,7 @@ impl Recall {
             })?;
 
         let is_routed = match to {
-            Some(to) => planned(&matched).any(|message| message.planned.to == to.id),
+            Some(to) => planned_messages(&matched).any(|message| message.planned.to == to.id),
             None => matched.payload.is_some(),
         };
         if matches!(matched.excluded, Some(Exclusion::Contradiction(_))) {
@@ -122,7 +122,7 @@ impl Recall {
     ///
     /// Example: `b` follows `a` in a tie, and the application has stored the first key of `b`. With a new key, `a` would pass `b`.
     async fn place(&self, conn: &mut Conn<'_>, loader: &mut SnapshotLoader<'_>) -> Result<SortKey> {
-        let (_, placement) = place(
+        let (_, placement) = compare_for_sending(
             conn,
             loader,
             &self.matched,
@@ -148,7 +148,7 @@ impl Recall {
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
     ) -> Result<Option<String>> {
-        let Some(followed) = self.matched.followed_by(&self.to) else {
+        let Some(followed) = self.matched.handler_state_for(&self.to) else {
             return Ok(None);
         };
         let entry = loader.peek(conn, followed.entry()).await?;
@@ -158,20 +158,20 @@ impl Recall {
     }
 }
 
-impl Transaction for Recall {
+impl Transaction for PrepareResend {
     type Output = ResendableEvent;
     const STEP: &'static str = "read how an event was sent";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<ResendableEvent> {
         let seq = self.matched.event.seq;
-        let sent = read_placements(conn, seq, &self.to).await?;
+        let sent = read_handler_positions(conn, seq, &self.to).await?;
 
         // Forced replays are collected from both attempts and messages. A forward has no messages, and the two are pruned at
         // different times.
         let attempts = read_attempts(conn, seq).await?;
         let forced = attempts.iter().filter(|attempt| attempt.is_forced_replay());
         let mut forced_at: Vec<i64> = forced
-            .map(|attempt| attempt.started_at)
+            .map(|attempt| attempt.started_at_ms)
             .chain(sent.iter().filter_map(|placed| placed.replayed_at))
             .collect();
         forced_at.sort_unstable();

@@ -311,11 +311,11 @@ fn leases_of<'w>(batch: impl IntoIterator<Item = &'w WaitingRequest>) -> Leases 
         leases.token.clone_from(&leased.lease.token);
         leases.scheduled.push(leased.seq);
         let delivery = WaitingDelivery {
-            received_at: leased.received_at,
+            received_at_ms: leased.received_at,
             is_caller_waiting: waiting.is_caller_waiting.clone(),
             was_taken_over: leased.lease.was_taken_over,
         };
-        leases.answers.insert(leased.seq, delivery);
+        leases.waiting_deliveries.insert(leased.seq, delivery);
     }
     leases
 }

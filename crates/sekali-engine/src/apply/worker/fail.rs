@@ -20,7 +20,7 @@ use sekali_model::error::Failure;
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason, Status};
-use sekali_model::retry::{Retry, pause_of_wait};
+use sekali_model::retry::{Retry, pause_before_next_check};
 
 use super::{Worker, settled};
 use crate::apply::decide::settlement::delivery_answer;
@@ -118,7 +118,7 @@ impl Worker {
             took,
         } in all
         {
-            let waits_since_ms = waits.get(&event.seq).map(|wait| wait.since);
+            let waits_since_ms = waits.get(&event.seq).map(|wait| wait.since_ms);
             let next = self.next_state(event, failure, waits_since_ms);
             let record = self.failure_record(event, leases, &failure.message, took, next);
             records.push((event, FailedAttempt { row_keys, ..record }, took));
@@ -202,11 +202,11 @@ impl Worker {
             next_attempt_in: None,
             refunds_attempt: false,
         };
-        self.leave(event, leases, problem, next).await;
+        self.record_next_state(event, leases, problem, next).await;
     }
 
     /// Stores the next state of an event that has run nothing, and ends its lease.
-    pub(in crate::apply) async fn leave(
+    pub(in crate::apply) async fn record_next_state(
         &self,
         event: &ClaimedEvent,
         leases: &Mutex<Leases>,
@@ -226,7 +226,7 @@ impl Worker {
 
         for record @ (event, ..) in records {
             // A lease is lost for a whole chunk, so this event may have gone with an earlier one.
-            let is_leased = lock_leases(leases).holding([event.seq].into_iter()) > 0;
+            let is_leased = lock_leases(leases).leased_prefix_len([event.seq].into_iter()) > 0;
             if !is_leased {
                 continue;
             }
@@ -257,7 +257,7 @@ impl Worker {
                 .iter()
                 .map(|(_, failed, _)| failed.clone())
                 .collect(),
-            left: lock_leases(leases).remainders_after(|seq| done.contains(&seq)),
+            remainders: lock_leases(leases).remainders_after(|seq| done.contains(&seq)),
             lease_ms: self.claims.lease_ms(),
         };
         self.claims.store.write(transaction).await?;
@@ -268,8 +268,8 @@ impl Worker {
 
         // A synchronous request may be waiting for the result.
         for (event, failed, took) in records {
-            let StatusUpdate { status, reason, .. } = failed.settlement;
-            lock_leases(leases).note(event.seq, || Answered {
+            let StatusUpdate { status, reason, .. } = failed.update;
+            lock_leases(leases).record_answer(event.seq, || Answered {
                 status,
                 reason,
                 answer: None,
@@ -277,7 +277,7 @@ impl Worker {
             self.claims.observer.settled(Settled {
                 status,
                 reason,
-                message: failed.settlement.message.as_deref(),
+                message: failed.update.message.as_deref(),
                 seconds: took.as_secs_f64(),
                 ..settled(event)
             });
@@ -312,7 +312,8 @@ impl Worker {
                 Duration::from_secs(u64::try_from((now_ms - since_ms) / 1000).unwrap_or(0));
 
             // While any event is held, no wait runs out, because the held event may be the one that creates the row.
-            let is_any_held = self.fits.is_any_held() || self.fits.rows.is_any_held();
+            let is_any_held =
+                self.schema_checks.is_any_held() || self.schema_checks.rows.is_any_held();
             let limit = if is_any_held {
                 Duration::MAX
             } else {
@@ -356,7 +357,7 @@ impl Worker {
             Some(Attempt {
                 seq: event.seq,
                 attempt: event.attempt,
-                started_at: now_ms.saturating_sub(to_ms(took)),
+                started_at_ms: now_ms.saturating_sub(to_ms(took)),
                 duration_us: i64::try_from(took.as_micros()).unwrap_or(i64::MAX),
                 status,
                 reason: Some(reason),
@@ -373,18 +374,18 @@ impl Worker {
             detail,
             was_tried: event.waited_for.is_some(),
             message: Some(message),
-            next_attempt_at: None,
+            next_attempt_at_ms: None,
             attempts: event.attempt - i64::from(refunds_attempt),
         };
 
         // If a synchronous delivery waits for the event, its answer is recorded too.
-        let waiting_delivery = source.zip(lock_leases(leases).waited_for(event.seq));
+        let waiting_delivery = source.zip(lock_leases(leases).waiting_delivery_at_ms(event.seq));
         let answer = waiting_delivery
             .map(|(source, received_at_ms)| delivery_answer(source, &update, received_at_ms));
 
         FailedAttempt {
             answer,
-            settlement: update,
+            update,
             next_attempt_in_ms: next_attempt_in.map(to_ms),
             attempt,
             row_keys: Vec::new(),
@@ -408,7 +409,7 @@ fn is_store_unresponsive(error: &Error) -> bool {
 
 /// Reschedules an event that needs a missing row. Once it has `waited` for `limit`, it becomes a dead letter.
 fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
-    if let Some(pause) = pause_of_wait(waited, limit) {
+    if let Some(pause) = pause_before_next_check(waited, limit) {
         NextState {
             status: Status::Received,
             reason: Reason::WaitingForRow,

@@ -25,7 +25,7 @@ const SLOW_AFTER: Duration = Duration::from_millis(250);
 /// Ties a claim to the worker that runs it.
 pub(crate) struct WorkerTurn {
     /// The slots that the claim takes of its sources' concurrency.
-    pub(crate) holding: SlotGuard,
+    pub(crate) slots: SlotGuard,
     /// Notified to make the worker move the claim to a background task.
     pub(crate) is_slow: Arc<Notify>,
 }
@@ -120,7 +120,7 @@ impl<'w> RunningFilters<'w> {
                     for source in &self.sources {
                         self.scheduler.back_off(source, Duration::ZERO);
                     }
-                    turn.holding.keep(|source| self.sources.contains(source));
+                    turn.slots.keep_only(|source| self.sources.contains(source));
                     turn.is_slow.notify_one();
                 }
                 self.running.join_next().await

@@ -102,7 +102,7 @@ impl Worker {
                     let finished = committed.done.len() + committed.rolled_back.len();
                     let attempted = &batch[..finished];
                     self.record_cost(attempted, committed.took);
-                    self.fits.rows.note_applied(attempted);
+                    self.schema_checks.rows.note_applied(attempted);
                     for handed in committed.handed.drain(..) {
                         handed.reservation.hand_over(handed.chunk, handed.messages);
                     }
@@ -138,7 +138,10 @@ impl Worker {
                     schedule.advance(1, took);
                 }
                 RoundOutcome::Locked(lock) => {
-                    if let Err(error) = self.fits.after_lock(&self.claims.store, batch, &lock).await
+                    if let Err(error) = self
+                        .schema_checks
+                        .after_lock(&self.claims.store, batch, &lock)
+                        .await
                     {
                         return self.back_off(&[], leases, &error).await;
                     }
@@ -147,12 +150,12 @@ impl Worker {
                     // with a single event shows which event meets the lock.
                     let is_lock_known = batch
                         .iter()
-                        .any(|matched| self.fits.hold_before_try(matched).is_some());
+                        .any(|matched| self.schema_checks.hold_before_try(matched).is_some());
                     let remaining = &events[round.range.start..];
                     if !is_lock_known {
                         if let [matched] = batch {
                             self.claims.scheduler.record_failure(source_of(matched));
-                            let hold = self.fits.hold_after_lock_wait(matched, lock);
+                            let hold = self.schema_checks.hold_after_lock_wait(matched, lock);
                             self.hold(matched, leases, hold, took).await;
                             schedule.advance(1, took);
                         } else {
@@ -175,8 +178,9 @@ impl Worker {
     /// Holds those of the events that are still leased and would meet an obstacle that is known by now, such as a lock.
     async fn hold_obstructed(&self, events: &[MatchedEvent], leases: &Mutex<Leases>) {
         for matched in events {
-            let is_leased = lock_leases(leases).holding([matched.event.seq].into_iter()) > 0;
-            if is_leased && let Some(hold) = self.fits.hold_before_try(matched) {
+            let is_leased =
+                lock_leases(leases).leased_prefix_len([matched.event.seq].into_iter()) > 0;
+            if is_leased && let Some(hold) = self.schema_checks.hold_before_try(matched) {
                 self.hold(matched, leases, hold, Duration::ZERO).await;
             }
         }
@@ -193,7 +197,7 @@ impl Worker {
     ) -> Result<Result<BatchResult, ForeignLock>, Error> {
         let store = &self.claims.store;
         loop {
-            let changes_before = self.fits.tables.changes();
+            let changes_before = self.schema_checks.tables.changes();
             let transaction = self.transaction(events, round, lock_leases(leases).clone());
             let error = match store.write_unless_locked(transaction).await {
                 Ok(Ok(Some(committed))) => return Ok(Ok(committed)),
@@ -204,16 +208,16 @@ impl Worker {
             };
 
             // The cached column types may be to blame. On SQLite they are not, since each transaction begins by refreshing them.
-            let tables = self.fits.tables_of(&events[round.range.clone()]);
+            let tables = self.schema_checks.tables_of(&events[round.range.clone()]);
             if store.is_alone() || tables.is_empty() || !is_caused_by_statement(&error) {
                 return Err(error);
             }
             let refresh = RefreshTables {
-                schema_checks: self.fits.clone(),
+                schema_checks: self.schema_checks.clone(),
                 tables: tables.into_iter().map(str::to_owned).collect(),
             };
             let refreshed = store.read(refresh).await;
-            if refreshed.is_err() || self.fits.tables.changes() == changes_before {
+            if refreshed.is_err() || self.schema_checks.tables.changes() == changes_before {
                 return Err(error);
             }
         }
@@ -274,7 +278,7 @@ impl Worker {
         {
             let matched = &events[*index];
             match self
-                .fits
+                .schema_checks
                 .after_failure(&self.claims.store, matched, failure.reason)
                 .await
             {
@@ -312,7 +316,7 @@ impl Worker {
 
         if let Err(error) = self
             .claims
-            .read(leases, |taken| ReadLeasedEvents { taken })
+            .read_leased(leases, |taken| ReadLeasedEvents { leases: taken })
             .await
         {
             self.claims
@@ -371,7 +375,7 @@ impl Worker {
             range: round.range.clone(),
             sources: self.sources.clone(),
             owners: self.owners.clone(),
-            schema_checks: self.fits.clone(),
+            schema_checks: self.schema_checks.clone(),
             indexes_row_keys: self.grants.row_keys,
             leases,
             options,
@@ -406,7 +410,7 @@ impl Worker {
         for outcome in &committed.done {
             let update = &outcome.update;
             let answer = committed.answers.iter().find(|(seq, _)| *seq == update.seq);
-            lock_leases(leases).note(update.seq, || Answered {
+            lock_leases(leases).record_answer(update.seq, || Answered {
                 status: update.status,
                 reason: update.reason,
                 answer: answer.map(|(_, answer)| answer.clone()),
@@ -471,7 +475,7 @@ impl Worker {
         if is_caused_by_statement(error) {
             for matched in batch {
                 let checked = self
-                    .fits
+                    .schema_checks
                     .after_failure(&self.claims.store, matched, Reason::EffectFailed)
                     .await;
                 if checked.is_err() {

@@ -71,8 +71,8 @@ impl<'e> JobSchedule<'e> {
             }
 
             // A batch ends before the first event that is no longer leased, because it was held or taken over. That event is skipped.
-            let leased_len =
-                lock_leases(leases).holding(remaining.iter().map(|matched| matched.event.seq));
+            let leased_len = lock_leases(leases)
+                .leased_prefix_len(remaining.iter().map(|matched| matched.event.seq));
             if leased_len == 0 {
                 self.next += 1;
                 continue;

@@ -92,7 +92,7 @@ impl Worker {
         let find = FindAwaited {
             sources: self.sources.clone(),
             owners: self.owners.clone(),
-            schema_checks: self.fits.clone(),
+            schema_checks: self.schema_checks.clone(),
             events: events.clone(),
             indexes: indexes.to_vec(),
             timeout: self.claims.limits.effect_timeout,
@@ -115,7 +115,7 @@ impl Worker {
         let postpones_crowd = waiting.len() >= CROWD && fastrand::u32(..TRY_ONE_IN) > 0;
         let now_ms = self.clock.now_ms();
         waiting.retain(|event| {
-            let waited_ms = u64::try_from(now_ms - event.wait.since).unwrap_or(0);
+            let waited_ms = u64::try_from(now_ms - event.wait.since_ms).unwrap_or(0);
             let has_time_left = Duration::from_millis(waited_ms) + LAST_TRIES < source.wait_for_row;
             (event.is_certain || postpones_crowd) && has_time_left
         });

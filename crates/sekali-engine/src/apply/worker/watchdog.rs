@@ -76,7 +76,7 @@ impl Watchdog {
     async fn check(&mut self) -> Result<()> {
         let store = &self.consumer.store;
         let error = self.consumer.take_store_error();
-        let has_pending_events = self.pending.take();
+        let has_pending_events = self.pending.take_pending();
         if !has_pending_events && error.is_none() && self.stalled.is_empty() {
             return Ok(());
         }
@@ -93,10 +93,10 @@ impl Watchdog {
         for mut due in store.read(ReadDue).await? {
             let since_ms = self
                 .oldest_since_ms
-                .get(&due.oldest)
+                .get(&due.oldest_seq)
                 .copied()
                 .unwrap_or(now_ms);
-            oldest_since_ms.insert(due.oldest, since_ms);
+            oldest_since_ms.insert(due.oldest_seq, since_ms);
 
             // If the source's oldest event is stuck, the workers' error is stored with that event, where operators can see it.
             let is_stuck = !due.is_held && now_ms - since_ms >= timings::STUCK_AFTER.ms();
@@ -108,7 +108,7 @@ impl Watchdog {
                 // If the inbox cannot be written either, only the log has the error.
                 let _ = store
                     .write(RecordStall {
-                        seq: due.oldest,
+                        seq: due.oldest_seq,
                         error: error.clone(),
                     })
                     .await;

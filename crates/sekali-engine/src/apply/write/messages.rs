@@ -23,7 +23,7 @@ use crate::store::{
 
 /// A message that is not yet in the outbox.
 pub(crate) struct PendingMessage<'e> {
-    pub(crate) prepared: &'e MatchedEvent,
+    pub(crate) matched: &'e MatchedEvent,
     pub(crate) effect: &'e Effect,
     pub(crate) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
@@ -35,7 +35,7 @@ pub(crate) struct PendingMessage<'e> {
 /// The messages of one transaction.
 #[derive(Default)]
 pub(crate) struct MessageBuffer<'e> {
-    /// The messages of the batch's events. Those for handlers get their position in [`Self::place`].
+    /// The messages of the batch's events. Those for handlers get their position in [`Self::assign_sort_keys`].
     pending: Vec<(PendingMessage<'e>, Option<HandlerPosition>)>,
     /// Stored events that are sent again with a higher sort key, each with its destination.
     raised: Vec<(Arc<MatchedEvent>, Arc<str>, HandlerPosition)>,
@@ -58,12 +58,12 @@ impl<'e> MessageBuffer<'e> {
     ///
     /// Example: two effects send an event to the application `shop`, and two to a Kafka destination. It gets three messages.
     pub(crate) fn push(&mut self, message: PendingMessage<'e>) {
-        let seq = message.prepared.event.seq;
+        let seq = message.matched.event.seq;
         let mut of_event = self
             .pending
             .iter()
             .rev()
-            .take_while(|(other, _)| other.prepared.event.seq == seq);
+            .take_while(|(other, _)| other.matched.event.seq == seq);
         let is_duplicate = message.effect.is_for_app()
             && of_event.any(|(other, _)| other.planned.to == message.planned.to);
         if !is_duplicate {
@@ -74,7 +74,7 @@ impl<'e> MessageBuffer<'e> {
     /// Gives the messages that were just added for an event their sort key, and adds messages for the earlier events that it raises.
     ///
     /// `replayed_to` is set for a replay that only delivers the event, and names its destination.
-    pub(crate) async fn place(
+    pub(crate) async fn assign_sort_keys(
         &mut self,
         conn: &mut Conn<'_>,
         matched: &'e MatchedEvent,
@@ -86,7 +86,7 @@ impl<'e> MessageBuffer<'e> {
             .pending
             .iter_mut()
             .rev()
-            .take_while(|(message, _)| message.prepared.event.seq == event.seq);
+            .take_while(|(message, _)| message.matched.event.seq == event.seq);
         let for_apps: Vec<_> = of_event
             .filter(|(message, _)| message.effect.is_for_app())
             .collect();
@@ -119,9 +119,11 @@ impl<'e> MessageBuffer<'e> {
                 continue;
             };
             let raised = Arc::new(raised);
-            for to in BTreeSet::from_iter(planned(&raised).map(|message| &message.planned.to)) {
+            for to in
+                BTreeSet::from_iter(planned_messages(&raised).map(|message| &message.planned.to))
+            {
                 // If the handlers follow states, `resend_latest` decides what they get again.
-                if raised.followed_by(to).is_some() {
+                if raised.handler_state_for(to).is_some() {
                     continue;
                 }
 
@@ -145,7 +147,7 @@ impl<'e> MessageBuffer<'e> {
     fn has_pending(&self, seq: i64, to: &str) -> bool {
         self.pending
             .iter()
-            .any(|(message, _)| message.prepared.event.seq == seq && *message.planned.to == *to)
+            .any(|(message, _)| message.matched.event.seq == seq && *message.planned.to == *to)
     }
 
     /// Adds a stored event to send again, unless it is already added for that destination with that sort key.
@@ -190,7 +192,7 @@ impl<'e> MessageBuffer<'e> {
             }
         };
 
-        if let Some(message) = planned(matched).find(|message| message.planned.to == to) {
+        if let Some(message) = planned_messages(matched).find(|message| message.planned.to == to) {
             let problem = format!(
                 "`latest` handlers should now get the payment attempt of {unsendable}, \
                  whose payload is no longer stored or sent; \
@@ -209,7 +211,7 @@ impl<'e> MessageBuffer<'e> {
             .iter()
             .map(|(message, placed)| message.row(placed.as_ref(), in_order));
         let raised = self.raised.iter().filter_map(|(matched, to, placed)| {
-            let message = planned(matched).find(|message| message.planned.to == *to)?;
+            let message = planned_messages(matched).find(|message| message.planned.to == *to)?;
             Some(message.row(Some(placed), in_order))
         });
         let lost = self
@@ -244,10 +246,10 @@ impl<'e> MessageBuffer<'e> {
 
             // `rows` starts with the rows of `pending`.
             let (pending, _) = self.pending.get(index)?;
-            let matched = pending.prepared;
+            let matched = pending.matched;
             if let Some(message) = written.leased(index, row, &matched.event, &matched.body) {
                 messages.push(LeasedMessage {
-                    occurred_at: matched.occurred_at(),
+                    occurred_at_ns: matched.occurred_at_ns(),
                     ..message
                 });
             }
@@ -259,7 +261,7 @@ impl<'e> MessageBuffer<'e> {
     pub(crate) fn problems(&self) -> Vec<String> {
         let describe = |(message, _): &(PendingMessage<'_>, _)| {
             let problem = message.planned.problem.as_ref()?;
-            let event_id = &message.prepared.event.position.event_id;
+            let event_id = &message.matched.event.position.event_id;
             Some(format!(
                 "{} of event {event_id}: {problem}",
                 message.effect.name()
@@ -275,10 +277,10 @@ impl<'e> MessageBuffer<'e> {
 }
 
 /// Lists the messages that an event's effects have planned.
-pub(crate) fn planned(matched: &MatchedEvent) -> impl Iterator<Item = PendingMessage<'_>> {
+pub(crate) fn planned_messages(matched: &MatchedEvent) -> impl Iterator<Item = PendingMessage<'_>> {
     matched.plans.iter().filter_map(move |(index, plan)| {
         Some(PendingMessage {
-            prepared: matched,
+            matched,
             effect: &matched.source.effects[*index],
             planned: plan.as_ref().ok()?.message()?,
             is_stale: false,
@@ -294,7 +296,7 @@ impl<'e> PendingMessage<'e> {
         placed: Option<&'e HandlerPosition>,
         in_order: &HashSet<Arc<str>>,
     ) -> NewMessage<'e> {
-        let event = &self.prepared.event;
+        let event = &self.matched.event;
         let planned = self.planned;
         let entity = if in_order.contains(&planned.to) {
             event.entity()
@@ -310,7 +312,7 @@ impl<'e> PendingMessage<'e> {
         let len = planned
             .body
             .as_ref()
-            .map_or(self.prepared.body.len(), Vec::len);
+            .map_or(self.matched.body.len(), Vec::len);
 
         NewMessage {
             id,
@@ -323,7 +325,7 @@ impl<'e> PendingMessage<'e> {
             bytes: i64::try_from(len).unwrap_or(i64::MAX),
             is_stale: self.is_stale,
             problem: planned.problem.as_deref(),
-            placed,
+            handler_position: placed,
         }
     }
 
@@ -335,15 +337,15 @@ impl<'e> PendingMessage<'e> {
     ///
     /// Example: two effects with one name send an event to one destination. Their messages hash the counts 0 and 1.
     fn derived_id(&self) -> String {
-        let event = &self.prepared.event;
+        let event = &self.matched.event;
         let name = self.effect.name();
         let to = &*self.planned.to;
 
         let earlier_namesakes = self
-            .prepared
+            .matched
             .plans
             .iter()
-            .map(|(index, _)| &self.prepared.source.effects[*index])
+            .map(|(index, _)| &self.matched.source.effects[*index])
             .take_while(|effect| !std::ptr::eq(*effect, self.effect))
             .filter(|effect| effect.name() == name && effect.destination() == Some(to))
             .count();
@@ -406,7 +408,7 @@ pub(crate) async fn forced_replay(
             .any(|attempt| attempt.status == Some(Status::Processed)),
     };
     if was_sent || is_pruned {
-        Ok(Some(attempts[forced].started_at))
+        Ok(Some(attempts[forced].started_at_ms))
     } else {
         Ok(None)
     }

@@ -90,7 +90,7 @@ pub(crate) async fn steps<'e, 's: 'e>(
     event: &'e EventWithValues<'e>,
     writes: Vec<(usize, order::PlannedWrite<'e>)>,
 ) -> Result<Result<Vec<(usize, WriteStep<'e>)>, Failure>> {
-    let matched = event.prepared;
+    let matched = event.matched;
     let mut steps = Vec::with_capacity(writes.len());
     for (index, write) in writes {
         let has_left_list = matches!(write, order::PlannedWrite::Leave(..));
@@ -158,7 +158,7 @@ fn unlocked_plan<'e, 's: 'e>(
     index: usize,
 ) -> Option<UnlockedPlan<'e>> {
     let values = loader.snapshot.facts.guarded.get(&index)?;
-    match &event.event.plans[index].action {
+    match &event.for_order.plans[index].action {
         PlanAction::Row(plan) if values.is_none() => Some(UnlockedPlan {
             plan,
             effect: event.row(index, 0)?.0,
@@ -180,7 +180,7 @@ fn row_values<'e, 's: 'e>(
     let (effect, own_cells) = event.row(index, decided.element)?;
     let mut row = UnconvertedWrite {
         write: &effect.write,
-        id: event.event.plans[index].row(decided.element).cloned(),
+        id: event.for_order.plans[index].row(decided.element).cloned(),
         cells: own_cells.into(),
         unresolved: Vec::new(),
     };

@@ -86,7 +86,7 @@ impl Pull {
                 id: id.clone(),
                 concurrency: None,
                 weight: 1,
-                least: 1,
+                min_claim_len: 1,
                 forward_cost: Duration::ZERO,
             };
             let claims = QueueConsumer {
@@ -181,7 +181,7 @@ impl Pull {
         });
         let mut rows = claims.store.read(read).await?;
         let is_for_destination = |message: &LeasedMessage| message.destination == destination;
-        let Some(message) = rows.held.pop().filter(is_for_destination) else {
+        let Some(message) = rows.leased.pop().filter(is_for_destination) else {
             // The lease has ended. That is no error if this attempt has been recorded with the same result.
             let read_status = ReadAttemptStatus {
                 seq: lease.seq,
@@ -217,7 +217,7 @@ impl Pull {
 
         let settle = SettleMessages {
             settled: settled.into_iter().collect(),
-            left: Vec::new(),
+            remainders: Vec::new(),
             lease_ms: 0,
         };
         let was_still_held = settle.save(&claims.store).await?;
@@ -243,7 +243,7 @@ impl Pull {
         claims.update_low_water_marks().await;
         loop {
             // The worker chooses the size of the claim, and not the scheduler.
-            let (mut shares, _slots) = claims.scheduler.next();
+            let (mut shares, _slots) = claims.scheduler.next_claim();
             for share in &mut shares {
                 share.max_len = max_len;
             }
@@ -252,7 +252,7 @@ impl Pull {
             if !leases.is_empty() {
                 return Ok(Some(leases));
             }
-            if !leases.is_more {
+            if !leases.has_more_work {
                 return Ok(None);
             }
         }
@@ -269,10 +269,10 @@ impl Pull {
         let state = self.state(destination)?;
         let leases = Mutex::new(leases);
         let new_query = |leases| self.relay.read_messages(leases);
-        let rows = claims.read(&leases, new_query).await?;
+        let rows = claims.read_leased(&leases, new_query).await?;
 
         // The worker gets only the first message of each chain. The others, and those that cannot be sent, get a status update.
-        let (chains, mut updates) = link_chains(rows.held, state.destination.blocks_on_dead);
+        let (chains, mut updates) = link_chains(rows.leased, state.destination.blocks_on_dead);
         let mut ready = Vec::new();
         for chain in chains {
             let (first, postponed) = split_first(chain);
@@ -348,7 +348,7 @@ async fn lease_to_worker(
     let leasing = LeaseToPuller {
         leases: ready.iter().map(to_lease).collect(),
         token: token.clone(),
-        left: remainders,
+        remainders,
         lease_ms: to_ms(lease_duration),
     };
     let written = match claims.store.write(leasing).await {
@@ -364,9 +364,9 @@ async fn lease_to_worker(
         .into_iter()
         .zip(written.fences)
         .map(|((message, outgoing), fence)| PulledMessage {
-            lease: format!("{}-{fence}-{}-{token}", message.seq, written.now),
+            lease: format!("{}-{fence}-{}-{token}", message.seq, written.now_ms),
             fence,
-            until: written.until,
+            until: written.until_ms,
             message: outgoing,
         });
     Ok(pulled.collect())

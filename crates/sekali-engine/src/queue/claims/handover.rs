@@ -256,11 +256,11 @@ impl Reservation {
         };
         leases
             .deadline
-            .holds(handover.began, handover.lease_duration);
+            .record_renewal(handover.began, handover.lease_duration);
         let open = Some(handover);
         let _ = worker.send(LeasedJob {
-            taken: leases,
-            holding: slot,
+            leases,
+            slots: slot,
             events: Some(HandedEvents { chunks, open }),
         });
     }

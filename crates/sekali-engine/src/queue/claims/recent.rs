@@ -124,24 +124,27 @@ impl QueueConsumer {
             }
         });
         for event in &mut cached {
-            event.waited_ms = unread.claimed_at.saturating_sub(event.received_at).max(0);
+            event.waited_ms = unread
+                .claimed_at_ms
+                .saturating_sub(event.received_at)
+                .max(0);
         }
         if unread.is_empty() {
             return Ok(cached.into());
         }
 
         let mut events = self
-            .read(leases, |_| ReadLeasedEvents {
-                taken: unread.clone(),
+            .read_leased(leases, |_| ReadLeasedEvents {
+                leases: unread.clone(),
             })
             .await?;
 
         // Merge both kinds back into the claim's order. Scheduled events are in no chunk, so they have no index and stay in front.
         if !cached.is_empty() {
-            events.held.extend(cached);
+            events.leased.extend(cached);
             let index_by_seq: HashMap<i64, usize> = claim_order.into_iter().zip(0..).collect();
             events
-                .held
+                .leased
                 .sort_by_cached_key(|event| index_by_seq.get(&event.seq));
         }
         Ok(events)

@@ -98,12 +98,14 @@ impl RelayReservation {
             chunks: vec![chunk],
             ..Leases::default()
         };
-        leases.deadline.holds(self.began, self.relay.limits.lease);
+        leases
+            .deadline
+            .record_renewal(self.began, self.relay.limits.lease);
 
         if let Some((permit, slot)) = self.channel_permit.take().zip(self.slot.take()) {
             let job = LeasedJob {
-                taken: leases,
-                holding: slot,
+                leases,
+                slots: slot,
                 events: None,
             };
             permit.send(HandedMessages { job, messages });

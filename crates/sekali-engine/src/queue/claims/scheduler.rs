@@ -36,8 +36,8 @@ impl FairScheduler {
     /// Returns the fair shares for the next claim.
     ///
     /// The worker holds a slot of each of these sources from now on, so concurrent claims cannot exceed a limit. It
-    /// releases the unused ones with [`SlotGuard::keep`].
-    pub(crate) fn next(&self) -> (Vec<FairShare>, SlotGuard) {
+    /// releases the unused ones with [`SlotGuard::keep_only`].
+    pub(crate) fn next_claim(&self) -> (Vec<FairShare>, SlotGuard) {
         let shares = self.lock().next_claim(Instant::now());
         let slots = self.guard(shares.iter().map(|share| share.source.clone()).collect());
         (shares, slots)
@@ -130,7 +130,7 @@ impl FairScheduler {
     }
 
     /// Sorts events so that the cheapest source comes first. Each source's events stay together and in order.
-    pub(crate) fn sort<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
+    pub(crate) fn sort_by_cost<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
         self.lock().sort_by_cost(events, source_of);
     }
 

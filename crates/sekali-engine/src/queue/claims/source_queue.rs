@@ -20,7 +20,7 @@ pub(crate) struct SourceQueue {
     /// The source's share of worker time, relative to other sources that have a backlog.
     pub(crate) weight: u32,
     /// The lower bound of the claim size, whatever the cost. It is the number of items that are processed concurrently.
-    pub(crate) least: usize,
+    pub(crate) min_claim_len: usize,
     /// The expected time for an event's forward, until one has been measured.
     pub(crate) forward_cost: Duration,
 }
@@ -34,7 +34,7 @@ pub(super) struct SourceState {
     pub(super) weight: f64,
     /// The number of slots, or `usize::MAX` if there is no limit.
     pub(super) concurrency: usize,
-    pub(super) least: usize,
+    pub(super) min_claim_len: usize,
     /// How many workers hold a slot.
     pub(super) workers: usize,
     /// Whether the last claim left due work in the queue.
@@ -64,7 +64,7 @@ impl SourceState {
             effects_cost: default_cost,
             forward_cost: queue.forward_cost.as_secs_f64(),
             weight: f64::from(queue.weight),
-            least: queue.least,
+            min_claim_len: queue.min_claim_len,
             concurrency: queue.concurrency.map_or(usize::MAX, |limit| {
                 usize::try_from(limit).unwrap_or(usize::MAX)
             }),
@@ -130,8 +130,8 @@ impl SourceState {
     /// Returns both low-water marks.
     pub(super) fn head(&self) -> QueueHead {
         QueueHead {
-            chunk: self.chunks.from,
-            due_at: self.scheduled.from,
+            chunk_id: self.chunks.from,
+            due_at_ms: self.scheduled.from,
         }
     }
 }

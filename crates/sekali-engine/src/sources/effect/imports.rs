@@ -198,7 +198,8 @@ fn is_of_one_event(field: EventField) -> bool {
 impl Effect {
     /// Returns whether the effect runs for an imported object.
     ///
-    /// Only an ordered row effect does. If its key names the event, the table is a log with a row for each event, and is not written.
+    /// Only an ordered row effect counts here.
+    /// [`Self::is_allowed`] decides about messages to an application's `latest` handlers. If its key names the event, the table is a log with a row for each event, and is not written.
     ///
     /// `event_id` has the paths of an event's id.
     #[doc(hidden)]

@@ -24,7 +24,7 @@ pub(crate) struct MappedFields<'a> {
     /// Whether the sender may send this body without it being JSON.
     pub(crate) may_be_opaque: bool,
     /// The fields that cannot be read, in the order in which they were tried.
-    pub(crate) faults: Vec<UnusableField>,
+    pub(crate) unusable_fields: Vec<UnusableField>,
 }
 
 /// The body, or a key of `map`.
@@ -49,7 +49,7 @@ pub(crate) struct UnusableField {
 }
 
 impl MappedKey {
-    pub(crate) fn fault(self, reason: Reason) -> UnusableField {
+    pub(crate) fn unusable_field(self, reason: Reason) -> UnusableField {
         UnusableField { key: self, reason }
     }
 }
@@ -123,7 +123,7 @@ impl Mapping {
             has_nul: false,
             may_be_opaque: false,
             is_untimed: rules.iter().any(|rule| rule.untimed),
-            faults,
+            unusable_fields: faults,
         }
     }
 
@@ -177,7 +177,7 @@ fn value_or_note<T>(
     faults: &mut Vec<UnusableField>,
 ) -> Option<T> {
     read.unwrap_or_else(|reason| {
-        faults.push(key.fault(reason));
+        faults.push(key.unusable_field(reason));
         None
     })
 }

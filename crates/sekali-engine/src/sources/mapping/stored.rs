@@ -100,7 +100,7 @@ impl Mapping {
         self.look(&headers::read(&event.headers), &body, |lookup| {
             PayloadFacts {
                 is_placed: event.position.is_placed(),
-                received_at: event.received_at,
+                received_at_ms: event.received_at,
                 remapped: self.read_stored(&event, &lookup),
                 has_body,
                 sequence: has_body.then(|| self.sequence_in(&lookup)).flatten(),

@@ -259,12 +259,12 @@ impl Source {
         matches!(self.fetch(), Some(FetchRules::Bare(bare)) if bare.unsigned)
             && request.body.len() <= MAX_BYTES
             && self.mapping.look(request.headers, request.body, |lookup| {
-                matches!(self.announced(&lookup), NoticeKind::Notice(..))
+                matches!(self.classify_delivery(&lookup), NoticeKind::Notice(..))
             })
     }
 
     /// Decides whether a delivery is a notice. The caller fills in its event id.
-    pub(crate) fn announced(&self, lookup: &FieldReader<'_>) -> NoticeKind {
+    pub(crate) fn classify_delivery(&self, lookup: &FieldReader<'_>) -> NoticeKind {
         let text = |places: &ValueSources| lookup.text(&places.0, MAX_KEY_BYTES).ok().flatten();
         let event_type = lookup
             .text(&self.mapping.event_type, MAX_KEY_BYTES)

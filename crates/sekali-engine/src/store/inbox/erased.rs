@@ -100,7 +100,7 @@ pub async fn erased_at(conn: &mut Conn<'_>, batch: &[Delivery]) -> Result<Vec<Op
     let Some(erasure_key) = ErasureKey::read(conn).await? else {
         return Ok(vec![None; batch.len()]);
     };
-    let latest = |marks: Vec<ErasureMark>| marks.iter().filter_map(|mark| mark.erased_at).max();
+    let latest = |marks: Vec<ErasureMark>| marks.iter().filter_map(|mark| mark.erased_at_ms).max();
     let marks_by_delivery = read_marks(conn, &erasure_key, batch).await?;
     Ok(marks_by_delivery.into_iter().map(latest).collect())
 }
@@ -132,7 +132,7 @@ async fn read_marks(
         .select_all(&MARKS, &rows, |mask_index, row| {
             let (delivery_index, _) = masks[mask_index];
             let mark = ErasureMark {
-                erased_at: row.get("erased_at")?,
+                erased_at_ms: row.get("erased_at")?,
                 version: row.get("version")?,
             };
             Ok((delivery_index, mark))

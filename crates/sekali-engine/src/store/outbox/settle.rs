@@ -41,7 +41,7 @@ pub(crate) struct SettledMessage {
     pub(crate) message: Option<String>,
     pub(crate) http_status: Option<u16>,
     /// When to try again, if the status is pending.
-    pub(crate) again: Option<NextAttempt>,
+    pub(crate) next_attempt: Option<NextAttempt>,
     /// The attempt number, or `None` if no attempt was made.
     pub(crate) attempt: Option<i64>,
     /// The number of attempts that count toward the retry limit.
@@ -59,7 +59,7 @@ impl SettledMessage {
         if self.status == Status::DeadLetter {
             return Some(NEVER_MS);
         }
-        Some(match self.again? {
+        Some(match self.next_attempt? {
             NextAttempt::In(delay_ms) => now_ms.saturating_add(delay_ms),
             NextAttempt::At(at_ms) => at_ms.min(now_ms.saturating_add(LONGEST_WAIT_MS)),
         })
@@ -227,7 +227,7 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
 pub(crate) struct SettleMessages {
     pub(crate) settled: Arc<[SettledMessage]>,
     /// The remainders of the messages' chunks. Their leases are extended by `lease_ms` from now.
-    pub(crate) left: Vec<ChunkRemainder>,
+    pub(crate) remainders: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
@@ -300,8 +300,9 @@ impl Transaction for SettleMessages {
         }
 
         let until_ms = now_ms.saturating_add(self.lease_ms);
-        let [shrink_chunks, delete_chunks] =
-            MESSAGES.chunks.shrink_or_delete(&self.left, Some(until_ms));
+        let [shrink_chunks, delete_chunks] = MESSAGES
+            .chunks
+            .shrink_or_delete(&self.remainders, Some(until_ms));
         let changes = [
             BulkWrite::update(&SAVE_STATE, rows.states),
             shrink_chunks,
@@ -311,7 +312,7 @@ impl Transaction for SettleMessages {
         ];
         let counts = conn.change_all(&changes).await.step(Self::STEP)?;
         let holds_all_messages = counts[0] == self.settled.len() as u64;
-        let holds_all_chunks = counts[1] + counts[2] == self.left.len() as u64;
+        let holds_all_chunks = counts[1] + counts[2] == self.remainders.len() as u64;
 
         // An erasure ends the message's lease. So there is no need to look for erasures if all leases held.
         if !holds_all_messages {
@@ -436,7 +437,7 @@ mod tests {
                 reason: Some(Reason::WaitingForMessage),
                 message: None,
                 http_status: None,
-                again: Some(NextAttempt::In(60_000)),
+                next_attempt: Some(NextAttempt::In(60_000)),
                 attempt: None,
                 attempts: 0,
                 duration_us: 0,
@@ -446,7 +447,7 @@ mod tests {
             store
                 .write(SettleMessages {
                     settled: [follower].into(),
-                    left: Vec::new(),
+                    remainders: Vec::new(),
                     lease_ms: 0,
                 })
                 .await

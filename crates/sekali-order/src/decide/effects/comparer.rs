@@ -65,7 +65,7 @@ impl<'a, 's> OriginComparer<'a, 's> {
         // than all of its events. An event that is not newer cannot overwrite that last event.
         let is_same_entity = origin.has_entity_of(other);
         if is_same_entity {
-            let other_precedes_reset = origin.epoch > other.epoch;
+            let other_precedes_reset = origin.epoch_ms > other.epoch_ms;
             if self.freshness == Freshness::Newer || other_precedes_reset {
                 return Ok(true);
             }
@@ -88,7 +88,7 @@ impl<'a, 's> OriginComparer<'a, 's> {
         } else {
             // The other entity's event is newer. It only loses if that entity has been reset since.
             let other_state = self.snapshot.entity(&other.entity)?;
-            origins_of(&other.entity, other_state)?.epoch > other.epoch
+            origins_of(&other.entity, other_state)?.epoch_ms > other.epoch_ms
         };
         self.cache.insert(other.clone(), overwrites);
         Ok(overwrites)

@@ -34,7 +34,7 @@ pub(super) enum LookupStatus<'a, 's> {
     /// This lookup's row is deleted, and its column cannot be null. The column keeps its value, and the others are written.
     ColumnKept(&'a Lookup<'s>),
     /// The write cannot run, because the row that it needs in this table is deleted.
-    InVain(&'s str),
+    NeedsDeletedRow(&'s str),
 }
 
 impl<'a, 's> EffectDecider<'a, 's> {
@@ -93,7 +93,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             .cloned()
             .collect();
         if !not_searched.is_empty() {
-            let missing = self.need(MissingTableFact::Found(not_searched));
+            let missing = self.missing_table_fact(MissingTableFact::Found(not_searched));
             return Err(NoDecision::from(missing).into());
         }
 
@@ -111,7 +111,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
     }
 
     /// Takes the lookups of deleted rows out of a write. Each such column gets null if it can, and otherwise keeps its value.
-    pub(super) fn drop_deleted(
+    pub(super) fn drop_deleted_lookups(
         &mut self,
         row: TargetRow<'a, 's>,
         draft: &mut DraftWrite<'a, 's>,
@@ -127,7 +127,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             let is_in_key = row.effect.key.columns.iter().any(|key| key == lookup.name);
             let event_deletes_row = row.id().is_some_and(|id| self.event_deletes(id));
             if is_in_key || event_deletes_row || !self.row_exists(row)? {
-                return Ok(LookupStatus::InVain(lookup.table));
+                return Ok(LookupStatus::NeedsDeletedRow(lookup.table));
             }
 
             draft.set(lookup.name, Replacement::Keep);
@@ -156,8 +156,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 }
 
                 // An earlier event deleted the parent, but the application may have created it again.
-                let missing = || self.need(MissingTableFact::ParentExists);
-                let exists = *known(&self.facts.parent_exists, &self.index, missing)?;
+                let missing = || self.missing_table_fact(MissingTableFact::ParentExists);
+                let exists = *known(&self.facts.parent_exists, &self.plan_index, missing)?;
                 if exists { Ok(None) } else { Ok(Some(table)) }
             }
             ParentReference::Unknown => Ok(None),
@@ -175,7 +175,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
 
         // Another worker may have created the row since the first search, so the table is searched once more.
-        let missing = || self.need(MissingTableFact::FoundLater(id.clone()));
+        let missing = || self.missing_table_fact(MissingTableFact::FoundLater(id.clone()));
         let is_found_now = *known(&self.facts.found_later, id, missing)?;
         Ok(!is_found_now)
     }
@@ -202,7 +202,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 let parent = self.order.peek(parent_id)?;
                 let was_ever_deleted =
                     parent.origins.wiped_by().is_some() || self.event_deletes(parent_id);
-                let missing = || self.need(MissingTableFact::Found(vec![parent_id.clone()]));
+                let missing =
+                    || self.missing_table_fact(MissingTableFact::Found(vec![parent_id.clone()]));
                 if was_ever_deleted || *known(&self.facts.found, parent_id, missing)? == Ok(false) {
                     return Ok(true);
                 }

@@ -62,8 +62,8 @@ impl<'a, 's> DraftWrite<'a, 's> {
     }
 
     /// Gives a column the value that a stored event has for it. If that value is looked up, the draft takes over the lookup.
-    pub(super) fn take(&mut self, column: &'s str, past_write: &'a PastWrite<'s>) {
-        self.set(column, Replacement::Past(past_write.place));
+    pub(super) fn take_from_past(&mut self, column: &'s str, past_write: &'a PastWrite<'s>) {
+        self.set(column, Replacement::Past(past_write.pointer));
 
         let past_lookups = &past_write.values.lookups;
         if let Some(lookup) = past_lookups.iter().find(|lookup| lookup.name == column) {

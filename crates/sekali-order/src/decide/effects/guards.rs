@@ -79,8 +79,8 @@ impl GuardedRow<'_, '_, '_> {
 impl<'a, 's> EffectDecider<'a, 's> {
     /// Returns the value that the present plan's row has in the column of the guard with this index.
     fn guarded_value(&self, index: usize) -> Result<Option<&'a str>> {
-        let need = || self.need(MissingTableFact::Guarded);
-        let row = known(&self.facts.guarded, &self.index, need)?;
+        let need = || self.missing_table_fact(MissingTableFact::Guarded);
+        let row = known(&self.facts.guarded, &self.plan_index, need)?;
         Ok(row.as_ref().and_then(|values| values[index].as_deref()))
     }
 
@@ -97,7 +97,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let allowed = &permission.allowed;
         let deletes_row = allowed.change == RowChange::Delete && allowed.decides_presence;
         if !deletes_row {
-            permission.kept =
+            permission.kept_columns =
                 self.columns_with_application_values(guards, &allowed.columns, decision)?;
         }
         Ok(permission)

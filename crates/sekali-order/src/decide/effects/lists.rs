@@ -186,7 +186,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
         // If the newest event is replayed, it finds itself as the newer list. It deletes unknown rows again, so that a user can turn
         // on `delete_unknown` later.
-        let is_newest = newer_list.is_none_or(|newer| newer.is(&self.order.own()));
+        let is_newest = newer_list.is_none_or(|newer| newer.is(&self.order.event_origin()));
         if is_newest {
             deleted_rows += self.delete_unknown_rows(&list.id, None)?;
         }
@@ -270,7 +270,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
     ///
     /// A row is spared if it has moved to another parent, or if its newest upsert is not older than this event.
     fn replace_list(&mut self, list_id: &ListId, kept_ids: &HashSet<&RowId>) -> Result<u64> {
-        let event_origin = self.order.own();
+        let event_origin = self.order.event_origin();
         self.replaced_lists.insert(list_id.clone());
         let list = self.order.list_mut(list_id)?;
         list.newest = Some(event_origin);
@@ -415,7 +415,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 let is_member = !self.list_is_newer_than_row(list, row)?;
                 self.order
                     .list_mut(list)?
-                    .place(&id.shape.columns, &id.values, is_member);
+                    .set_member(&id.shape.columns, &id.values, is_member);
                 if is_member { None } else { Some(list.clone()) }
             }
             None => self.list_that_deletes_unknown_row(id, row)?,
@@ -447,8 +447,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
     /// Adds the write that deletes a row which has left a list. If the row is itself a parent, its lists are emptied first.
     pub(super) fn delete_from_list(&mut self, list: &ListId, id: &RowId) -> Result<()> {
         self.empty_lists_under(id)?;
-        self.push(PlannedWrite::Leave(list.clone(), id.clone()));
-        self.touch(id, false);
+        self.push_write(PlannedWrite::Leave(list.clone(), id.clone()));
+        self.note_row_exists(id, false);
         Ok(())
     }
 
@@ -467,7 +467,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(false);
         };
         let order = self.plan().row_order();
-        let this_event = self.order.own();
+        let this_event = self.order.event_origin();
 
         // The newest list had the row itself.
         if list_event.is(row_event) {

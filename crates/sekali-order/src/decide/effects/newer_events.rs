@@ -41,8 +41,8 @@ impl<'a, 's> NewerEvents<'a, 's> {
         let is_applied_since_reset = |other: &&EventSummary| {
             other.status == Some(Status::Processed)
                 && origins
-                    .epoch
-                    .is_none_or(|reset_ms| other.received_at > reset_ms)
+                    .epoch_ms
+                    .is_none_or(|reset_ms| other.received_at_ms > reset_ms)
         };
 
         // The inbox does not show yet what the present transaction has applied, but the origins do. They lack the events' numbers.

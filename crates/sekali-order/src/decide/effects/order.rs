@@ -88,7 +88,7 @@ pub(super) struct WritePermission<'s> {
     /// The origins of the shared row that the event may not overwrite.
     newer_writers: Vec<Arc<Origin>>,
     /// The columns that keep the application's own values. They are recorded as written all the same.
-    pub(super) kept: Vec<&'s str>,
+    pub(super) kept_columns: Vec<&'s str>,
 }
 
 /// What the origins that are stored with an entity allow a write to do.
@@ -110,7 +110,7 @@ pub(super) enum VersionGuard {
 
 impl WritePermission<'_> {
     /// Returns this permission for a shared row, set up to be recorded with the entity too, as far as `entity_permission` allows.
-    pub(super) fn recorded_like(self, entity_permission: Self) -> Self {
+    pub(super) fn with_entity_permission(self, entity_permission: Self) -> Self {
         Self {
             by_entity: entity_permission.by_entity,
             ..self
@@ -219,21 +219,26 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Returns the state of the entity before the event.
-    pub(super) fn state(&self) -> Option<&'a EntityState> {
+    pub(super) fn entity_state(&self) -> Option<&'a EntityState> {
         self.entity.as_ref().map(|entity| entity.state_before)
     }
 
     /// Returns the entity with its state, which differs from the snapshot's if it was inherited from another preset revision.
     fn inherited_entity(&self) -> InheritedEntity<'a> {
-        self.event.key().zip(self.state())
+        self.event.key().zip(self.entity_state())
     }
 
     fn comparer(&mut self) -> &mut OriginComparer<'a, 's> {
-        let last = self.state().and_then(|state| state.position.as_ref());
+        let last = self
+            .entity_state()
+            .and_then(|state| state.position.as_ref());
         self.comparer.get_or_insert_with(|| {
             let event_origin = Origin {
                 position: PositionedEvent::of(self.event).position_after(last),
-                epoch: self.entity.as_ref().and_then(|entity| entity.origins.epoch),
+                epoch_ms: self
+                    .entity
+                    .as_ref()
+                    .and_then(|entity| entity.origins.epoch_ms),
                 ..self.event.origin()
             };
             let last_event_id = last.map(|last| last.event_id.as_str());
@@ -248,7 +253,7 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Returns the event as an origin.
-    pub(super) fn own(&mut self) -> Arc<Origin> {
+    pub(super) fn event_origin(&mut self) -> Arc<Origin> {
         self.comparer().event_origin.clone()
     }
 
@@ -286,7 +291,7 @@ impl<'a, 's> EventOrder<'a, 's> {
                     .allowed
                     .limit_to(&permission.allowed, &table.columns);
             }
-            permission = row_permission.recorded_like(permission);
+            permission = row_permission.with_entity_permission(permission);
         }
 
         // The stored origins may be from another configuration, so a late event is also checked against the newer events themselves.
@@ -308,7 +313,8 @@ impl<'a, 's> EventOrder<'a, 's> {
     /// That is so if the event has no entity, if another entity has written this entity's rows, or if the batch has locked the row
     /// as a shared one.
     fn is_shared(&self, id: &RowId) -> bool {
-        self.state().is_none_or(|state| state.is_shared) || self.snapshot.entries.row(id).is_some()
+        self.entity_state().is_none_or(|state| state.is_shared)
+            || self.snapshot.entries.row(id).is_some()
     }
 
     /// Returns the newer events of the entity, or `None` if the event is not late.
@@ -369,7 +375,7 @@ impl<'a, 's> EventOrder<'a, 's> {
             by_entity,
             shared: None,
             newer_writers: Vec::new(),
-            kept: Vec::new(),
+            kept_columns: Vec::new(),
         }
     }
 
@@ -415,7 +421,7 @@ impl<'a, 's> EventOrder<'a, 's> {
             by_entity: None,
             shared: Some((id.clone(), row)),
             newer_writers,
-            kept: Vec::new(),
+            kept_columns: Vec::new(),
         })
     }
 
@@ -471,7 +477,7 @@ impl<'a, 's> EventOrder<'a, 's> {
 
         let overwrites = |origin: &Arc<Origin>| !contains_origin(&permission.newer_writers, origin);
         row.origins
-            .record(&self.own(), overwrites, &permission.allowed);
+            .record(&self.event_origin(), overwrites, &permission.allowed);
         row.waiting.remove(&self.event.seq);
         self.has_written |= !permission.allowed.is_superseded();
         Ok(Some((id, row)))
@@ -549,7 +555,9 @@ impl<'a, 's> EventOrder<'a, 's> {
     /// Returns the version that the row should have before a write, which is that of the newest event that wrote it.
     pub(super) fn version_guard(&mut self, permission: &WritePermission<'s>) -> VersionGuard {
         // Example: the row has version 9, and the sender starts over. After the reset, the guard must not block version 1.
-        let is_first_since_reset = self.state().is_some_and(|state| state.reset_at.is_some());
+        let is_first_since_reset = self
+            .entity_state()
+            .is_some_and(|state| state.reset_at_ms.is_some());
         if is_first_since_reset {
             return VersionGuard::Off;
         }
@@ -557,9 +565,9 @@ impl<'a, 's> EventOrder<'a, 's> {
         let version = if let Some(row) = permission.shared_row()
             && let Some(newest) = &row.origins.newest
         {
-            let event_origin = self.own();
+            let event_origin = self.event_origin();
             let is_comparable =
-                event_origin.has_entity_of(newest) && event_origin.epoch == newest.epoch;
+                event_origin.has_entity_of(newest) && event_origin.epoch_ms == newest.epoch_ms;
             if !is_comparable {
                 return VersionGuard::Off;
             }
@@ -615,7 +623,7 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
         if self.row_freshness == Freshness::Newer {
             state.position = entity.origins.events().last().cloned();
-            state.reset_at = None;
+            state.reset_at_ms = None;
         }
         if let Some(is_deleted) = entity.is_deleted {
             state.is_deleted = is_deleted;

@@ -59,8 +59,9 @@ impl<'s> EffectDecider<'_, 's> {
         self.follow_renames(id, columns, &mut row)?;
 
         // An operator who resets an entity says that its earlier events no longer count.
-        let precedes_reset =
-            |other: &Origin| event.origin.has_entity_of(other) && other.epoch < event.origin.epoch;
+        let precedes_reset = |other: &Origin| {
+            event.origin.has_entity_of(other) && other.epoch_ms < event.origin.epoch_ms
+        };
         row.payments
             .0
             .retain(|update| !precedes_reset(&update.origin));
@@ -93,7 +94,7 @@ impl<'s> EffectDecider<'_, 's> {
                 continue;
             }
 
-            let follows = match states.follows(event, other, self.event.source.own_order) {
+            let follows = match states.follows(event, other, self.event.source.tie_breakers) {
                 Some(true) => true,
                 Some(false) => {
                     decision.precedes_by_state(&other.origin);
@@ -129,7 +130,7 @@ impl<'s> EffectDecider<'_, 's> {
         // The entity's other events count too, since a payment may have been overwritten or ignored as late.
         let entity_has_events = self
             .order
-            .state()
+            .entity_state()
             .is_some_and(|state| state.position.is_some());
         if entity_has_events {
             for event in self.facts.recent(&self.event.entity, None)? {
@@ -140,10 +141,10 @@ impl<'s> EffectDecider<'_, 's> {
         }
         seqs.remove(&self.event.seq);
 
-        let tie_breakers = self.event.source.own_order;
+        let tie_breakers = self.event.source.tie_breakers;
         let mut restored = Vec::new();
         for past in for_all(seqs, |seq| self.facts.past(seq))? {
-            if let Some(update) = past.and_then(|past| past.report(id)) {
+            if let Some(update) = past.and_then(|past| past.payment_update(id)) {
                 restored.push(update.origin.clone());
                 row.payments
                     .add(update, states, tie_breakers, Origin::is_newer);
@@ -162,7 +163,7 @@ impl<'s> EffectDecider<'_, 's> {
             let names_former_column = update.columns.iter().any(|name| !columns.contains(name));
             if names_former_column
                 && let Some(past) = self.facts.past_of(&update.origin.event())?
-                && let Some(today) = past.report(id)
+                && let Some(today) = past.payment_update(id)
             {
                 update.columns.clone_from(&today.columns);
                 has_renames = true;

@@ -89,8 +89,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Returns whether a row of the present plan is in the user's table.
     pub(super) fn row_exists(&self, row: TargetRow<'_, '_>) -> Result<bool> {
-        let missing = || self.need(MissingTableFact::Exists(row.element));
-        let exists = known(&self.facts.exists, &(self.index, row.element), missing)?;
+        let missing = || self.missing_table_fact(MissingTableFact::Exists(row.element));
+        let exists = known(&self.facts.exists, &(self.plan_index, row.element), missing)?;
         Ok(*exists)
     }
 
@@ -114,7 +114,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 continue;
             };
             if let Some(write) = past.write_of(id, column) {
-                draft.take(column, write);
+                draft.take_from_past(column, write);
                 refilled.push(RefilledColumn {
                     name: column,
                     has_value: write.change != RowChange::Delete,
@@ -143,8 +143,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         has_value: impl Fn(&str) -> bool,
         draft: &mut DraftWrite<'a, 's>,
     ) -> Result<()> {
-        let missing = || self.need(MissingTableFact::Required);
-        let required_columns = known(&self.facts.required, &self.index, missing)?;
+        let missing = || self.missing_table_fact(MissingTableFact::Required);
+        let required_columns = known(&self.facts.required, &self.plan_index, missing)?;
 
         for &column in required_columns {
             if has_value(column) {
@@ -170,7 +170,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             }
 
             if let Some((_, write)) = newest {
-                draft.take(column, write);
+                draft.take_from_past(column, write);
             }
         }
         Ok(())

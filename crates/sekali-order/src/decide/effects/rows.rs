@@ -130,11 +130,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
             if self.would_wait_for_ever(row, &permission, &draft, context)? {
                 draft.write.if_absent = Some(IfAbsent::SkipDeleted);
             }
-            for column in &permission.kept {
+            for column in &permission.kept_columns {
                 draft.set(column, Replacement::Keep);
             }
 
-            match self.drop_deleted(row, &mut draft)? {
+            match self.drop_deleted_lookups(row, &mut draft)? {
                 LookupStatus::Resolvable => write = Some(draft.write),
                 LookupStatus::ColumnKept(lookup) => {
                     decision.add_note(format!(
@@ -144,8 +144,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                     write = Some(draft.write);
                 }
                 // A delete that needs a deleted row has nothing to run. It is recorded below, and ends as superseded.
-                LookupStatus::InVain(_) if change == RowChange::Delete => {}
-                LookupStatus::InVain(table) => {
+                LookupStatus::NeedsDeletedRow(_) if change == RowChange::Delete => {}
+                LookupStatus::NeedsDeletedRow(table) => {
                     self.record_left_out_write(row, permission, context)?;
                     return Ok(RowOutcome::NeedsDeletedRow(table));
                 }
@@ -159,7 +159,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             permission.allowed.decides_presence || membership != ListMembership::Stays;
         if affects_presence && let Some(id) = row.id() {
             let is_in_list = matches!(membership, ListMembership::Stays | ListMembership::Returns);
-            self.touch(id, change != RowChange::Delete && is_in_list);
+            self.note_row_exists(id, change != RowChange::Delete && is_in_list);
         }
 
         Ok(self.add_write_unless_superseded(write, membership, &permission.allowed))
@@ -189,7 +189,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
         // A row that returns to a list is absent, so its write runs even if newer events gave all of its values.
         if membership == ListMembership::Returns {
-            self.push(PlannedWrite::Row(write));
+            self.push_write(PlannedWrite::Row(write));
             return RowOutcome::Written;
         }
 
@@ -204,7 +204,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         if is_upsert && !allowed.decides_presence {
             write.if_absent = Some(IfAbsent::Skip);
         }
-        self.push(PlannedWrite::Row(write));
+        self.push_write(PlannedWrite::Row(write));
         RowOutcome::Written
     }
 
@@ -250,7 +250,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             && !self.touched_rows.contains_key(id)
             && !self.row_exists(row)?
         {
-            self.touch(id, false);
+            self.note_row_exists(id, false);
         }
         Ok(())
     }

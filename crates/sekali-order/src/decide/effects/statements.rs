@@ -60,7 +60,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             self.record_named_row(permission, row_id)?;
         }
 
-        self.push(PlannedWrite::Statements(write));
+        self.push_write(PlannedWrite::Statements(write));
         Ok(())
     }
 
@@ -210,7 +210,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             && let Some(id) = id
         {
             let exists = permission.allowed.change != RowChange::Delete;
-            self.touch(id, exists);
+            self.note_row_exists(id, exists);
         }
 
         if let Some((shared_id, shared_row)) = self.order.record(&mut permission)? {

@@ -44,8 +44,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             "states needs the table webhook_origins; run this release's grants, then redrive",
         )?;
 
-        let event = planned.report(
-            self.order.own(),
+        let event = planned.payment_update(
+            self.order.event_origin(),
             self.event.is_timed(),
             &plan.values.columns,
         );
@@ -136,7 +136,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         };
 
         let by_row = self.order.permit_by_row(id, request, overwrites)?;
-        Ok(by_row.recorded_like(self.order.permit_by_entity(request)))
+        Ok(by_row.with_entity_permission(self.order.permit_by_entity(request)))
     }
 
     /// Adds the write that gives the row the values of the winning attempt. Returns `false` if the row has to stay as it is.
@@ -175,14 +175,14 @@ impl<'a, 's> EffectDecider<'a, 's> {
             };
             let past = self.facts.past_of(&origin.event())?;
             if let Some(write) = past.and_then(|past| past.write_of(id, change.column)) {
-                draft.take(change.column, write);
+                draft.take_from_past(change.column, write);
             } else if origin.is(winner) {
                 self.give_up_on_winner(winner_id, decision)?;
                 return Ok(false);
             }
         }
 
-        if let LookupStatus::InVain(table) = self.drop_deleted(row, &mut draft)? {
+        if let LookupStatus::NeedsDeletedRow(table) = self.drop_deleted_lookups(row, &mut draft)? {
             decision.lacks_deleted_row(table);
             return Ok(false);
         }
@@ -195,9 +195,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
             draft.set(column, Replacement::Keep);
         }
 
-        self.push(PlannedWrite::Row(draft.write));
+        self.push_write(PlannedWrite::Row(draft.write));
         if row.effect.change == RowChange::Upsert {
-            self.touch(id, true);
+            self.note_row_exists(id, true);
         }
         Ok(true)
     }

@@ -47,7 +47,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             None => None,
         };
         if decision.runs() {
-            self.push(PlannedWrite::Transition(statements));
+            self.push_write(PlannedWrite::Transition(statements));
         }
         Ok(())
     }
@@ -64,7 +64,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 continue;
             }
 
-            self.index = index;
+            self.plan_index = index;
             self.check_transition(transition, decision)?;
             match decision.new_state() {
                 Some(state) => self.record_transition(transition, state)?,
@@ -88,7 +88,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             self.state_in_row(plan)?
         } else {
             self.order
-                .state()
+                .entity_state()
                 .and_then(|entity| entity.machine_state.as_deref())
                 .unwrap_or(plan.machine.initial())
         };
@@ -111,8 +111,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Returns the state in the transition's row. If the row is absent, the event waits for it, and then becomes a dead letter.
     fn state_in_row(&self, plan: &TransitionPlan<'s>) -> Result<&'a str> {
-        let missing = || self.need(MissingTableFact::State);
-        match known(&self.facts.states, &self.index, missing)? {
+        let missing = || self.missing_table_fact(MissingTableFact::State);
+        match known(&self.facts.states, &self.plan_index, missing)? {
             Ok(Some(state)) => Ok(state),
             Ok(None) => {
                 if let Some(until_ms) = self.wait_until_ms(plan)? {

@@ -31,7 +31,7 @@ impl EffectDecider<'_, '_> {
 
         let missing = || {
             let parent = deleted_parent.cloned();
-            self.need(MissingTableFact::Children(list.clone(), parent))
+            self.missing_table_fact(MissingTableFact::Children(list.clone(), parent))
         };
         let rows_in_table = known(&self.facts.children, list, missing)?;
         let handled_rows = self.rows_handled_by_event(&list.table);

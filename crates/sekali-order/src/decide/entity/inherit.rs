@@ -49,7 +49,7 @@ pub(super) fn inherit(
 ) -> Result<()> {
     // An entity that was reset has no position either, but must not get its old one back. Of several former entities, the one
     // with the newest position is inherited.
-    let is_new_entity = state.position.is_none() && state.reset_at.is_none();
+    let is_new_entity = state.position.is_none() && state.reset_at_ms.is_none();
     if is_new_entity {
         for former_key in &event.remapped.former_entities {
             if let Some(inherited) = state_to_inherit(former_key, event, snapshot)?

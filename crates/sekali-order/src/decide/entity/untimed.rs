@@ -43,7 +43,7 @@ pub(super) fn correct_freshness(
     };
 
     // An event that is dated after the deletion's arrival is taken to have happened after the deletion, and needs no correction.
-    if occurred_at_ns / NS_PER_MS > deletion.received_at {
+    if occurred_at_ns / NS_PER_MS > deletion.received_at_ms {
         return Ok(by_position);
     }
 
@@ -92,7 +92,7 @@ fn arrival_of_untimed_deletion(
 
     Ok(Some(AdmissionTime {
         seq,
-        received_at: payload.received_at,
+        received_at_ms: payload.received_at_ms,
     }))
 }
 

@@ -23,7 +23,7 @@ impl BuildTransaction<'_> {
         folded: &RebuiltRow<'_>,
     ) -> Result<bool> {
         let schema = self.loader.snapshot.schema;
-        if let Some(list) = schema.list_of(&id.shape.table, &folded.child) {
+        if let Some(list) = schema.list_of(&id.shape.table, &folded.list_position) {
             return self.has_newer_list(conn, &list, folded).await;
         }
 
@@ -33,7 +33,7 @@ impl BuildTransaction<'_> {
         }
 
         let table = &schema.tables[&id.shape.table];
-        for list in table.clearing_lists(&folded.child.parents) {
+        for list in table.clearing_lists(&folded.list_position.parents) {
             if self.has_newer_list(conn, &list, folded).await? {
                 let stored_list = self.loader.peek_list(conn, &list).await?.cloned();
                 return Ok(self

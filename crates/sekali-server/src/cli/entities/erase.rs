@@ -11,7 +11,7 @@ use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::erasure;
 use sekali_repair::erasure::{
-    ErasurePlan, ErasureResult, ErasureSelection, FindEntities, HasTenants, MatchMode, TextHolder,
+    ErasurePlan, ErasureResult, ErasureSelection, FindEntities, HasTenants, MatchMode, TextMatches,
 };
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
@@ -80,7 +80,7 @@ impl EraseEntityArgs {
         // Select what to erase. Events with damaged bodies cannot be searched, so they are reported unless the plan includes them.
         let found = match &self.matching {
             Some(text) => search(&config, &store, text).await?,
-            None => TextHolder::default(),
+            None => TextMatches::default(),
         };
         let customer = self.customer(&store).await?;
         let sources = match &customer {
@@ -236,7 +236,7 @@ impl EraseEntityArgs {
         Ok(())
     }
 
-    async fn select(&self, store: &Store, found: &TextHolder) -> anyhow::Result<ErasureSelection> {
+    async fn select(&self, store: &Store, found: &TextMatches) -> anyhow::Result<ErasureSelection> {
         let source = self.source.clone().unwrap_or_default();
         if let Some(text) = &self.matching {
             let matching = if self.partial {

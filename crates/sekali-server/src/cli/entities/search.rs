@@ -10,7 +10,7 @@ use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::erasure;
-use sekali_repair::erasure::{ErasurePlan, FoundEntity, SearchHits, TextHolder};
+use sekali_repair::erasure::{ErasurePlan, FoundEntity, SearchHits, TextMatches};
 use sekali_status::customers::customers_of;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -72,7 +72,7 @@ impl SearchArgs {
         Ok(DONE)
     }
 
-    fn print(&self, found: &TextHolder) {
+    fn print(&self, found: &TextMatches) {
         let matches = matches(found);
         if matches.is_empty() {
             output::line("no event, entity or kept request holds this text");
@@ -151,7 +151,7 @@ enum Holder<'f> {
     KeptRequest(i64),
 }
 
-pub(super) fn matches(found: &TextHolder) -> Vec<SearchMatch<'_>> {
+pub(super) fn matches(found: &TextMatches) -> Vec<SearchMatch<'_>> {
     let entities = found
         .entities
         .iter()
@@ -214,7 +214,7 @@ pub(super) fn print_matches(title: &str, matches: &[SearchMatch<'_>]) {
     }
 }
 
-fn found_json(found: &TextHolder, customers: &[CustomerEvents]) -> Value {
+fn found_json(found: &TextMatches, customers: &[CustomerEvents]) -> Value {
     let entities = found.entities.iter().map(|(key, entity)| {
         let mut json = entity_json(key);
         json["events"] = json!(entity.events);
@@ -234,7 +234,7 @@ pub(super) async fn search(
     config: &Config,
     store: &Store,
     text: &str,
-) -> anyhow::Result<TextHolder> {
+) -> anyhow::Result<TextMatches> {
     // The audit entry does not name the text, which is the very data that is to be erased.
     audit::actor()
         .record(store, "entities.search", "all sources")

@@ -7,7 +7,7 @@ use sekali_engine::sources::app::missed_in;
 use sekali_model::reason::Detail;
 use sekali_model::text::{or_dash, shell_word, time, time_ns};
 use sekali_status::display::format::{columns_note, decision_text, signature};
-use sekali_status::display::redact::redact_story;
+use sekali_status::display::redact::redact_history;
 use sekali_status::reports::EventHistory;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -31,7 +31,7 @@ impl ShowEventArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let (store, mut history) = self.event.find().await?;
         let config = self.event.config.load()?;
-        redact_story(&mut history, &store, config.private()).await?;
+        redact_history(&mut history, &store, config.private()).await?;
 
         let redact = config.redactor();
         let body = if self.body {

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use super::{Ran, beside};
-use crate::support::{ORDERS, Server, Shop, TestStore, assert_has, hook, on_each_store};
+use super::Ran;
+use crate::support::{ORDERS, Shop, TestStore, assert_has, hook, on_each_store};
 
 on_each_store! {
     columns_fills_only_those_and_every_rebuild_says_what_it_changed;

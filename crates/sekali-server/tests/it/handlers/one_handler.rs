@@ -12,7 +12,7 @@ use super::operations::{SOURCE, event};
 use super::order::{STRIPE, send_as_stripe, tied_stories};
 use super::post;
 use crate::support::{
-    Connection, Group, Language, ORDERS_SECRET, Server, Shop, TestStore, assert_has, eventually,
+    Connection, Group, Language, ORDERS_SECRET, Shop, TestStore, assert_has, eventually,
     on_each_store,
 };
 

@@ -188,10 +188,10 @@ async fn in_entities(
                 let admission = find_admission(conn, &key, &position.event_id)
                     .await?
                     .unwrap_or_default();
-                let origin = Origin::new(&key, position, admission.seq, admission.received_at);
+                let origin = Origin::new(&key, position, admission.seq, admission.received_at_ms);
                 candidates.push(RenameCandidate {
                     origin: Arc::new(Origin {
-                        epoch: origins.epoch,
+                        epoch_ms: origins.epoch_ms,
                         ..origin
                     }),
                     table: current.is_some().then(|| table_identity(name)),

@@ -257,7 +257,7 @@ impl RenameProbe {
                 .effects
                 .iter()
                 .find(|effect| effect.name() == write.effect);
-            if let ChangedRows::Row(id) = &write.reach
+            if let ChangedRows::Row(id) = &write.changed_rows
                 && let Some(effect) = effect.filter(|effect| effect.statements().is_some())
                 && let Some(key) = effect.key().filter(|key| key.shape == id.shape)
             {
@@ -277,7 +277,7 @@ impl RenameProbe {
     /// Lists the parts of a row's order that do not know a write.
     fn missing(&self, row: &SharedRow, id: &RowId, write: &ComputedWrite) -> Vec<OrderPart> {
         let given = write.effect.given(Some(&write.cells));
-        if let Some(report) = &write.report {
+        if let Some(report) = &write.payment_update {
             // The row may show another payment attempt, so only its payment history says whether it knows this one.
             if row.payments.of_attempt(&report.attempt).next().is_none() {
                 return vec![rows(id)];
@@ -331,7 +331,7 @@ impl RenameProbe {
 
         // Only the payloads can break a tie, so equal times prove nothing. And if an effect has `order = "none"`, the later arrival
         // wins, so an older event may rightly be the origin.
-        origin.time > stored.time
+        origin.time_ns > stored.time_ns
             && origin.is_newer(stored)
             && (!may_go_by_arrival || origin.seq > stored.seq)
     }

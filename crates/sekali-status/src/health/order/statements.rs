@@ -65,7 +65,7 @@ impl Transaction for FindUnordered {
                     && let Some(event) =
                         TableEvent::read(conn, &mut loader, &self.source, *seq, table).await?
                     && let Some(write) = event.opaque.iter().find(|write| write.effect == name)
-                    && let ChangedRows::Row(id) = &write.reach
+                    && let ChangedRows::Row(id) = &write.changed_rows
                     && loader.find_owner(conn, id).await?.as_ref() != Some(&event.origin.entity)
                     && loader.peek(conn, id).await?.origins.newest.is_none()
                 {

@@ -23,7 +23,7 @@ pub(in crate::admit::identify) fn map_event_or_notice(
     arrival: Arrival<'_>,
     raw: EventBytes<'_>,
 ) -> Result<NewEvent, Refusal> {
-    match source.announced(&reader) {
+    match source.classify_delivery(&reader) {
         NoticeKind::Event => map_event(source, reader, arrival, raw),
         NoticeKind::Malformed => Err(Refusal::of(Reason::EntityMissing)),
         // The provider sends each change both as a thin and as a full event. Running both would apply the change twice.

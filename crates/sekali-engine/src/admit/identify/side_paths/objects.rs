@@ -36,9 +36,9 @@ pub struct ObjectEvent {
     /// The event's tenant, unless the body names one.
     pub tenant: String,
     /// When the object was in this state, in nanoseconds UTC.
-    pub read_at: i64,
+    pub read_at_ns: i64,
     /// When the object was created, in nanoseconds UTC.
-    pub created_at: Option<i64>,
+    pub created_at_ns: Option<i64>,
 }
 
 impl ObjectEvent {
@@ -54,7 +54,7 @@ impl ObjectEvent {
         let arrival = Arrival {
             headers,
             url: None,
-            now_ms: now_ms.max(self.read_at / 1_000_000),
+            now_ms: now_ms.max(self.read_at_ns / 1_000_000),
         };
         let raw = EventBytes {
             object: Some(self),
@@ -99,7 +99,7 @@ impl ObjectEvent {
         let separator = if headers == "{}" { "" } else { "," };
         headers.insert_str(1, &format!(r#""{ORIGIN_HEADER}":"{how}"{separator}"#));
         if self.purpose == ObjectPurpose::Import
-            && let Some(created_at_ns) = self.created_at
+            && let Some(created_at_ns) = self.created_at_ns
         {
             headers.insert_str(1, &format!(r#""{CREATED_HEADER}":"{created_at_ns}","#));
         }
@@ -118,7 +118,7 @@ impl ObjectEvent {
         // ordered by, or if the API's answer is the very event that a webhook would have been.
         let has_own_position = fields.version.is_some() || source.objects.own_events.is_some();
         if !has_own_position || fields.occurred_at.is_none() {
-            fields.occurred_at = Some(self.read_at);
+            fields.occurred_at = Some(self.read_at_ns);
         }
     }
 }

@@ -11,7 +11,7 @@ use sekali_model::reason::Status;
 use sekali_order::{DecisionMode, EventSummary};
 
 use super::groups::{ForwardOrder, RaisedEvent};
-use crate::apply::decide::place;
+use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{MatchedEvent, prepare_stored};
 use crate::apply::worker::Worker;
@@ -159,7 +159,7 @@ async fn order_event(
     loader: &mut SnapshotLoader<'_>,
     matched: &MatchedEvent,
 ) -> Result<ForwardOrder> {
-    let (comparison, placement) = place(
+    let (comparison, placement) = compare_for_sending(
         conn,
         loader,
         matched,
@@ -211,7 +211,7 @@ async fn raise_forwarded_earlier(
     };
 
     let (comparison, placement) =
-        place(conn, loader, &matched, DecisionMode::Forward, true, None).await?;
+        compare_for_sending(conn, loader, &matched, DecisionMode::Forward, true, None).await?;
     let Some(placement) = placement else {
         return Ok(None);
     };

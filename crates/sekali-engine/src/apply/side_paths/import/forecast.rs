@@ -22,7 +22,7 @@ pub(super) async fn judge(
     groups.retain(|group| group.iter().any(|slot| slot.row.state != RowState::Equal));
     let mut loader = SnapshotLoader::new(sources, &OwnerCache::default(), 0);
     loader.is_read_only = true;
-    let ordered = Vec::from_iter(groups.iter().map(|group| &events[group[0].event].event));
+    let ordered = Vec::from_iter(groups.iter().map(|group| &events[group[0].event].for_order));
     loader.lock_batch(conn, &ordered).await?;
     for group in groups {
         let planned = &events[group[0].event];
@@ -34,7 +34,7 @@ pub(super) async fn judge(
                 conn,
                 planned,
                 Facts::default(),
-                planned.event.received_at_ms,
+                planned.for_order.received_at_ms,
                 lacks_row,
             )
             .await?;
@@ -47,7 +47,7 @@ pub(super) async fn judge(
             let is_new = snapshot.entries.row(&slot.row.id).is_none()
                 && snapshot
                     .entities
-                    .get(&planned.event.entity)
+                    .get(&planned.for_order.entity)
                     .is_some_and(|state| state.position.is_none());
             let needs_origins = match slot.row.state {
                 RowState::Missing => !is_new,
@@ -74,7 +74,7 @@ pub(super) async fn judge(
 impl Slot<'_> {
     /// A payment attempt that the row does not show may be the one that it has to show next.
     fn compare_attempt(&mut self, planned: &EventWithValues<'_>, known: &SharedRow) {
-        if let PlanAction::Row(plan) = &planned.event.plans[self.plan].action
+        if let PlanAction::Row(plan) = &planned.for_order.plans[self.plan].action
             && let Some(((_, own), shown)) =
                 plan.states.as_ref().zip(known.payments.winning_update())
         {
@@ -85,7 +85,7 @@ impl Slot<'_> {
                 .any(|report| report.state == own.state);
             self.row.is_other_attempt = shown.attempt != own.attempt;
             let is_late = known.payments.of_attempt(&own.attempt).any(|report| {
-                report.origin.position.occurred_at > planned.event.position.occurred_at
+                report.origin.position.occurred_at > planned.for_order.position.occurred_at
             });
             match self.row.state {
                 _ if !self.row.is_other_attempt => {}
@@ -171,11 +171,11 @@ impl Slot<'_> {
             .iter()
             .filter_map(|one| known.origins.of_column(&one.column));
         let newest = match self.row.state {
-            RowState::Differs => of_columns.max_by_key(|origin| origin.time)?,
+            RowState::Differs => of_columns.max_by_key(|origin| origin.time_ns)?,
             _ => known.origins.presence.as_ref()?,
         };
-        (newest.entity != planned.event.entity && !newest.position.is_import())
-            .then_some(newest.time)
+        (newest.entity != planned.for_order.entity && !newest.position.is_import())
+            .then_some(newest.time_ns)
     }
 }
 

@@ -165,16 +165,16 @@ pub(super) fn slots<'e>(
     form: &ObjectForm,
 ) -> Vec<Slot<'e>> {
     let mut slots: Vec<Slot<'e>> = Vec::new();
-    for (index, plan) in planned.event.plans.iter().enumerate() {
+    for (index, plan) in planned.for_order.plans.iter().enumerate() {
         let of_earlier_plans = slots.len();
-        for element in 0..planned.prepared.plan(index).map_or(0, |plan| plan.len()) {
+        for element in 0..planned.matched.plan(index).map_or(0, |plan| plan.len()) {
             let (Some(id), Some((effect, cells))) =
                 (plan.row(element), planned.row(index, element))
             else {
                 continue;
             };
             let mut row = ComparedRow::new(
-                planned.prepared.plans[index].0,
+                planned.matched.plans[index].0,
                 effect.key.table(),
                 id.clone(),
                 RowState::Equal,
@@ -184,7 +184,7 @@ pub(super) fn slots<'e>(
                     .values
                     .iter()
                     .flatten()
-                    .any(|value| *value == planned.event.entity.entity_id);
+                    .any(|value| *value == planned.for_order.entity.entity_id);
                 let state = plan
                     .states
                     .as_ref()
@@ -217,15 +217,11 @@ pub(super) fn slots<'e>(
 impl Slot<'_> {
     /// Gives a row of a list that list's name and owner.
     pub(super) fn name_list(&mut self, planned: &EventWithValues<'_>) {
-        if let Some(list) = planned
-            .prepared
-            .plan(self.plan)
-            .and_then(|plan| plan.list())
-        {
+        if let Some(list) = planned.matched.plan(self.plan).and_then(|plan| plan.list()) {
             let parent = Vec::from_iter(list.parent.iter().filter_map(Cell::to_text));
             self.row.is_own = parent
                 .iter()
-                .any(|value| **value == *planned.event.entity.entity_id);
+                .any(|value| **value == *planned.for_order.entity.entity_id);
             self.row.names = vec![format!("{} {parent:?}", self.row.id.shape.table)];
         }
     }

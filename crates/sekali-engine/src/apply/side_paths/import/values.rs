@@ -20,7 +20,7 @@ pub(super) async fn compare<'e>(
     events: &[EventWithValues<'e>],
     slots: &mut Vec<Slot<'e>>,
 ) -> Result<(), DbError> {
-    let Some(source) = events.first().map(|planned| &*planned.prepared.source) else {
+    let Some(source) = events.first().map(|planned| &*planned.matched.source) else {
         return Ok(());
     };
     slots.sort_by_key(|slot| slot.row.effect);
@@ -110,7 +110,7 @@ async fn read_rows(
     events: &[EventWithValues<'_>],
     group: &mut [Slot<'_>],
 ) -> Result<(), DbError> {
-    let source = &events[0].prepared.source;
+    let source = &events[0].matched.source;
     let effect = group[0].effect;
     let columns = effect.write.columns();
     let key = columns.keys.iter().cloned().zip(effect.value_sources());
@@ -140,7 +140,7 @@ async fn read_rows(
         let found = stored.get(effect.key(&slot.cells));
         slot.row.exists = found.is_some();
         slot.name_row(&all_keys, &names, found.map_or(&[], Vec::as_slice));
-        let private = &events[slot.event].prepared.event.private;
+        let private = &events[slot.event].matched.event.private;
         let converted = match &slot.row.state {
             RowState::Unfit(problem) => Err(problem.clone()),
             _ => {
@@ -322,18 +322,18 @@ async fn left_rows<'e>(
     effect: usize,
     skipped: &HashSet<usize>,
 ) -> Result<Vec<Slot<'e>>, DbError> {
-    let source = &*events[0].prepared.source;
+    let source = &*events[0].matched.source;
     let Some(list) = source.effects[effect].list() else {
         return Ok(Vec::new());
     };
     let mut owners = HashMap::default();
     for (event, planned) in events.iter().enumerate() {
         if let Some(plan) = planned
-            .prepared
+            .matched
             .plans
             .iter()
             .position(|(index, _)| *index == effect)
-            && let Some(list) = planned.prepared.plan(plan).and_then(|plan| plan.list())
+            && let Some(list) = planned.matched.plan(plan).and_then(|plan| plan.list())
             && list.is_present()
             && !list.is_cut_short
             && !skipped.contains(&event)
@@ -351,7 +351,9 @@ async fn left_rows<'e>(
     {
         let (event, plan) = owners[parents[child.parent]];
         if let Some(id) = child.id
-            && events[event].event.plans[plan].rows().all(|own| *own != id)
+            && events[event].for_order.plans[plan]
+                .rows()
+                .all(|own| *own != id)
         {
             let row = ComparedRow {
                 exists: true,

@@ -54,14 +54,14 @@ pub struct ComputedWrite {
     /// The digests of the row's values in columns that name a parent.
     pub parents: Parents,
     /// The payment update, if the effect has `states`.
-    pub report: Option<PaymentUpdate>,
+    pub payment_update: Option<PaymentUpdate>,
 }
 
 /// A write whose values cannot be computed from the event, such as that of a statement or a handler. Only the table has them.
 #[derive(Clone)]
 pub struct OpaqueWrite {
     /// The rows that it may have written.
-    pub reach: ChangedRows,
+    pub changed_rows: ChangedRows,
     /// What it does to them.
     pub write: TableWrite,
     /// Whether it also runs for a late event.
@@ -101,7 +101,7 @@ impl TableEvent {
 
         let ordered = EventWithValues::of(conn, loader.sources.tables(), &matched)
             .await?
-            .event;
+            .for_order;
         let mut event = Self {
             origin: ordered.origin(),
             source: source.clone(),
@@ -166,7 +166,8 @@ impl TableEvent {
                     cells: row.cells.clone(),
                     list: None,
                     parents: ordered.parents.clone(),
-                    report: ordered.payment_update(&self.origin.clone().into(), self.is_timed),
+                    payment_update: ordered
+                        .payment_update(&self.origin.clone().into(), self.is_timed),
                 };
                 self.rows.entry(id).or_default().push(write);
             }
@@ -262,7 +263,7 @@ impl TableEvent {
                 cells: cells.clone(),
                 list: Some(list.id.name.clone()),
                 parents: list.parents.clone(),
-                report: None,
+                payment_update: None,
             });
         }
     }
@@ -342,7 +343,7 @@ pub fn may_write(effect: &Effect, table: &str) -> bool {
 
 fn opaque(effect: &Effect, reach: ChangedRows, write: TableWrite) -> OpaqueWrite {
     OpaqueWrite {
-        reach,
+        changed_rows: reach,
         write,
         is_unordered: effect.order() == EffectOrder::None,
         effect: effect.name().to_owned(),

@@ -90,20 +90,20 @@ impl SchedulingPolicy {
         bounds: &QueueBounds,
         began: Instant,
     ) {
-        self.refresh.busy_interval = if bounds.open.is_some() {
+        self.refresh.busy_interval = if bounds.open_transactions.is_some() {
             FAST_INTERVAL
         } else {
             SLOW_INTERVAL
         };
         let observation = |max_transaction_age| BoundsObservation {
             began,
-            open: bounds.open,
+            open: bounds.open_transactions,
             max_transaction_age,
         };
 
         // The chunks of all sources share one sequence of ids.
         let last_chunk = bounds.chunks.iter().flatten().map(|(_, last)| *last).max();
-        let per_source = bounds.chunks.iter().zip(&bounds.due_at);
+        let per_source = bounds.chunks.iter().zip(&bounds.due_at_ms);
         for ((id, head), (chunks, due_at)) in heads.iter().zip(per_source) {
             let Some(source) = self.sources.get_mut(id) else {
                 continue;
@@ -113,7 +113,7 @@ impl SchedulingPolicy {
                 continue;
             }
 
-            if source.scheduled.ended_above(bounds.now) {
+            if source.scheduled.ended_above(bounds.now_ms) {
                 // The database's clock went back, so new rows may be due below the mark.
                 source.scheduled = LowWaterMark::default();
             }
@@ -125,7 +125,7 @@ impl SchedulingPolicy {
             // A row that is scheduled from now on is due later than now.
             source.scheduled.update(
                 *due_at,
-                Some(bounds.now),
+                Some(bounds.now_ms),
                 observation(self.refresh.max_work_age),
             );
         }

@@ -42,7 +42,7 @@ impl SourceState {
             reason = "it is clamped"
         )]
         let len = (SLICES_PER_CLAIM * time_slice(limits) / weighted_cost).clamp(1.0, 1e6) as usize;
-        len.min(limits.claim_len).max(self.least)
+        len.min(limits.claim_len).max(self.min_claim_len)
     }
 }
 

@@ -15,7 +15,7 @@ fn queue(id: &str) -> SourceQueue {
         id: id.into(),
         concurrency: None,
         weight: 1,
-        least: 1,
+        min_claim_len: 1,
         forward_cost: Duration::ZERO,
     }
 }
@@ -151,15 +151,15 @@ fn a_source_stays_within_its_concurrency() {
         ..queue("a")
     };
     let scheduler = FairScheduler::new(vec![limited, queue("b")], limits, limits.lease);
-    let (shares, mut first) = scheduler.next();
+    let (shares, mut first) = scheduler.next_claim();
     assert_eq!(shares.len(), 2);
-    assert_eq!(scheduler.next().0.len(), 1);
-    first.keep(|id| id == "b");
-    let (shares, second) = scheduler.next();
+    assert_eq!(scheduler.next_claim().0.len(), 1);
+    first.keep_only(|id| id == "b");
+    let (shares, second) = scheduler.next_claim();
     assert_eq!(shares.len(), 2, "the first worker released its slot");
-    assert_eq!(scheduler.next().0.len(), 1);
+    assert_eq!(scheduler.next_claim().0.len(), 1);
     drop(second);
-    assert_eq!(scheduler.next().0.len(), 2);
+    assert_eq!(scheduler.next_claim().0.len(), 2);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_limited_source_with_a_backlog_gets_dedicated_claims() {
 #[test]
 fn a_backoff_is_followed_by_single_probes() {
     let (mut policy, now) = setup();
-    source(&mut policy, "a").least = 8;
+    source(&mut policy, "a").min_claim_len = 8;
     policy.back_off("a", ms(1000), now);
     assert_eq!(eligibility(&policy, "a", now), Eligibility::Paused);
     let later = now + ms(1000);
@@ -252,9 +252,9 @@ fn refresh(policy: &mut SchedulingPolicy, now: Instant, database_time: i64) {
     let heads = policy.begin_refresh(now).unwrap();
     let bounds = QueueBounds {
         chunks: vec![Some((7, 9)); 2],
-        due_at: vec![None; 2],
-        now: database_time,
-        open: Some((50, 50)),
+        due_at_ms: vec![None; 2],
+        now_ms: database_time,
+        open_transactions: Some((50, 50)),
     };
     policy.finish_refresh(&heads, &bounds, now);
 }
@@ -265,7 +265,7 @@ fn claims_start_at_the_low_water_mark() {
     let now = start + ms(5000);
     refresh(&mut policy, now, 1000);
     let head = policy.next_claim(now)[0].from;
-    assert_eq!((head.chunk, head.due_at), (7, 1000));
+    assert_eq!((head.chunk_id, head.due_at_ms), (7, 1000));
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn marks_are_reset_by_a_clock_jump_and_by_the_sweep() {
     let (mut policy, start) = setup();
     refresh(&mut policy, start + ms(5000), 1000);
     refresh(&mut policy, start + ms(10_000), 400);
-    assert_eq!(policy.sources["a"].head().due_at, 400);
+    assert_eq!(policy.sources["a"].head().due_at_ms, 400);
     policy.begin_refresh(start + ms(120_000));
     assert_eq!(policy.sources["a"].head(), QueueHead::default());
 }

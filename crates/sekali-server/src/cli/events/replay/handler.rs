@@ -132,7 +132,7 @@ impl ReplayArgs {
         }
 
         if let Some(source) = &self.chosen.filter.source {
-            applications.retain(|application| application.gets(source));
+            applications.retain(|application| application.gets_events_from(source));
             if applications.is_empty() {
                 bail!("the source {source} sends no events to {to}");
             }
