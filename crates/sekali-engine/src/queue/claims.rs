@@ -360,8 +360,9 @@ impl LeasedJob {
 
 /// Returns whether a claim leased no rows, and also saw none that another claim could take.
 ///
-/// A claim can lease nothing and still have `is_more` set. That happens if it finds only chunks whose leases have expired. It
-/// then schedules their events one by one, for the next claims to take. Such a claim becomes a job with empty leases.
+/// A claim can lease nothing and still have `has_more_work` set. That happens if it finds only chunks whose leases have expired. It
+/// then schedules their events one by one, for the next claims to take. Such a claim becomes a job with empty leases, so
+/// that the next worker is woken as after any other claim.
 fn found_nothing(leases: &Leases) -> bool {
     leases.is_empty() && !leases.has_more_work
 }

@@ -9,8 +9,9 @@
 //! Each order has an *entry* for each destination, which is stored like a shared row. The entry has the order's payment history,
 //! its highest key so far, and in `origins.newest` the event with that key.
 //!
-//! Each event is added to the history, by the same rules as for rows. If that changes the winning update, the winner gets a new
-//! highest key. If the winner is an earlier event, it is sent again with that key. [`HandlerStateUpdate`] formats the keys.
+//! Each event is added to the history, by the same rules as for rows: a paid attempt wins, or else a refunded, a pending, a failed
+//! one. If that changes the winning update, the winner gets a new highest key. If the winner is an earlier event, it is sent again
+//! with that key, or is reported as lost if its body is gone. [`HandlerStateUpdate`] formats the keys.
 //!
 //! | event | says            | winner | result                                                     |
 //! | ----- | --------------- | ------ | ---------------------------------------------------------- |

@@ -1,8 +1,12 @@
 //! Decides what one event does to a row with payment states. [`classify`] is the whole decision, and it changes nothing.
 //!
-//! [`states`](super::states) says which payment attempt wins the row. If only Sekali wrote the row, that would settle it. But the
-//! application writes the state's column too. An earlier handler may have marked the order as paid, and a shop may move it on to
-//! SHIPPED. So the decision also looks at what the row really has, through the column's [`Guard`](super::guard::Guard).
+//! [`states`](super::states) says which payment attempt wins the row: a paid one, or else a refunded, a pending, a failed one. It
+//! also defines two terms. An attempt *has money* if it is paid or refunded. It is *reversed* if it was paid and is now fully
+//! refunded or failed (a *void*), and the shop has no money from another attempt.
+//!
+//! If only Sekali wrote the row, the winner would settle it. But the application writes the state's column too. An earlier handler
+//! may have marked the order as paid, and a shop may move it on to SHIPPED. So the decision also looks at what the row really has,
+//! through the column's [`Guard`](super::guard::Guard).
 //!
 //! To change a rule, add a line to the table in `payment_case/tests.rs` first.
 

@@ -124,6 +124,8 @@ in_every_order! {
         [e(1).upsert(NAME), e(2).writes(RowChange::Upsert, "orders", "a", &["fee"])] => "orders a: fee=e2; people a: name=e1";
     an_update_never_creates_a_row_or_keeps_it_from_being_deleted:
         [e(1).upsert(BOTH), e(2).delete(), e(3).update(NAME)] => "";
+    an_upsert_before_a_delete_stays_deleted_despite_a_newer_update:
+        [e(1).upsert(BOTH), e(6).update(NAME), e(4).delete(), e(3).upsert(BOTH)] => "";
     a_new_row_gets_the_values_of_updates_that_came_first:
         [e(1).upsert(BOTH), e(2).update(NAME)] => "people a: email=e1 name=e2";
 
@@ -133,6 +135,8 @@ in_every_order! {
         [e(1).items("a", &["x"]), e(2).of("b").items("b", &["x"]), e(3).items("a", &[""; 0])] => "items x: count=e2 person=e2";
     a_list_that_is_cut_short_deletes_nothing:
         [e(1).items("a", &["x"]), cut_short(e(2).items("a", &["y"]))] => "items x: count=e1 person=e1; items y: count=e2 person=e2";
+    a_row_of_a_newer_list_that_is_cut_short_outlives_a_whole_list:
+        [e(2).items("a", &["w", "x"]), cut_short(e(4).items("a", &["y"])), e(3).items("a", &["x"]), e(1).items("a", &["z"])] => "items x: count=e3 person=e3; items y: count=e4 person=e4";
     deleting_a_parent_empties_its_lists:
         [e(1).upsert(NAME).items("a", &["x"]), e(2).delete()] => "";
 

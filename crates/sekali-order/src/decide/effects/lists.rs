@@ -1,8 +1,10 @@
 //! Decides an upsert with `each`, which keeps one row for each element of a list. Also deletes the rows that have left a list.
 //!
-//! The rule is that a parent's rows are those of the newest event that has the whole list, in any order of arrival. Two things
-//! are stored for that. The list remembers its newest event and its rows. Each row remembers its newest upsert, in
-//! `origins.presence`. **A row has left its list if the list's newest event is newer than the row's newest upsert.**
+//! The rule is that a parent's rows are those of the newest event that has the whole list, and those that still newer events
+//! have upserted. That holds in any order of arrival. Two things are stored for it. The list remembers its newest event and its
+//! rows. Each row remembers its newest upsert, in `origins.presence`.
+//!
+//! **A row has left its list if the list's newest event is newer than the row's newest upsert.**
 //!
 //! Example: the lists of one parent arrive in this order:
 //!

@@ -10,6 +10,9 @@
 //! delete, and the row has had no newer one. It *is newest* if no newer event wrote any of the row. It *is superseded* if
 //! neither holds, and it has no column left.
 //!
+//! A delete counts as writing every column. An update never decides presence, so a newer update does not keep a row from being
+//! deleted.
+//!
 //! Example: a row has the columns `name` and `email`. Its events arrive in this order, and a higher number is newer:
 //!
 //! | event | is                  | write                                            |

@@ -11,6 +11,9 @@
 //!
 //! The sender's own information is a rising event id, a rising value in the payload, or the previous values that an event reports.
 //!
+//! An import is an event that Sekali has made from an object in the provider's API. It is tied with any event of the same version,
+//! and of the sender's own information only a rising value applies to it.
+//!
 //! Example: `evt_b` and then `evt_a` arrive with the same time. If their payloads have the sequence numbers 9 and 10, `evt_a` is
 //! newer. Without such numbers, `evt_a` is stale with `tie = "id"`, and newer with `tie = "arrival"`.
 

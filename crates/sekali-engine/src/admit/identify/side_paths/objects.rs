@@ -50,7 +50,7 @@ impl ObjectEvent {
         body: &Bytes,
         now_ms: i64,
     ) -> Result<NewEvent, String> {
-        // `read_at` may be ahead of this node's clock. The event must not be delayed as one from the future.
+        // `read_at_ns` may be ahead of this node's clock. The event must not be delayed as one from the future.
         let arrival = Arrival {
             headers,
             url: None,
