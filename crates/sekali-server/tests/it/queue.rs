@@ -181,7 +181,7 @@ fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
     });
     let lock = pair.database.lock("webhook_entities");
     send("held", 2);
-    // Meanwhile, the other workers advance the queue's low-water mark.
+    // Meanwhile, the other workers advance the queue's low-water mark. It is only in their memory, so no condition shows that.
     std::thread::sleep(Duration::from_millis(2_600));
     drop(lock);
     pair.wait_applied();

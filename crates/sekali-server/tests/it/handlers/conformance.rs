@@ -137,8 +137,9 @@ pub(super) fn message(sekali: &Server, id: &str, status: &str) -> String {
     let last = "select o.processing_status || ' ' || o.attempts || ' ' || coalesce(o.error_message, '') \
         from webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq where i.event_id = ? order by o.seq desc limit 1";
     let mut seen = String::new();
-    eventually(&format!("the message of {id} is {status}"), || {
-        let now = sekali.column(last, &[&id]).concat();
+    let what = format!("the message of {id} is {status}");
+    sekali.wait_for_column(&what, last, &[&id], |rows| {
+        let now = rows.concat();
         if now != seen {
             println!("{id}: {now}");
             seen = now;
@@ -152,16 +153,13 @@ pub(super) fn message(sekali: &Server, id: &str, status: &str) -> String {
 fn attempt(sekali: &Server, id: &str, text: &str) -> String {
     let all = "select a.message from webhook_outbox_attempts a join webhook_outbox o on o.seq = a.message_seq \
         join webhook_inbox i on i.seq = o.inbox_seq where i.event_id = ? order by a.id";
-    let find = || {
-        sekali
-            .column(all, &[&id])
-            .into_iter()
-            .find(|said| said.contains(text))
-    };
-    eventually(&format!("an attempt of {id} says {text}"), || {
-        find().is_some()
+    let what = format!("an attempt of {id} says {text}");
+    let mut found = None;
+    sekali.wait_for_column(&what, all, &[&id], |rows| {
+        found = rows.into_iter().find(|said| said.contains(text));
+        found.is_some()
     });
-    find().unwrap()
+    found.unwrap()
 }
 
 struct Setup<'s> {

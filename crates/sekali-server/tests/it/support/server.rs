@@ -96,13 +96,22 @@ impl Server {
 
     /// Runs a query that yields one column of text, and returns its rows; NULL is `-`.
     pub(crate) fn column(&self, sql: &str, values: &[&dyn ToSql]) -> Vec<String> {
+        column(&self.db(), sql, values)
+    }
+
+    /// Waits until `holds` accepts the rows of a query that yields one column of text.
+    ///
+    /// All tries share a connection, because a new one parses the whole schema. It is closed afterwards, since tests also check
+    /// what happens to a database that nothing has open.
+    pub(crate) fn wait_for_column(
+        &self,
+        what: &str,
+        sql: &str,
+        values: &[&dyn ToSql],
+        mut holds: impl FnMut(Vec<String>) -> bool,
+    ) {
         let db = self.db();
-        let mut statement = db.prepare(sql).unwrap();
-        statement
-            .query_map(values, |row| row.get::<_, Option<String>>(0))
-            .unwrap()
-            .map(|text| text.unwrap().unwrap_or_else(|| "-".into()))
-            .collect()
+        eventually(what, || holds(column(&db, sql, values)));
     }
 
     /// Returns an event's status.
@@ -125,9 +134,9 @@ impl Server {
 
     /// Waits until no event waits to be applied.
     pub(crate) fn wait_applied(&self) {
-        let sql = "select count(*) from webhook_inbox \
-            where processing_status in ('received', 'processing', 'failed')";
-        eventually("nothing is pending", || self.count(sql, &[]) == 0);
+        let sql = "select event_id from webhook_inbox \
+            where processing_status in ('received', 'processing', 'failed') limit 1";
+        self.wait_for_column("nothing is pending", sql, &[], |ids| ids.is_empty());
     }
 
     /// Runs another command of the binary beside the server, on the same config file.
@@ -229,6 +238,15 @@ impl Server {
         db.busy_timeout(PATIENCE).unwrap();
         db
     }
+}
+
+fn column(db: &rusqlite::Connection, sql: &str, values: &[&dyn ToSql]) -> Vec<String> {
+    let mut statement = db.prepare(sql).unwrap();
+    statement
+        .query_map(values, |row| row.get::<_, Option<String>>(0))
+        .unwrap()
+        .map(|text| text.unwrap().unwrap_or_else(|| "-".into()))
+        .collect()
 }
 
 /// A command that runs until it is dropped.
