@@ -22,10 +22,12 @@ kind = "file"
 path = "alerts.jsonl"
 "#;
 
-/// A source whose events are dead letters at once. See [`wait_for_another_check`].
+/// The ids of two sources whose events are dead letters at once. See [`wait_for_another_check`].
+const CANARIES: [&str; 2] = ["canary-1", "canary-2"];
+
 const CANARY: &str = r#"
 [[source]]
-id = "canary"
+id = "CANARY"
 scheme = "timestamped"
 secrets = ["env:ORDERS_SECRET"]
 map.event_id = "header:X-Webhook-Id"
@@ -35,26 +37,39 @@ retry = { base = "10ms", cap = "10ms", max_attempts = 1 }
 
 const CANARY_TABLE: &str = "create table if not exists canary (never_null integer not null)";
 
-/// Waits until a node has checked all conditions once more, and has sent what was due. An alert about [`CANARY`] shows that.
-fn wait_for_another_check(server: &Server) {
-    let reply = hook("canary-1", "{}").to("canary").send(server);
-    assert_eq!(reply.says(), "202 accepted");
-    eventually("the canary has an alert", || {
-        all_told(server).iter().any(is_about_canary)
-    });
+fn canary_sources() -> String {
+    CANARIES.map(|id| CANARY.replace("CANARY", id)).concat()
 }
 
-/// Prepares a receiver on SQLite with these sources, [`CANARY`] and [`ALERTS`].
+/// Waits until a node has checked all conditions once more.
+///
+/// The first canary's alert shows that a check has begun, but that check may still raise other alerts. The second canary fails only
+/// afterwards, so its alert comes from a later check.
+fn wait_for_another_check(server: &Server) {
+    for canary in CANARIES {
+        let reply = hook("e-1", "{}").to(canary).send(server);
+        assert_eq!(reply.says(), "202 accepted");
+        eventually("the canary has an alert", || {
+            all_told(server)
+                .iter()
+                .any(|(_, alert)| alert["data"]["subject"] == canary)
+        });
+    }
+}
+
+/// Prepares a receiver on SQLite with these sources, the [`CANARIES`] and [`ALERTS`].
 fn with_canary(sources: &str) -> Start {
-    Start::new(&format!("{sources}{CANARY}{ALERTS}"))
+    Start::new(&format!("{sources}{}{ALERTS}", canary_sources()))
         .file("schema.sql", format!("{SCHEMA}{CANARY_TABLE};"))
 }
 
 fn is_about_canary((_, alert): &(String, Value)) -> bool {
-    alert["data"]["subject"] == "canary"
+    CANARIES
+        .iter()
+        .any(|canary| alert["data"]["subject"] == *canary)
 }
 
-/// Returns the type and content of each alert in the file, except those about [`CANARY`].
+/// Returns the type and content of each alert in the file, except those about the [`CANARIES`].
 fn told(server: &Server) -> Vec<(String, Value)> {
     let mut alerts = all_told(server);
     alerts.retain(|alert| !is_about_canary(alert));
@@ -173,7 +188,7 @@ fn an_alert_without_a_destination_is_refused_with_its_line() {
 fn many_nodes_send_an_alert_once(kind: Kind) {
     let configure = |config: &str| {
         let config = config.replace("cap = \"2s\"", "cap = \"2s\", max_attempts = 1");
-        format!("{config}{CANARY}{ALERTS}")
+        format!("{config}{}{ALERTS}", canary_sources())
     };
     let mut pair = Pair::configured(kind, |database| drop(database.sql(CANARY_TABLE)), configure);
     pair.database
@@ -200,7 +215,7 @@ fn many_nodes_send_an_alert_once(kind: Kind) {
     let told: Vec<String> = pair.nodes.iter().flat_map(types).collect();
     assert_eq!(told, ["event_dead_letter.raised"]);
     assert_eq!(
-        count("webhook_inbox where source = 'sekali' and entity_id <> 'canary'"),
+        count("webhook_inbox where source = 'sekali' and entity_id not like 'canary%'"),
         1
     );
     assert_eq!(count("webhook_variants"), 0, "both said the same");
