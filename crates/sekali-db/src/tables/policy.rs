@@ -11,11 +11,11 @@
 /// An upsert has the key `id`, the column `status`, and the column `created_at` with `insert_only = true`. Its events arrive in
 /// this order:
 ///
-/// | event               | `status`            | `created_at` |
-/// | ------------------- | ------------------- | ------------ |
-/// | `e2` at 10:02       | from `e2`           | from `e2`    |
-/// | `e3` at 10:03       | from `e3`           | from `e2`    |
-/// | `e1` at 10:01, late | from `e3`, as before | from `e2`    |
+/// | event                | `status`  | `created_at` |
+/// | -------------------- | --------- | ------------ |
+/// | `e2` at 10:02        | from `e2` | from `e2`    |
+/// | `e3` at 10:03        | from `e3` | from `e2`    |
+/// | `e1` at 10:01 (late) | from `e3` | from `e2`    |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WritePolicy {
     /// The column identifies the row. It is written when the row is created, and used to find the row afterwards.

@@ -532,6 +532,7 @@ mod tests {
             action: None,
             wants_handlers: false,
         };
+
         let secret = vectors["secret"].as_str().unwrap();
         let app =
             AppProtocol::new("http://127.0.0.1/", secret.as_bytes(), Duration::MAX, false).unwrap();
@@ -542,6 +543,7 @@ mod tests {
                 vector["now"].as_i64().unwrap() * 1000,
             )
             .unwrap();
+
         assert_eq!(
             String::from_utf8_lossy(&call.body),
             String::from_utf8_lossy(&decode(&vector["body"]))

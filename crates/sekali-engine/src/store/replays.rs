@@ -3,6 +3,9 @@
 //! A replay's whole state is one row. The node that replays a batch advances the cursor in the same transaction,
 //! provided that no other node has. So any number of nodes can take part, a crash repeats nothing, and pausing is a
 //! single update.
+//!
+//! Operators start replays through `sekali_repair`, but workers run them. That is why this module and the event filter are in the
+//! engine.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
