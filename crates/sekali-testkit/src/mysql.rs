@@ -87,7 +87,11 @@ impl MySql {
     /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
         let name = database_name();
-        self.sql("", &format!("create database {name}"));
+        let create = format!("create database {name}");
+        if self.admin.query(|| self.client(""), &create).is_none() {
+            // A client of its own reports the error.
+            self.sql("", &create);
+        }
         self.url(&name)
     }
 

@@ -118,10 +118,12 @@ impl Postgres {
     /// Panics if the database cannot be created.
     pub fn copy_of(&self, template: &str) -> String {
         let name = database_name();
-        self.sql(
-            "postgres",
-            &format!("create database {name} template {template}"),
-        );
+        let create = format!("create database {name} template {template}");
+        let client = || client_of(&self.url("postgres"));
+        if self.admin.query(client, &create).is_none() {
+            // A client of its own reports the error.
+            self.sql("postgres", &create);
+        }
         self.url(&name)
     }
 

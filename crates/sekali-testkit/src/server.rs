@@ -6,11 +6,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
 
 use crate::process::Process;
+use crate::session::Session;
 
 /// A running server. The module of each `Program` adds how to start it and how to talk to it.
 pub struct Server<Program> {
     process: Process,
     port: u16,
+    /// The connection that creates databases. A shared server gets one for every test.
+    pub(crate) admin: Session,
     program: PhantomData<Program>,
 }
 
@@ -19,6 +22,7 @@ impl<Program> Server<Program> {
         Self {
             process,
             port,
+            admin: Session::default(),
             program: PhantomData,
         }
     }

@@ -30,7 +30,7 @@ pub(crate) struct TestStore {
     pub(crate) url: String,
     /// The lines of `[store]` with which a receiver reaches it.
     pub(crate) settings: String,
-    /// The connection of the last read.
+    /// The connection of the last statement.
     session: Session,
     _folder: Option<TempDir>,
 }
@@ -108,9 +108,13 @@ impl TestStore {
         eventually("nothing is pending", || self.query(&pending) == "0");
     }
 
-    /// Reads share a connection. Any other statement ends it, since it may change what a new session starts with.
+    /// Reads and single changes of rows share a connection. Any other statement ends it, since it may change what a
+    /// new session starts with.
     fn query_server(&self, client_of: fn(&str) -> Command, sql: &str) -> String {
-        if (sql.starts_with("select ") || sql.starts_with(READ_ONLY))
+        let is_read = sql.starts_with("select ") || sql.starts_with(READ_ONLY);
+        let verb = sql.split(' ').next().unwrap_or_default();
+        let is_single_change = ["insert", "update", "delete"].contains(&verb) && !sql.contains(';');
+        if (is_read || is_single_change)
             && let Some(answer) = self.session.query(|| client_of(&self.url), sql)
         {
             return answer;
