@@ -37,7 +37,11 @@ impl Language {
             .current_dir(folder)
             .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
             .env("DATABASE_URL", database_url)
-            .env("DATABASE_DSN", pdo_dsn(database_url));
+            .env("DATABASE_DSN", pdo_dsn(database_url))
+            // Nothing here verifies a certificate. PyMySQL would still parse those of the system for each connection,
+            // and Node at each start.
+            .env("SSL_CERT_FILE", "/dev/null")
+            .env_remove("NODE_EXTRA_CA_CERTS");
         command
     }
 

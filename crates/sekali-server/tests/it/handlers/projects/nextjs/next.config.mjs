@@ -1,2 +1,8 @@
-// `node_modules` is a link that leaves the folder. scripts/lint.sh checks the types.
-export default { turbopack: { root: "/" }, typescript: { ignoreBuildErrors: true } };
+export default {
+  // `node_modules` is a link that leaves the folder.
+  turbopack: { root: "/" },
+  // scripts/lint.sh checks the types.
+  typescript: { ignoreBuildErrors: true },
+  // These take a third of the build's time.
+  experimental: { turbopackMinify: false, turbopackSourceMaps: false, turbopackFileSystemCacheForBuild: false },
+};
