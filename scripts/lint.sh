@@ -57,7 +57,8 @@ install_mago() {
 
 # Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.
 php_has_changed() {
-    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} 'crates/*/init/app/*' "$projects" scripts/lint/mago.toml ':!*.rs') changed
+    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} scripts/lint/mago.toml) changed
+    inputs+=('crates/*/init/app/'{laravel,php}'/*' "$projects/laravel")
     # A file that has only moved is the same input.
     changed=$(git diff --name-only --find-renames=100% --diff-filter=r "${releases[-1]}" -- "${inputs[@]}" 2>/dev/null) || return 0
     [ -n "$changed" ] || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]
