@@ -336,6 +336,8 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     /// Starts a server that answers each line with the same line.
@@ -356,30 +358,32 @@ mod tests {
         port
     }
 
+    /// How long an answer may take on a busy machine.
+    const PATIENCE: Duration = Duration::from_secs(30);
+    /// How long a test listens before it concludes that no answer comes.
+    const SILENCE: Duration = Duration::from_millis(300);
+
     fn open(proxy: &Proxy) -> TcpStream {
-        let stream = TcpStream::connect(("127.0.0.1", proxy.port())).unwrap();
-        stream
-            .set_read_timeout(Some(Duration::from_millis(300)))
-            .unwrap();
-        stream
+        TcpStream::connect(("127.0.0.1", proxy.port())).unwrap()
     }
 
-    /// Sends text and returns the echo, which may be truncated. Returns `None` on a timeout or an error.
+    /// Sends text and returns the echo, which may be truncated. Returns `None` if the connection fails.
     fn exchange(mut stream: &TcpStream, text: &str) -> Option<String> {
         stream.write_all(text.as_bytes()).ok()?;
-        receive(stream, text.len())
+        receive(stream, text.len(), PATIENCE).ok()
     }
 
-    fn receive(mut stream: &TcpStream, len: usize) -> Option<String> {
-        let (mut answer, mut chunk) = (Vec::new(), [0; 64]);
-        while answer.len() < len {
-            match stream.read(&mut chunk) {
-                Ok(0) => break,
-                Ok(len) => answer.extend_from_slice(&chunk[..len]),
-                Err(_) => return None,
-            }
-        }
-        String::from_utf8(answer).ok()
+    /// Sends text, and returns whether the connection stays open without an answer.
+    fn is_silent(mut stream: &TcpStream, text: &str) -> bool {
+        stream.write_all(text.as_bytes()).unwrap();
+        receive(stream, text.len(), SILENCE)
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    fn receive(stream: &TcpStream, len: usize, timeout: Duration) -> io::Result<String> {
+        stream.set_read_timeout(Some(timeout))?;
+        // A plain `read` with a timeout can be interrupted when a child process of another test exits. This one reads on.
+        io::read_to_string(stream.take(len as u64))
     }
 
     #[test]
@@ -387,17 +391,19 @@ mod tests {
         let proxy = Proxy::start(echo());
         let stream = open(&proxy);
         assert_eq!(exchange(&stream, "first").as_deref(), Some("first"));
+
         proxy.spoil(Fault::Stall);
-        assert_eq!(exchange(&stream, "late"), None);
+        assert!(is_silent(&stream, "late"));
         proxy.resume();
-        assert_eq!(receive(&stream, 4).as_deref(), Some("late"));
+        assert_eq!(receive(&stream, 4, PATIENCE).unwrap(), "late");
         assert_eq!(exchange(&stream, "more").as_deref(), Some("more"));
+
         proxy.spoil(Fault::BlackHole);
         let meanwhile = open(&proxy);
-        assert_eq!(exchange(&meanwhile, "never"), None);
+        assert!(is_silent(&meanwhile, "never"));
         proxy.resume();
-        assert_eq!(exchange(&stream, "never"), None);
-        assert_eq!(exchange(&meanwhile, "never"), None);
+        assert!(is_silent(&stream, "never"));
+        assert!(is_silent(&meanwhile, "never"));
         assert_eq!(exchange(&open(&proxy), "new").as_deref(), Some("new"));
     }
 
