@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{FetchResult, Fetcher};
-use sekali_engine::apply::side_paths::import::{Candidate, RowState};
+use sekali_engine::apply::side_paths::import::Candidate;
 use sekali_engine::sources::effect::ImportWriteMask;
 use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Notice, Source, Sources};
@@ -29,6 +29,7 @@ use crate::api::client::Client;
 use crate::api::envelope::{FetchedObject, SourceObjectKind, delivery, to_store};
 use crate::api::objects::ObjectReader;
 use crate::api::received::{CompareRows, ReadErased};
+use crate::import::outcome::{RowFinding, RunFacts, classify};
 use crate::reconcile::store::AdmitListed;
 
 mod bare;
@@ -239,18 +240,24 @@ impl ObjectFetch<'_> {
         let mut narrowing = ImportWriteMask::default();
         let mut has_changes = false;
         let rows = self.store.read(compare).await?.concat();
+        let mut classified = Vec::new();
         for row in &rows {
-            match row.state {
-                RowState::Missing | RowState::Differs | RowState::Surplus
-                    if row.rival.is_none() =>
+            let outcome = classify(&row.facts, &RunFacts::default());
+            match outcome.finding {
+                RowFinding::Missing | RowFinding::Differs | RowFinding::Surplus
+                    if row.rival_at_ns.is_none() =>
                 {
                     has_changes = true
                 }
-                RowState::Equal | RowState::Unrecorded | RowState::Kept | RowState::Unlisted => {}
+                RowFinding::Equal
+                | RowFinding::AttemptMissing
+                | RowFinding::KeptByStates
+                | RowFinding::NotInList => {}
                 _ => _ = narrowing.skipped_tables.insert(row.table.clone()),
             }
+            classified.push((row, outcome.needs_all_columns));
         }
-        narrowing.keep_incidental(&rows);
+        narrowing.keep_incidental(&classified);
         if !has_changes || self.is_erased(&event, read.created_ms()).await? {
             return Ok(unchanged);
         }

@@ -35,6 +35,7 @@ mod kinds;
 mod lists;
 mod narrow;
 mod narrowed;
+pub(crate) mod outcome;
 mod payments;
 mod plan;
 mod postponed;

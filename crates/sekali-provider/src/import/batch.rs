@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::side_paths::import::{ComparedRow, RowState};
+use sekali_engine::apply::side_paths::import::ComparedRow;
 use sekali_model::event::NewEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
@@ -14,6 +14,7 @@ use super::claims::{Claims, subjects_of, witness_subjects_of};
 use super::kinds;
 use super::narrow::Narrower;
 use super::narrowed::Narrowed;
+use super::outcome::{RowFinding, RunFacts, classify};
 use super::plan::Planned;
 use super::run::Run;
 use super::store::{GiveUp, ReadMarks, ReadUnprocessed, WakeNodes};
@@ -205,7 +206,7 @@ impl Run<'_> {
                 object,
                 pass: &pass,
             };
-            let mut narrowed = narrower.narrow(rows);
+            let mut narrowed = narrower.narrow(&rows);
             object.is_put_aside = object.is_put_aside || self.put_aside(object, &narrowed);
             if object.is_put_aside {
                 continue;
@@ -266,11 +267,12 @@ impl Run<'_> {
 
     /// Returns whether a row needs another one that no object of this run is going to create.
     fn lacks_for_good(&self, row: &ComparedRow, object: &Planned) -> bool {
-        let table = match &row.state {
-            RowState::Orphan(table) => table,
-            RowState::NotCreated => &row.table,
-            _ => return false,
-        };
+        let by_itself = classify(&row.facts, &RunFacts::default()).finding;
+        if !matches!(by_itself, RowFinding::LacksParent | RowFinding::NotCreated) {
+            return false;
+        }
+
+        let table = row.facts.absent_parent.as_ref().unwrap_or(&row.table);
         let may_come = self.state.round == Round::First && !self.state.postponed.is_empty();
         !may_come
             && (self.options.write

@@ -1,22 +1,26 @@
-//! Decides which differences of an event's rows count, and what that event must leave alone. No I/O.
+//! Works out what one event of an object may write, and what it must leave alone. No I/O.
+//!
+//! For each row, this module gathers what the run knows, asks [`classify`], and records the outcome. It decides nothing itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::is_same_table;
-use sekali_engine::apply::side_paths::import::{ComparedRow, RowState};
+use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow, Comparison};
 use sekali_engine::sources::effect::{Effect, RowEffect};
 use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
 
 use super::claims::{Claims, merit_of};
 use super::narrowed::{Narrowed, TableUse};
+use super::outcome::{RowFinding, RowOutcome, RunFacts, classify};
 use super::plan::{Pass, Planned};
 use super::writers::{Writers, value_of};
 use super::{Difference, DifferenceKind, ImportOptions, Report};
 use crate::api::envelope::StateTime;
 
-const BY_RIVAL: &str = "it has the value of another object, whose state may be the later one";
+const BY_RIVAL: &str = "the row shows another object, which may have changed later";
+const SHOWS_ANOTHER: &str = "several objects name the row, and it shows another one";
 
 /// Fails if a name is that of no column which an import writes.
 pub(super) fn check_columns<'e>(
@@ -64,68 +68,114 @@ pub(super) struct Narrower<'n> {
 }
 
 impl<'n> Narrower<'n> {
-    pub(super) fn narrow(mut self, mut rows: Vec<ComparedRow>) -> Narrowed {
+    pub(super) fn narrow(mut self, rows: &[ComparedRow]) -> Narrowed {
         let mut narrowed = Narrowed::default();
         let mut tables = BTreeMap::<String, TableUse>::new();
-        for row in &mut rows {
+        let mut classified = Vec::new();
+        for row in rows {
             let Some(effect) = self.source.effects[row.effect].any_row() else {
                 continue;
             };
             let table = tables.entry(row.table.clone()).or_default();
-            self.assume(row, effect, table);
-            if !self.counts(row, effect, table) {
-                table.is_held = true;
-                continue;
+
+            let claimers = self.claim(row);
+            self.keep_columns(row, effect, &claimers, table);
+            let contested = self.contested_columns(row, effect);
+            let run = RunFacts {
+                kept_columns: table.kept.clone(),
+                contested_columns: contested.keys().cloned().collect(),
+                ..self.run_facts(row, effect, &claimers)
+            };
+            let outcome = classify(&row.facts, &run);
+
+            let is_claimed = |kept: &&ColumnDifference| writes_column(&claimers, &kept.column);
+            if outcome.kept.iter().any(is_claimed) {
+                self.skip(&row.table, SHOWS_ANOTHER);
             }
-            // Only its own object can create a row that has its id.
-            narrowed.is_contested |= self.is_shared(row)
-                && row.state != RowState::Equal
-                && (row.exists || (!row.is_own && effect.change() == RowChange::Upsert));
-            narrowed.lacks_row |= !row.exists && effect.change() == RowChange::Update;
-            narrowed.lacks_parent |= matches!(row.state, RowState::Orphan(_));
-            narrowed.others.extend(self.undecided(row, effect, table));
-            table.needs_all_columns |= row.needs_all_columns();
-            match self.difference(row) {
-                Some(difference) if difference.kind.is_writable() => table.changes.push(difference),
-                Some(difference) => {
-                    let is_absent = matches!(
-                        difference.kind,
-                        DifferenceKind::DeletedHere
-                            | DifferenceKind::NeedsRow
-                            | DifferenceKind::Failed
-                    );
-                    let creates_parent = effect.change() == RowChange::Upsert
-                        && self.source.effects[row.effect].list().is_none();
-                    table.is_held |= is_absent;
-                    narrowed.is_blocked |= is_absent && creates_parent;
-                    narrowed.others.push(difference);
-                }
-                None => {}
+            if let Some(last) = outcome.undecided.last() {
+                let undecided = self.difference(DifferenceKind::Undecided, row, &outcome.undecided);
+                narrowed
+                    .others
+                    .push(undecided.because(&contested[&last.column]));
             }
+            table.note_columns(&outcome);
+            self.record(row, effect, &outcome, table, &mut narrowed);
+            classified.push((row, outcome.needs_all_columns));
         }
-        if self.has_deleted_customer {
-            narrowed.lacks_parent = false;
-            for one in narrowed
-                .others
-                .extract_if(.., |one| one.kind == DifferenceKind::NeedsRow)
-            {
-                self.object.skipped.insert((
-                    one.object,
-                    "its customer is deleted at the provider, and has no row",
-                ));
-            }
-        }
+
         if !narrowed.is_blocked {
-            narrowed
-                .narrowing
-                .skipped_tables
-                .clone_from(&self.pass.skipped);
-            narrowed.narrowing.keep_incidental(&rows);
-            tables
-                .into_iter()
-                .for_each(|(name, table)| narrowed.add(name, table));
+            let mask = &mut narrowed.narrowing;
+            mask.skipped_tables.clone_from(&self.pass.skipped);
+            mask.keep_incidental(&classified);
+            for (name, table) in tables {
+                narrowed.add(name, table);
+            }
         }
         narrowed
+    }
+
+    /// Adds a row's finding to what the event does to its table.
+    fn record(
+        &mut self,
+        row: &ComparedRow,
+        effect: &RowEffect,
+        outcome: &RowOutcome<'_>,
+        table: &mut TableUse,
+        narrowed: &mut Narrowed,
+    ) {
+        let finding = outcome.finding;
+        match finding {
+            RowFinding::ShowsAnotherObject => self.skip(&row.table, SHOWS_ANOTHER),
+            RowFinding::KeptByStates => self.skip(
+                &row.table,
+                "the row shows another payment attempt or a value of your application, which `states` keeps",
+            ),
+            RowFinding::CustomerDeleted => self.skip(
+                &self.object.read.kind.object.name.clone(),
+                "its customer is deleted at the provider, and has no row",
+            ),
+            _ => {}
+        }
+        if matches!(
+            finding,
+            RowFinding::ShowsAnotherObject | RowFinding::NotAskedFor
+        ) {
+            table.is_held = true;
+            return;
+        }
+
+        // An object that is read later may claim the row. But only its own object can create a row that has its id.
+        let exists = row.facts.exists;
+        let is_upsert = effect.change() == RowChange::Upsert;
+        let differs = finding != RowFinding::Equal || !outcome.undecided.is_empty();
+        narrowed.is_contested |=
+            differs && self.is_shared(row) && (exists || (is_upsert && !row.is_own));
+        narrowed.lacks_row |= !exists && effect.change() == RowChange::Update;
+        narrowed.lacks_parent |= finding == RowFinding::LacksParent;
+
+        // If a row cannot be written, its table is left alone. So is the whole object if its other rows may need that one.
+        let is_unwritable = matches!(
+            finding,
+            RowFinding::DeletedHere
+                | RowFinding::NotCreated
+                | RowFinding::LacksParent
+                | RowFinding::Overwritten
+                | RowFinding::CustomerDeleted
+                | RowFinding::Unfit
+        );
+        let creates_parent = is_upsert && self.source.effects[row.effect].list().is_none();
+        table.is_held |= is_unwritable || finding == RowFinding::Undecided;
+        table.needs_all_columns |= outcome.needs_all_columns;
+        narrowed.is_blocked |= is_unwritable && creates_parent;
+
+        match self.describe(row, outcome) {
+            Some(difference) if difference.kind.is_writable() => table.changes.push(difference),
+            difference => narrowed.others.extend(difference),
+        }
+    }
+
+    fn skip(&mut self, place: &str, why: &'static str) {
+        self.object.skipped.insert((place.to_owned(), why));
     }
 
     fn time(&self, row: &ComparedRow) -> StateTime {
@@ -138,37 +188,53 @@ impl<'n> Narrower<'n> {
         !row.is_own || self.is_file || self.writers.shares_table(row.effect)
     }
 
-    /// Corrects a row's state for `--include-deleted`, for a deleted customer, and for what a run without `--yes` would have created by now.
-    fn assume(&self, row: &mut ComparedRow, effect: &RowEffect, table: &mut TableUse) {
-        let would_exist = |table: &str| {
-            !self.options.write
-                && (self.report.lacks_rows_of(table) || self.object.has_created(table))
-        };
-        let with_parent = if row.exists {
-            RowState::Differs
-        } else {
-            RowState::Missing
-        };
-        row.state = match &row.state {
-            RowState::Removed if self.options.include_deleted => RowState::Missing,
-            RowState::Orphan(_)
-                if self.has_deleted_customer
-                    && (row.exists || row.dangling.iter().all(|(_, is_nullable)| *is_nullable)) =>
-            {
-                table
-                    .unset
-                    .extend(row.dangling.iter().map(|(column, _)| column.clone()));
-                table.kept.extend(table.unset.clone());
-                with_parent
-            }
-            RowState::Orphan(table)
-                if would_exist(table) && (row.exists || effect.change() == RowChange::Upsert) =>
-            {
-                with_parent
-            }
-            RowState::NotCreated if would_exist(&row.table) => RowState::Equal,
-            _ => return,
-        };
+    /// Lists the effects that write the same row for a type which describes the object's state better.
+    fn better_effects(&self, effect: &RowEffect) -> Vec<&'n Arc<RowEffect>> {
+        let better = self.pass.better.iter();
+        better.filter(|other| has_same_key(other, effect)).collect()
+    }
+
+    /// Gathers what the run knows about a row as a whole.
+    fn run_facts(
+        &self,
+        row: &ComparedRow,
+        effect: &RowEffect,
+        claimers: &[&Arc<RowEffect>],
+    ) -> RunFacts {
+        let scope = &self.options.scope;
+        let needed_table = row.facts.absent_parent.as_ref().unwrap_or(&row.table);
+        let would_be_created = !self.options.write
+            && (self.report.lacks_rows_of(needed_table) || self.object.has_created(needed_table));
+
+        RunFacts {
+            includes_deleted: self.options.include_deleted,
+            is_narrowed: scope.missing_only || !scope.columns.is_empty(),
+            needed_row_would_exist: would_be_created,
+            customer_is_deleted: self.has_deleted_customer,
+            can_lack_parent: can_lack_parent(row),
+            is_claimed: !claimers.is_empty(),
+            existence_is_claimed: claimers
+                .iter()
+                .any(|other| other.change() != RowChange::Update),
+            has_better_type: !self.better_effects(effect).is_empty(),
+            is_overwritten: self.pass.overwritten.contains_key(&row.table),
+            has_rival: self.has_rival(row) && !self.is_own_and_current(row),
+            ..RunFacts::default()
+        }
+    }
+
+    /// Returns whether an event of another object has written the row after this one may have got its state.
+    fn has_rival(&self, row: &ComparedRow) -> bool {
+        // Among payment attempts, `states` decides.
+        row.facts.attempt.is_none()
+            && row
+                .rival_at_ns
+                .is_some_and(|at_ns| at_ns > self.time(row).since_ms * 1_000_000)
+    }
+
+    /// Returns whether the row is the object's own, and the object's state lasts until now. Nothing can then be later.
+    fn is_own_and_current(&self, row: &ComparedRow) -> bool {
+        row.is_own && self.time(row).holds_now
     }
 
     /// Claims a row, and returns the effects of the objects that it has to give way to.
@@ -181,7 +247,10 @@ impl<'n> Narrower<'n> {
             self.pass.event.position.version.unwrap_or(0)
         } else {
             let time = self.time(row);
-            if row.exists && row.state == RowState::Equal && row.merit == 0 {
+            let facts = &row.facts;
+            let has_same_values =
+                facts.exists && facts.comparison == Comparison::Same && facts.unfit_value.is_none();
+            if has_same_values && row.merit == 0 {
                 self.claims.witness(row, self.object.ordinal, time.until_ms);
             }
             merit_of(row, time)
@@ -192,195 +261,164 @@ impl<'n> Narrower<'n> {
             .into_iter()
             .filter_map(|index| self.source.effects.get(index)?.any_row());
         // `states` must hear of every attempt, and then chooses one itself.
-        let follows_states = row.has_attempts || (row.merit > 0 && !row.exists);
+        let follows_states = row.facts.attempt.is_some() || (row.merit > 0 && !row.facts.exists);
         better
             .filter(|other| !(follows_states && other.states.is_some()))
             .collect()
     }
 
-    /// Drops the differences of the columns that the event must keep. Returns false if it must leave the whole row alone.
-    fn counts(&mut self, row: &mut ComparedRow, effect: &RowEffect, table: &mut TableUse) -> bool {
+    /// Notes the columns of a row's table that the event must not write.
+    fn keep_columns(
+        &mut self,
+        row: &ComparedRow,
+        effect: &RowEffect,
+        claimers: &[&Arc<RowEffect>],
+        table: &mut TableUse,
+    ) {
+        // The reference to a deleted customer stays empty.
+        if self.has_deleted_customer && row.facts.absent_parent.is_some() && can_lack_parent(row) {
+            let references = row.dangling.iter().map(|(column, _)| column.clone());
+            table.unset.extend(references.clone());
+            table.kept.extend(references);
+        }
+
         let scope = &self.options.scope;
-        let claimers = self.claim(row);
-        let better = Vec::from_iter(
-            self.pass
-                .better
-                .iter()
-                .filter(|other| has_same_key(other, effect)),
-        );
-        let gives = |others: &[&Arc<RowEffect>], column: &str| {
-            others.iter().any(|other| {
-                other.change() == RowChange::Delete || value_of(other, column).is_some()
-            })
-        };
-        let shows_another = match row.state {
-            // An update needs the row, and follows.
-            RowState::Missing | RowState::Removed => claimers
-                .iter()
-                .any(|other| other.change() != RowChange::Update),
-            RowState::Surplus | RowState::Unlisted => !claimers.is_empty(),
-            _ => false,
-        };
-        if shows_another
-            || row
-                .differences
-                .iter()
-                .any(|one| gives(&claimers, &one.column))
-        {
-            self.object.skipped.insert((
-                row.table.clone(),
-                "several objects name the row, and it shows another one",
-            ));
-        }
-        let is_unwanted = match row.state {
-            RowState::Surplus | RowState::Unlisted | RowState::Unrecorded => {
-                !better.is_empty() || scope.missing_only || !scope.columns.is_empty()
-            }
-            RowState::NotCreated => !better.is_empty(),
-            _ => false,
-        };
-        if shows_another || is_unwanted {
-            return false;
-        }
-        let is_new = self.object.has_created(&row.table);
-        for (column, value) in effect
-            .names()
-            .zip(effect.columns())
-            .skip(effect.key.columns.len())
-        {
+        let better = self.better_effects(effect);
+        let is_new_row = self.object.has_created(&row.table);
+        let columns = effect.names().zip(effect.columns());
+        for (column, value) in columns.skip(effect.key.columns.len()) {
             let is_named = scope.columns.is_empty()
                 || scope
                     .columns
                     .iter()
                     .any(|name| is_name_of(name, &row.table, column));
-            let is_chosen = is_new || (is_named && !scope.missing_only);
-            let is_of_past = self.pass.is_fallback && value.is_constant() && row.is_own && !is_new;
-            if !is_chosen || gives(&better, column) || gives(&claimers, column) {
+            let is_asked_for = is_new_row || (is_named && !scope.missing_only);
+            if !is_asked_for || writes_column(&better, column) || writes_column(claimers, column) {
                 table.kept.insert(column.to_owned());
-            } else if is_of_past
-                || row
-                    .incidental
-                    .iter()
-                    .chain(&row.unchecked)
-                    .any(|own| own == column)
-            {
-                table.kept.extend(is_of_past.then(|| column.to_owned()));
-                self.report
-                    .not_compared
-                    .insert(format!("{}.{column}", row.table));
+                continue;
+            }
+
+            // A literal of a type such as `created` says how the object began, and not how it is now.
+            let is_of_past =
+                self.pass.is_fallback && value.is_constant() && row.is_own && !is_new_row;
+            if is_of_past {
+                table.kept.insert(column.to_owned());
+            }
+            let mut not_compared = row.incidental.iter().chain(&row.unchecked);
+            if is_of_past || not_compared.any(|own| own == column) {
+                let name = format!("{}.{column}", row.table);
+                self.report.not_compared.insert(name);
             }
         }
-        table.drop_kept(row);
-        true
     }
 
-    /// Takes those differences out of a row that may be right, since something may have happened after the object got its state.
-    fn undecided(
-        &self,
-        row: &mut ComparedRow,
-        effect: &RowEffect,
-        table: &mut TableUse,
-    ) -> Option<Difference> {
-        if row.state == RowState::Equal {
-            return None;
+    /// Finds the differing columns that something else may have written later, each with a sentence that says what.
+    fn contested_columns(&self, row: &ComparedRow, effect: &RowEffect) -> BTreeMap<String, String> {
+        let mut contested = BTreeMap::new();
+        if row.facts.differences.is_empty() || self.object.has_created(&row.table) {
+            return contested;
         }
-        let StateTime {
-            since_ms,
-            holds_now,
-            ..
-        } = self.time(row);
-        let has_rival = !row.has_attempts && row.rival > Some(since_ms * 1_000_000);
-        let is_own_and_current = row.is_own && holds_now;
-        let undecided = Difference::of_row(DifferenceKind::Undecided, &self.object.read, row);
-        if matches!(row.state, RowState::Missing | RowState::Surplus)
-            && has_rival
-            && !is_own_and_current
-        {
-            table.is_held = true;
-            row.state = RowState::Equal;
-            return Some(undecided.because(BY_RIVAL));
-        } else if row.state != RowState::Differs || self.object.has_created(&row.table) {
-            return None;
-        }
-        let witnesses = self.claims.witnesses(
-            row,
-            self.object.ordinal,
-            if holds_now { i64::MAX } else { since_ms },
-        );
-        let has_witness = |column: &str| {
+
+        let time = self.time(row);
+        let since_ms = if time.holds_now {
+            i64::MAX
+        } else {
+            time.since_ms
+        };
+        let witnesses = self.claims.witnesses(row, self.object.ordinal, since_ms);
+        let witnesses = Vec::from_iter(
             witnesses
                 .iter()
-                .filter_map(|index| self.source.effects.get(*index)?.any_row())
-                .any(|other| value_of(other, column).is_some())
-        };
-        let mut problem = None;
-        for one in &row.differences {
-            let is_certain = is_own_and_current
-                && (self.object.read.is_deleted()
-                    || value_of(effect, &one.column).is_some_and(|value| !value.is_constant()));
+                .filter_map(|index| self.source.effects.get(*index)?.any_row()),
+        );
+
+        for ColumnDifference { column, .. } in &row.facts.differences {
+            let is_objects_field = self.object.read.is_deleted()
+                || value_of(effect, column).is_some_and(|value| !value.is_constant());
+            let is_certain = is_objects_field && self.is_own_and_current(row);
+
             // `states` orders what other row effects write, whenever they did.
             let may_be_later = |other: &&Effect| {
-                other.acts_on_change()
-                    || !(is_certain || (row.merit > 0 && other.states().is_some()))
+                let is_ordered_by_states = row.merit > 0 && other.states().is_some();
+                other.acts_on_change() || !(is_certain || is_ordered_by_states)
             };
-            problem = match self
-                .writers
-                .unseen(self.source, effect, &one.column)
-                .find(may_be_later)
-            {
-                Some(other) => Some(format!(
-                    "{} writes it too, and this import does not run that",
-                    other.name()
-                )),
-                None if (has_rival || has_witness(&one.column)) && !is_certain => {
-                    Some(BY_RIVAL.to_owned())
-                }
-                None => continue,
-            };
-            table.kept.insert(one.column.clone());
+            let mut left_out_writers = self.writers.unseen(self.source, effect, column);
+            let shows_other_object = self.has_rival(row)
+                || witnesses
+                    .iter()
+                    .any(|other| value_of(other, column).is_some());
+
+            if let Some(other) = left_out_writers.find(may_be_later) {
+                let name = other.name();
+                let why = format!("{name} writes it too, and this import does not run that");
+                contested.insert(column.clone(), why);
+            } else if shows_other_object && !is_certain {
+                contested.insert(column.clone(), BY_RIVAL.to_owned());
+            }
         }
-        Some(Difference {
-            problem: Some(problem?),
-            columns: table.drop_kept(row),
-            ..undecided
+        contested
+    }
+
+    /// Returns the difference that the report shows for an outcome, if it shows one.
+    fn describe(&self, row: &ComparedRow, outcome: &RowOutcome<'_>) -> Option<Difference> {
+        let of = |kind| self.difference(kind, row, &outcome.columns);
+        let facts = &row.facts;
+        Some(match outcome.finding {
+            RowFinding::Equal
+            | RowFinding::KeptByStates
+            | RowFinding::ShowsAnotherObject
+            | RowFinding::CustomerDeleted
+            | RowFinding::NotAskedFor => return None,
+
+            RowFinding::Missing => of(DifferenceKind::Missing),
+            RowFinding::Differs => of(DifferenceKind::Differs),
+            RowFinding::Surplus => of(DifferenceKind::Surplus),
+            RowFinding::AttemptMissing => self.difference(DifferenceKind::AttemptMissing, row, &[]),
+
+            RowFinding::NotInList => of(DifferenceKind::NotAtProvider)
+                .because("the table has a row that is not in the object's list"),
+            RowFinding::Newer => of(DifferenceKind::Newer),
+            RowFinding::PaidOnlyHere => of(DifferenceKind::PaidOnlyHere),
+            RowFinding::DeletedHere => of(DifferenceKind::DeletedHere),
+            RowFinding::Undecided => of(DifferenceKind::Undecided).because(BY_RIVAL),
+            RowFinding::NotCreated => of(DifferenceKind::NeedsRow)
+                .because("the table lacks its row, and the effect only updates"),
+            RowFinding::LacksParent => of(DifferenceKind::NeedsRow).because(format!(
+                "{} lacks the row that it refers to",
+                facts.absent_parent.as_ref()?
+            )),
+            RowFinding::Overwritten => of(DifferenceKind::NeedsRow).because(format!(
+                "its present state is written by {}, which an import leaves out",
+                self.pass.overwritten.get(&row.table)?
+            )),
+            RowFinding::Unfit => of(DifferenceKind::Failed).because(facts.unfit_value.as_ref()?),
         })
     }
 
-    fn difference(&mut self, row: &ComparedRow) -> Option<Difference> {
-        let of = |kind| Difference::of_row(kind, &self.object.read, row);
-        Some(match &row.state {
-            RowState::Equal => return None,
-            RowState::Kept => {
-                self.object.skipped.insert((
-                    row.table.clone(),
-                    "states keeps another payment attempt, or the application's value",
-                ));
-                return None;
-            }
-            RowState::Missing => match self.pass.overwritten.get(&row.table) {
-                Some(name) => of(DifferenceKind::NeedsRow).because(format!(
-                    "its present state is written by {name}, which an import leaves out"
-                )),
-                _ => of(DifferenceKind::Missing),
-            },
-            RowState::Differs => of(DifferenceKind::Differs),
-            RowState::Unrecorded => Difference {
-                columns: Vec::new(),
-                ..of(DifferenceKind::AttemptMissing)
-            },
-            RowState::Surplus => of(DifferenceKind::Surplus),
-            RowState::Unlisted => of(DifferenceKind::NotAtProvider)
-                .because("the object's list lacks a row that the table has"),
-            RowState::Newer => of(DifferenceKind::Newer),
-            RowState::PaidElsewhere => of(DifferenceKind::PaidOnlyHere),
-            RowState::Removed => of(DifferenceKind::DeletedHere),
-            RowState::NotCreated => of(DifferenceKind::NeedsRow)
-                .because("the table lacks its row, and the effect only updates"),
-            RowState::Orphan(table) => of(DifferenceKind::NeedsRow)
-                .because(format!("{table} lacks the row that it refers to")),
-            RowState::Unfit(problem) => of(DifferenceKind::Failed).because(problem),
-        })
+    fn difference(
+        &self,
+        kind: DifferenceKind,
+        row: &ComparedRow,
+        columns: &[&ColumnDifference],
+    ) -> Difference {
+        Difference {
+            table: Some(row.table.clone()),
+            columns: columns.iter().copied().cloned().collect(),
+            ..Difference::of(kind, &self.object.read)
+        }
     }
+}
+
+/// Returns whether a row can be written although a row that it refers to is absent.
+fn can_lack_parent(row: &ComparedRow) -> bool {
+    row.facts.exists || row.dangling.iter().all(|(_, is_nullable)| *is_nullable)
+}
+
+/// Returns whether one of these effects gives a column a value, or deletes its row.
+fn writes_column(effects: &[&Arc<RowEffect>], column: &str) -> bool {
+    effects
+        .iter()
+        .any(|effect| effect.change() == RowChange::Delete || value_of(effect, column).is_some())
 }
 
 /// Returns whether two effects write one row for an object. Only a literal in their keys tells two rows apart.

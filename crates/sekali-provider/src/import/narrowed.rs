@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow, RowState};
 use sekali_engine::sources::effect::ImportWriteMask;
 
 use super::Difference;
+use super::outcome::RowOutcome;
 
 /// What to do with one event.
 #[derive(Default)]
@@ -40,17 +40,12 @@ pub(super) struct TableUse {
 }
 
 impl TableUse {
-    /// Removes and returns a row's differences in the kept columns.
-    pub(super) fn drop_kept(&mut self, row: &mut ComparedRow) -> Vec<ColumnDifference> {
-        let dropped = Vec::from_iter(
-            row.differences
-                .extract_if(.., |one| self.kept.contains(&one.column)),
-        );
-        self.keeps_difference |= !dropped.is_empty();
-        if !dropped.is_empty() && row.differences.is_empty() {
-            row.state = RowState::Equal;
-        }
-        dropped
+    /// Notes the columns of a row that differ, and have to stay as they are.
+    pub(super) fn note_columns(&mut self, outcome: &RowOutcome<'_>) {
+        self.keeps_difference |= !outcome.kept.is_empty() || !outcome.undecided.is_empty();
+        let undecided = outcome.undecided.iter();
+        self.kept
+            .extend(undecided.map(|difference| difference.column.clone()));
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow};
+use sekali_engine::apply::side_paths::import::ColumnDifference;
 use sekali_model::text::counted;
 use sekali_status::findings::{JobFindings, ProviderJob};
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,14 @@ pub enum DifferenceKind {
 impl DifferenceKind {
     /// Returns whether an import writes such a difference away.
     pub fn is_writable(self) -> bool {
-        self <= Self::EventMissing
+        matches!(
+            self,
+            Self::Missing
+                | Self::Differs
+                | Self::Surplus
+                | Self::AttemptMissing
+                | Self::EventMissing
+        )
     }
 }
 
@@ -119,14 +126,6 @@ impl Difference {
 
     pub(super) fn of(kind: DifferenceKind, read: &FetchedObject) -> Self {
         Self::new(kind, &read.kind.object.name, &read.id)
-    }
-
-    pub(super) fn of_row(kind: DifferenceKind, read: &FetchedObject, row: &ComparedRow) -> Self {
-        Self {
-            table: Some(row.table.clone()),
-            columns: row.differences.clone(),
-            ..Self::of(kind, read)
-        }
     }
 
     pub(super) fn because(self, problem: impl Into<String>) -> Self {

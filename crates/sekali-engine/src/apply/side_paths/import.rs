@@ -14,11 +14,15 @@ use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::sources::effect::ObjectForm;
 use crate::sources::source::Sources;
 
+mod facts;
 mod forecast;
 mod row;
 mod values;
 
-pub use row::{ColumnDifference, ComparedRow, RowState};
+pub use facts::{
+    AttemptFacts, ColumnDifference, Comparison, PredictedWrite, RowFacts, WriteObstacle,
+};
+pub use row::ComparedRow;
 
 /// An event that is not stored, with the plans of its effects.
 pub struct Candidate {
@@ -75,7 +79,7 @@ pub async fn compare(
     slots
         .iter_mut()
         .for_each(|slot| slot.name_list(&planned[slot.event]));
-    forecast::judge(conn, sources, &planned, &mut slots).await?;
+    forecast::predict(conn, sources, &planned, &mut slots).await?;
     let mut rows = vec![Vec::new(); candidates.len()];
     for slot in slots {
         rows[slot.event].push(slot.row);

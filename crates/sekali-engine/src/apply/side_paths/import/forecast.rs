@@ -4,31 +4,39 @@ use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
 use sekali_order::{
     Decision, Disposition, Facts, IfAbsent, PlanAction, PlannedWrite, Replacement, SharedRow,
+    Snapshot,
 };
 
-use super::row::{RowState, Slot, rank_of};
+use super::facts::{AttemptFacts, Comparison, PredictedWrite, WriteObstacle};
+use super::row::{Slot, rank_of};
 use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::sources::source::Sources;
 use crate::store::{ReadAppliedEffects, find_event_seq};
 
-/// Corrects the states of slots, which are sorted by event.
-pub(super) async fn judge(
+/// Adds what the order says to the facts of slots, which are sorted by event.
+pub(super) async fn predict(
     conn: &mut Conn<'_>,
     sources: &Sources,
     events: &[EventWithValues<'_>],
     slots: &mut [Slot<'_>],
 ) -> Result<()> {
     let mut groups = Vec::from_iter(slots.chunk_by_mut(|one, other| one.event == other.event));
-    groups.retain(|group| group.iter().any(|slot| slot.row.state != RowState::Equal));
+    groups.retain(|group| {
+        group
+            .iter()
+            .any(|slot| slot.row.facts.comparison != Comparison::Same)
+    });
+
     let mut loader = SnapshotLoader::new(sources, &OwnerCache::default(), 0);
     loader.is_read_only = true;
     let ordered = Vec::from_iter(groups.iter().map(|group| &events[group[0].event].for_order));
     loader.lock_batch(conn, &ordered).await?;
+
     for group in groups {
         let planned = &events[group[0].event];
         let lacks_row = group
             .iter()
-            .any(|slot| matches!(slot.row.state, RowState::Orphan(_)));
+            .any(|slot| slot.row.facts.absent_parent.is_some());
         let decision = loader
             .predict(
                 conn,
@@ -41,30 +49,17 @@ pub(super) async fn judge(
         for slot in group {
             // Any other verdict is the worker's to give, since it may need the event's stored body.
             if decision.disposition == Disposition::Apply {
-                slot.follow(&decision);
+                slot.note_decision(&decision);
             }
-            let snapshot = &loader.snapshot;
-            let is_new = snapshot.entries.row(&slot.row.id).is_none()
-                && snapshot
-                    .entities
-                    .get(&planned.for_order.entity)
-                    .is_some_and(|state| state.position.is_none());
-            let needs_origins = match slot.row.state {
-                RowState::Missing => !is_new,
-                RowState::Differs | RowState::Surplus | RowState::Kept => {
-                    !slot.row.is_own || snapshot.entries.row(&slot.row.id).is_some()
-                }
-                _ => false,
-            };
-            if needs_origins {
-                let known = loader.peek(conn, &slot.row.id).await?;
-                slot.row.rival = slot.rival(planned, &known);
-                slot.compare_attempt(planned, &known);
-                if slot.row.state == RowState::Missing
-                    && was_written(conn, sources, slot, &known).await?
-                {
-                    slot.row.state = RowState::Removed;
-                }
+            if !slot.needs_origins(planned, &loader.snapshot) {
+                continue;
+            }
+
+            let known = loader.peek(conn, &slot.row.id).await?;
+            slot.row.rival_at_ns = slot.rival_at_ns(planned, &known);
+            slot.row.facts.attempt = slot.attempt(planned, &known);
+            if slot.row.facts.comparison == Comparison::Absent {
+                slot.row.facts.was_written = was_written(conn, sources, slot, &known).await?;
             }
         }
     }
@@ -72,92 +67,89 @@ pub(super) async fn judge(
 }
 
 impl Slot<'_> {
-    /// A payment attempt that the row does not show may be the one that it has to show next.
-    fn compare_attempt(&mut self, planned: &EventWithValues<'_>, known: &SharedRow) {
-        if let PlanAction::Row(plan) = &planned.for_order.plans[self.plan].action
-            && let Some(((_, own), shown)) =
-                plan.states.as_ref().zip(known.payments.winning_update())
-        {
-            self.row.has_attempts = true;
-            let is_recorded = known
-                .payments
-                .of_attempt(&own.attempt)
-                .any(|report| report.state == own.state);
-            self.row.is_other_attempt = shown.attempt != own.attempt;
-            let is_late = known.payments.of_attempt(&own.attempt).any(|report| {
-                report.origin.position.occurred_at > planned.for_order.position.occurred_at
-            });
-            match self.row.state {
-                _ if !self.row.is_other_attempt => {}
-                RowState::Kept if !is_recorded && is_late => self.row.state = RowState::Newer,
-                RowState::Kept if !is_recorded => self.row.state = RowState::Unrecorded,
-                // It is only as good as the one that is shown. Being read later must not make it win.
-                RowState::Differs if is_recorded => self.row.state = RowState::Kept,
-                _ => {}
-            }
-        }
-    }
-
-    /// Keeps only the differences that the decision would remove, or says why it would remove none.
-    fn follow(&mut self, decision: &Decision<'_>) {
+    /// Notes what a decision does with the row, and with each column that differs.
+    fn note_decision(&mut self, decision: &Decision<'_>) {
+        let facts = &mut self.row.facts;
         let mut writes = decision
             .writes
             .iter()
-            .filter(|(plan, _)| *plan == self.plan);
-        if self.row.state == RowState::Unlisted {
-            if writes
-                .any(|(_, write)| matches!(write, PlannedWrite::Leave(_, id) if *id == self.row.id))
-            {
-                self.row.state = RowState::Surplus;
+            .filter(|(plan, _)| *plan == self.plan)
+            .map(|(_, write)| write);
+        if facts.comparison == Comparison::NotInList {
+            let leaves_list = |write: &PlannedWrite<'_>| matches!(write, PlannedWrite::Leave(_, id) if *id == self.row.id);
+            if writes.any(leaves_list) {
+                facts.write = PredictedWrite::Runs;
             }
             return;
         }
-        let write = writes.find_map(|(_, write)| match write {
+
+        let write = writes.find_map(|write| match write {
             PlannedWrite::Row(row) if row.element == self.element => Some(row),
             _ => None,
         });
-        let is_written = |column: &str| {
-            write.is_some_and(|write| !write.replaced.contains(&(column, Replacement::Keep)))
+        facts.write = match write.map(|write| write.if_absent) {
+            None => PredictedWrite::None,
+            Some(Some(IfAbsent::Skip)) => PredictedWrite::SkipsAbsentRow,
+            Some(Some(IfAbsent::SkipDeleted)) => PredictedWrite::SkipsDeletedRow,
+            Some(_) => PredictedWrite::Runs,
         };
+        for difference in &mut facts.differences {
+            let kept = (&*difference.column, Replacement::Keep);
+            difference.is_written = write.is_some_and(|write| !write.replaced.contains(&kept));
+        }
+
         let effect = &decision.effects[self.plan];
-        let unwritten = if effect.is_paid_elsewhere {
-            RowState::PaidElsewhere
+        facts.obstacle = if effect.is_paid_elsewhere {
+            WriteObstacle::PaidElsewhere
         } else if effect.is_late() {
-            RowState::Newer
+            WriteObstacle::NewerEvent
         } else {
-            RowState::Kept
+            WriteObstacle::States
         };
-        let row = &mut self.row;
-        match (&row.state, write) {
-            // Sekali has deleted what it needs.
-            (RowState::Orphan(_) | RowState::NotCreated, None) => row.state = RowState::Equal,
-            (RowState::Orphan(_), Some(_))
-                if row.exists && row.differences.iter().all(|one| !is_written(&one.column)) =>
-            {
-                row.state = RowState::Equal
+    }
+
+    /// Returns whether it matters which events have written the row. Finding that out takes a query.
+    fn needs_origins(&self, planned: &EventWithValues<'_>, snapshot: &Snapshot<'_>) -> bool {
+        let facts = &self.row.facts;
+        let is_shared = snapshot.entries.row(&self.row.id).is_some();
+        let is_new_entity = snapshot
+            .entities
+            .get(&planned.for_order.entity)
+            .is_some_and(|state| state.position.is_none());
+        let is_written = facts.would_be_written();
+
+        match facts.comparison {
+            _ if facts.absent_parent.is_some() => false,
+            Comparison::Same | Comparison::AbsentForUpdate => false,
+            Comparison::NotInList if !is_written => false,
+            Comparison::Absent if is_written => is_shared || !is_new_entity,
+            _ if is_written || facts.obstacle == WriteObstacle::States => {
+                is_shared || !self.row.is_own
             }
-            (RowState::NotCreated, Some(write))
-                if write.if_absent == Some(IfAbsent::SkipDeleted) =>
-            {
-                row.state = RowState::Equal
-            }
-            (RowState::Differs, _) if row.differences.iter().any(|one| is_written(&one.column)) => {
-                row.differences.retain(|one| is_written(&one.column))
-            }
-            (RowState::Differs, _) | (RowState::Missing | RowState::Surplus, None) => {
-                row.state = unwritten
-            }
-            (RowState::Missing | RowState::Surplus, Some(write))
-                if write.if_absent == Some(IfAbsent::Skip) =>
-            {
-                row.state = RowState::Newer
-            }
-            _ => {}
+            _ => false,
         }
     }
 
+    /// Compares the event's payment attempt with those that `states` has recorded for the row.
+    fn attempt(&self, planned: &EventWithValues<'_>, known: &SharedRow) -> Option<AttemptFacts> {
+        let PlanAction::Row(plan) = &planned.for_order.plans[self.plan].action else {
+            return None;
+        };
+        let (_, own) = plan.states.as_ref()?;
+        let shown = known.payments.winning_update()?;
+
+        let recorded = || known.payments.of_attempt(&own.attempt);
+        let occurred_at = planned.for_order.position.occurred_at;
+        Some(AttemptFacts {
+            is_other_shown: shown.attempt != own.attempt,
+            has_state: recorded().any(|update| update.state == own.state),
+            has_later_time: recorded()
+                .any(|update| update.origin.position.occurred_at > occurred_at),
+        })
+    }
+
     /// Returns the time of the sent event of another entity that gave the row what differs, unless this event has a better state.
-    fn rival(&self, planned: &EventWithValues<'_>, known: &SharedRow) -> Option<i64> {
+    fn rival_at_ns(&self, planned: &EventWithValues<'_>, known: &SharedRow) -> Option<i64> {
         let shown = known
             .payments
             .winning_update()
@@ -167,11 +159,13 @@ impl Slot<'_> {
         }
         let of_columns = self
             .row
+            .facts
             .differences
             .iter()
+            .filter(|one| one.is_written)
             .filter_map(|one| known.origins.of_column(&one.column));
-        let newest = match self.row.state {
-            RowState::Differs => of_columns.max_by_key(|origin| origin.time_ns)?,
+        let newest = match self.row.facts.comparison {
+            Comparison::Differs => of_columns.max_by_key(|origin| origin.time_ns)?,
             _ => known.origins.presence.as_ref()?,
         };
         (newest.entity != planned.for_order.entity && !newest.position.is_import())

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use sekali_db::Cell;
 use sekali_order::{PaymentRank, PlanAction, RowChange, RowId};
-use serde::Serialize;
 
+use super::facts::RowFacts;
 use crate::apply::load::EventWithValues;
 use crate::sources::effect::{ImportWriteMask, ObjectForm, RowEffect};
 
@@ -22,10 +22,8 @@ pub struct ComparedRow {
     pub is_own: bool,
     /// How good the event's state is, from 1, if the effect has `states`.
     pub merit: i64,
-    /// How it compares.
-    pub state: RowState,
-    /// The columns that differ.
-    pub differences: Vec<ColumnDifference>,
+    /// How it compares with the event, and what a worker would do about that.
+    pub facts: RowFacts,
     /// The columns that were not compared, because their values would not come from the object.
     pub incidental: Vec<String>,
     /// The columns for which the object has no field, or whose types cannot be compared.
@@ -34,58 +32,10 @@ pub struct ComparedRow {
     pub empty: Vec<String>,
     /// A text for each key by which effects find it. Those of a list's row name the list.
     pub names: Vec<String>,
-    /// Whether the table has it.
-    pub exists: bool,
     /// The columns that refer to an absent row, each with whether it may be null.
     pub dangling: Vec<(String, bool)>,
-    /// Whether `states` has recorded attempts for it, and so chooses among them.
-    pub has_attempts: bool,
-    /// Whether it shows another one than the event's. If it changes to that, a column without a value is reset.
-    pub is_other_attempt: bool,
     /// If a sent event of another entity gave it what differs, when that happened, in nanoseconds UTC.
-    pub rival: Option<i64>,
-}
-
-/// How a row compares with an event.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RowState {
-    /// The event would not change it.
-    Equal,
-    /// The event would create it.
-    Missing,
-    /// The event would change columns.
-    Differs,
-    /// The event would delete it.
-    Surplus,
-    /// It is not in its parent's list, and the event would leave it.
-    Unlisted,
-    /// It differs, but a newer event has written it.
-    Newer,
-    /// It differs, but `states` has it show another payment attempt, or keeps the application's value.
-    Kept,
-    /// It shows another payment attempt, and `states` has not recorded the event's state.
-    Unrecorded,
-    /// It shows a payment, the event does not, and `states` protects it.
-    PaidElsewhere,
-    /// Sekali has written it, and something else has deleted it.
-    Removed,
-    /// It is absent, and its effect only updates.
-    NotCreated,
-    /// It needs a row that this table lacks.
-    Orphan(String),
-    /// A value does not fit its column.
-    Unfit(String),
-}
-
-/// A column with another value. Private values are hidden.
-#[derive(Clone, Debug, Serialize)]
-pub struct ColumnDifference {
-    /// Its name.
-    pub column: String,
-    /// What the row has.
-    pub stored: Option<String>,
-    /// What the event has.
-    pub provider: Option<String>,
+    pub rival_at_ns: Option<i64>,
 }
 
 /// A row while it is compared.
@@ -103,42 +53,38 @@ pub(super) struct Slot<'e> {
 }
 
 impl ComparedRow {
-    /// Returns whether the event has no values to keep in it.
-    pub fn needs_all_columns(&self) -> bool {
-        self.state == RowState::Missing || self.is_other_attempt
-    }
-
-    pub(super) fn new(effect: usize, table: &str, id: RowId, state: RowState) -> Self {
+    pub(super) fn new(effect: usize, table: &str, id: RowId) -> Self {
         Self {
             effect,
             table: table.to_owned(),
             id,
             is_own: true,
             merit: 0,
-            state,
-            differences: Vec::new(),
+            facts: RowFacts::default(),
             incidental: Vec::new(),
             unchecked: Vec::new(),
             empty: Vec::new(),
             names: Vec::new(),
-            exists: false,
             dangling: Vec::new(),
-            has_attempts: false,
-            is_other_attempt: false,
-            rival: None,
+            rival_at_ns: None,
         }
     }
 }
 
 impl ImportWriteMask {
     /// Keeps the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
-    pub fn keep_incidental(&mut self, rows: &[ComparedRow]) {
-        let created = rows.iter().filter(|row| row.needs_all_columns());
-        let created = BTreeSet::from_iter(created.map(|row| &row.table));
-        let is_new = |table: &&&String| rows.iter().all(|row| row.table != ***table || !row.exists);
+    ///
+    /// Each row comes with whether it needs all columns, because it has no values to keep.
+    pub fn keep_incidental(&mut self, rows: &[(&ComparedRow, bool)]) {
+        let created = rows.iter().filter(|(_, needs_all)| *needs_all);
+        let created = BTreeSet::from_iter(created.map(|(row, _)| &row.table));
+        let rows = || rows.iter().map(|(row, _)| row);
+
+        let is_new =
+            |table: &&&String| rows().all(|row| row.table != ***table || !row.facts.exists);
         self.new_tables
             .extend(created.iter().filter(is_new).map(|table| (*table).clone()));
-        for row in rows.iter().filter(|row| !created.contains(&row.table)) {
+        for row in rows().filter(|row| !created.contains(&row.table)) {
             self.kept_columns.extend(
                 row.incidental
                     .iter()
@@ -177,7 +123,6 @@ pub(super) fn slots<'e>(
                 planned.matched.plans[index].0,
                 effect.key.table(),
                 id.clone(),
-                RowState::Equal,
             );
             if let PlanAction::Row(plan) = &plan.action {
                 row.is_own = id

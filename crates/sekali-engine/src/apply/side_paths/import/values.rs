@@ -8,13 +8,14 @@ use sekali_db::{Cell, ChildFinder, Conn, ConvertedRow, Likeness, RowFinder, is_s
 use sekali_model::private::HIDDEN;
 use sekali_order::RowChange;
 
-use super::row::{ColumnDifference, ComparedRow, RowState, Slot};
+use super::facts::{ColumnDifference, Comparison, PredictedWrite, RowFacts};
+use super::row::{ComparedRow, Slot};
 use crate::apply::load::EventWithValues;
 use crate::apply::load::lookups::{LookupResults, unresolved};
 use crate::sources::effect::NoRow;
 use crate::sources::source::Source;
 
-/// Gives each slot its state, and adds the rows that have left a list.
+/// Compares each slot with its table, and adds the rows that have left a list.
 pub(super) async fn compare<'e>(
     conn: &mut Conn<'_>,
     events: &[EventWithValues<'e>],
@@ -34,25 +35,26 @@ pub(super) async fn compare<'e>(
             let created = created.entry(slot.event).or_default();
             let is_created = |table: &str| created.iter().any(|own| is_same_table(own, table));
             absent.retain(|table| !is_created(table));
-            match (&slot.row.state, absent.pop()) {
-                (RowState::NotCreated, _) if is_created(slot.effect.write.table()) => {
-                    slot.row.state = RowState::Equal
-                }
-                (RowState::Missing | RowState::Differs, Some(table)) => {
-                    slot.row.state = RowState::Orphan(table)
-                }
-                _ => {}
+
+            let facts = &mut slot.row.facts;
+            facts.is_created_by_same_event = is_created(slot.effect.write.table());
+            if matches!(facts.comparison, Comparison::Absent | Comparison::Differs) {
+                facts.absent_parent = absent.pop();
             }
-            if matches!(slot.row.state, RowState::Missing | RowState::Orphan(_)) {
+            if facts.comparison == Comparison::Absent || facts.absent_parent.is_some() {
                 created.insert(slot.effect.write.table());
             }
         }
     }
+
     // A list under a new row has no rows yet, and its table may lack an index to show that.
     let new: HashSet<usize> = slots
         .iter()
         .filter(|slot| {
-            slot.row.state == RowState::Missing && source.effects[slot.row.effect].row().is_some()
+            let facts = &slot.row.facts;
+            facts.comparison == Comparison::Absent
+                && facts.absent_parent.is_none()
+                && source.effects[slot.row.effect].row().is_some()
         })
         .map(|slot| slot.event)
         .collect();
@@ -99,7 +101,7 @@ async fn look_up(
                     slot.cells[one.index] = found.get(one).cloned().unwrap_or(Cell::Default);
                 }
             }
-            Err(problem) => slot.row.state = RowState::Unfit(problem.clone()),
+            Err(problem) => slot.row.facts.unfit_value = Some(problem.clone()),
         }
     }
     Ok(absent)
@@ -138,24 +140,33 @@ async fn read_rows(
         .collect();
     for slot in group {
         let found = stored.get(effect.key(&slot.cells));
-        slot.row.exists = found.is_some();
+        slot.row.facts.exists = found.is_some();
         slot.name_row(&all_keys, &names, found.map_or(&[], Vec::as_slice));
         let private = &events[slot.event].matched.event.private;
-        let converted = match &slot.row.state {
-            RowState::Unfit(problem) => Err(problem.clone()),
-            _ => {
+        let converted = match slot.row.facts.unfit_value.take() {
+            Some(problem) => Err(problem),
+            None => {
                 source
                     .convert(conn, &effect.write, slot.cells.clone().into())
                     .await?
             }
         };
-        slot.row.state = match (converted, found, effect.change()) {
-            (Err(problem), ..) => RowState::Unfit(private.left_out_of(&problem)),
-            (_, None, RowChange::Upsert) => RowState::Missing,
-            (_, None, RowChange::Update) if effect.no_row == NoRow::Wait => RowState::NotCreated,
-            (_, None, _) => RowState::Equal,
-            (_, Some(_), RowChange::Delete) => RowState::Surplus,
-            (Ok(row), Some(stored), _) => slot.compare(source, &row, stored),
+        let row = match converted {
+            Ok(row) => row,
+            Err(problem) => {
+                slot.row.facts.unfit_value = Some(private.left_out_of(&problem));
+                continue;
+            }
+        };
+
+        slot.row.facts.comparison = match (found, effect.change()) {
+            (None, RowChange::Upsert) => Comparison::Absent,
+            (None, RowChange::Update) if effect.no_row == NoRow::Wait => {
+                Comparison::AbsentForUpdate
+            }
+            (None, _) => Comparison::Same,
+            (Some(_), RowChange::Delete) => Comparison::ToDelete,
+            (Some(stored), _) => slot.compare(source, &row, stored),
         };
     }
     Ok(())
@@ -191,7 +202,7 @@ impl Slot<'_> {
         }
     }
 
-    fn compare(&mut self, source: &Source, row: &ConvertedRow<'_>, stored: &[Cell]) -> RowState {
+    fn compare(&mut self, source: &Source, row: &ConvertedRow<'_>, stored: &[Cell]) -> Comparison {
         let columns = self.effect.write.columns();
         for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
             let stored = stored[index].to_text();
@@ -226,18 +237,19 @@ impl Slot<'_> {
                         }
                     });
                     self.row.incidental.retain(|other| other != name);
-                    self.row.differences.push(ColumnDifference {
+                    self.row.facts.differences.push(ColumnDifference {
                         column: name.clone(),
                         stored,
                         provider,
+                        is_written: true,
                     });
                 }
             }
         }
-        if self.row.differences.is_empty() {
-            RowState::Equal
+        if self.row.facts.differences.is_empty() {
+            Comparison::Same
         } else {
-            RowState::Differs
+            Comparison::Differs
         }
     }
 }
@@ -278,7 +290,7 @@ async fn find_parents(
                     .iter()
                     .map(|(own, _)| effect.cell(&slot.cells, own)),
             );
-            if slot.row.state != RowState::Equal
+            if slot.row.facts.comparison != Comparison::Same
                 && cells.iter().all(|cell| cell.to_text().is_some())
             {
                 needed.push((index, cells));
@@ -356,8 +368,13 @@ async fn left_rows<'e>(
                 .all(|own| *own != id)
         {
             let row = ComparedRow {
-                exists: true,
-                ..ComparedRow::new(effect, form.upsert.key.table(), id, RowState::Unlisted)
+                facts: RowFacts {
+                    comparison: Comparison::NotInList,
+                    exists: true,
+                    write: PredictedWrite::None,
+                    ..RowFacts::default()
+                },
+                ..ComparedRow::new(effect, form.upsert.key.table(), id)
             };
             left.push(Slot {
                 event,
