@@ -4,11 +4,13 @@
 //! the leases and rate limit pauses that nodes share.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http::Uri;
 use sekali_db::error::{Error, Result};
+use sekali_engine::sources::objects::{FetchRules, ThinEvents};
 use sekali_engine::sources::source::{ApiSettings, Source, SourceDefinition};
 use sekali_http::client::{FetchClient, FetchLimits, FetchPolicy, tls_connector};
 use sekali_verify::api::{Api, Auth, Call, RateHeaders};
@@ -48,6 +50,13 @@ pub(crate) struct ApiAccess {
 }
 
 impl ApiAccess {
+    /// Adapts the access to the log of thin events, which has headers of its own.
+    pub(crate) fn for_thin_events(mut self, thin: &ThinEvents) -> Self {
+        self.headers.extend(thin.headers.clone());
+        self.tenant_header = thin.tenant_header.clone().or(self.tenant_header);
+        self
+    }
+
     pub(crate) fn of_log(api: &Api) -> Self {
         let Api {
             url,
@@ -77,6 +86,8 @@ impl ApiAccess {
 pub struct ProviderApi {
     pub(crate) source: Arc<str>,
     access: ApiAccess,
+    /// The header for a tenant that is a path of accounts, such as `acct_platform/acct_seller`. The usual one takes a single id.
+    path_tenant_header: Option<String>,
     /// The values for templates.
     pub(crate) values: Settings,
     base_url: String,
@@ -154,7 +165,7 @@ impl ProviderApi {
         let bad_url = || {
             config.error(
                 "api.url",
-                "write it like https://api.example.com; the key is only sent over TLS",
+                "write it like https://api.example.com; the key is only sent over TLS, or to a loopback address",
             )
         };
         let host = host_of(&base_url)
@@ -165,6 +176,9 @@ impl ProviderApi {
         let mut policy = FetchPolicy::hosts([&*host]).map_err(|_| bad_url())?;
         if settings.url.is_some() || is_described(settings) {
             policy = policy.allow_private();
+        }
+        if base_url.parse().is_ok_and(|uri| is_loopback(&uri)) {
+            policy = policy.allow_http();
         }
 
         let roots = settings
@@ -185,6 +199,10 @@ impl ProviderApi {
                 config.settings(source.preset, &*read_secret)?,
             )?,
             access,
+            path_tenant_header: match &source.objects.fetch {
+                Some(FetchRules::Thin(thin)) => thin.tenant_header.clone(),
+                _ => None,
+            },
             base_url,
             host,
             http: FetchClient::new(LIMITS, roots.as_deref())?,
@@ -228,13 +246,24 @@ fn is_described(settings: &ApiSettings) -> bool {
     settings.description.is_some() || settings.read.is_some()
 }
 
-/// Returns the host of an HTTPS URL, with its port if it has one.
+/// Returns the host of a URL, with its port if it has one. The URL must use TLS, unless it stays on this machine, as with a mock.
 fn host_of(url: &str) -> Option<String> {
-    let uri = url
-        .parse::<Uri>()
-        .ok()
-        .filter(|uri| uri.scheme_str() == Some("https"))?;
+    let uri = url.parse::<Uri>().ok()?;
+    let is_safe = match uri.scheme_str()? {
+        "https" => true,
+        "http" => is_loopback(&uri),
+        _ => false,
+    };
+    if !is_safe {
+        return None;
+    }
     Some(uri.authority()?.as_str().to_ascii_lowercase())
+}
+
+fn is_loopback(uri: &Uri) -> bool {
+    let host = uri.host().unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
 }
 
 /// Adds `api.settings` to the source's own settings.
@@ -311,4 +340,26 @@ pub(crate) fn templates_of(call: &Call) -> impl Iterator<Item = &str> {
         .chain([&call.path])
         .map(String::as_str)
         .chain(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_http_is_only_for_loopback_addresses() {
+        for (url, host) in [
+            ("https://API.example.com/v1", Some("api.example.com")),
+            ("http://127.0.0.1:12111", Some("127.0.0.1:12111")),
+            ("http://[::1]:12111", Some("[::1]:12111")),
+            ("http://localhost", Some("localhost")),
+            ("http://api.example.com", None),
+            ("http://10.0.0.1", None),
+            ("http://localhost.example.com", None),
+            ("http://127.0.0.1@example.com", None),
+            ("ftp://localhost", None),
+        ] {
+            assert_eq!(host_of(url).as_deref(), host, "{url}");
+        }
+    }
 }

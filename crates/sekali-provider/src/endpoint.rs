@@ -194,7 +194,7 @@ impl EndpointCheck {
         received: &SourceSample,
     ) -> Vec<String> {
         let EndpointsApi { place, .. } = &self.described;
-        let command = if self.source.fetch().is_some() {
+        let command = if self.source.fetch().is_some() && !self.source.has_log() {
             format!("import {} --yes", self.source.id)
         } else {
             format!("reconcile {} --fill", self.source.id)

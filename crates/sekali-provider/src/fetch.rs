@@ -35,6 +35,7 @@ use crate::reconcile::store::AdmitListed;
 mod bare;
 mod confirm;
 mod thin;
+pub(crate) mod twins;
 
 /// How long a fetch may take. After that the notices go back to the database to wait, where `status` can say why.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -85,11 +86,7 @@ impl NoticeFetcher {
         notices: &[(ClaimedEvent, Notice)],
     ) -> Result<Vec<FetchResult>> {
         let (first, notice) = &notices[0];
-        let Some((fetch, object)) = self
-            .source
-            .fetch()
-            .zip(self.source.objects.object(&notice.object))
-        else {
+        let Some((fetch, object)) = self.source.fetch().zip(self.source.object_of(notice)) else {
             let problem = "Sekali does not know how to read its kind of object; describe that in api.read.object, and redrive it";
             return Ok(vec![
                 FetchResult::Refused(problem.to_owned());
@@ -100,15 +97,18 @@ impl NoticeFetcher {
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
         client.tenant.clone_from(&first.scope);
+        if let FetchRules::Thin(thin) = fetch {
+            client.tenant_header = thin.tenant_header.as_deref().or(client.tenant_header);
+        }
         let mut fetching = ObjectFetch {
             fetcher: self,
             store,
             source: &self.source,
-            kind: SourceObjectKind::new(&self.source, object.clone()),
+            kind: SourceObjectKind::new(&self.source, object),
             reader: ObjectReader::new(client, &self.source, store, Duration::ZERO).await?,
         };
 
-        // First decide the notices that need no request. The others share one read.
+        // First decide the notices that do not need the object. The others share one read.
         let mut outcomes = Vec::new();
         let mut open = Vec::new();
         for claimed in notices {
@@ -147,9 +147,9 @@ impl Fetcher for NoticeFetcher {
 }
 
 impl ObjectFetch<'_> {
-    /// Returns the outcome of a notice that needs no request.
+    /// Returns the outcome of a notice that does not need its object.
     async fn without_read(
-        &self,
+        &mut self,
         fetch: &FetchRules,
         (event, notice): &(ClaimedEvent, Notice),
     ) -> Result<Option<FetchResult>> {

@@ -13,7 +13,9 @@
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
+use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{EventFilter, WithoutOvertaken};
+use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
 use sekali_status::reports::messages::ListMessages;
@@ -182,8 +184,16 @@ async fn matching(
 }
 
 /// Lists the dead letters that match a filter and must be read again before they can run, oldest first.
-pub async fn unusable(store: &Store, filter: EventFilter) -> Result<Vec<i64>> {
-    matching(store, filter, Vec::new(), None, is_unusable).await
+///
+/// It leaves out the full events of a source that fetches. Their thin twins may have run, so a person has to name each.
+pub async fn unusable(store: &Store, filter: EventFilter, sources: &Sources) -> Result<Vec<i64>> {
+    let may_be_twin = |event: &EventRow| {
+        let source = sources.get(&event.source);
+        event.origin == EventOrigin::Webhook
+            && source.is_some_and(|source| source.thin_events().is_some())
+    };
+    let is_wanted = |event: &EventRow| is_unusable(event) && !may_be_twin(event);
+    matching(store, filter, Vec::new(), None, is_wanted).await
 }
 
 /// The result of a bulk action.

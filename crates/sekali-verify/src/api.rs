@@ -160,6 +160,18 @@ pub struct Call {
     pub body: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
+impl Call {
+    /// Creates a GET request without a query.
+    #[doc(hidden)]
+    pub fn get(path: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            query: BTreeMap::new(),
+            body: None,
+        }
+    }
+}
+
 /// How a list continues. A `parameter` goes into the request's body if it has one, and otherwise into the query.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "by", rename_all = "snake_case", deny_unknown_fields)]

@@ -5,10 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use sekali_verify::api::{Auth, Call, Paging};
+use sekali_verify::api::{Auth, Call, Log, Paging};
 use sekali_verify::{Pointer, Span, ValueSources};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+
+mod thin_types;
+
+pub(crate) use thin_types::{ThinTypeGroup, thin_types};
 
 macro_rules! files {
     ($($name:literal),+) => { &[$(($name, include_str!(concat!("objects/", $name, ".toml")))),+] };
@@ -204,6 +208,15 @@ pub struct ThinEvents {
     pub type_prefix: String,
     /// Replaces [`ObjectApi::endpoint`].
     pub endpoint: Option<EndpointsApi>,
+    /// The log that lists thin events. It replaces that of the full ones.
+    pub log: Option<Log>,
+    /// The request for one thin event, whose id is `{/id}`. The answer has fields that the webhook may lack.
+    pub event: Option<Call>,
+    /// Further headers of the requests for `log` and `event`.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// Where a thin event has the id of its twin, which is the full event that reports the same change.
+    pub twin: Option<Pointer>,
 }
 
 /// The form of bare notices.

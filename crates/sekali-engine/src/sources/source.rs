@@ -45,6 +45,7 @@ mod mapping;
 mod payment;
 mod setting;
 mod sources;
+mod thin;
 mod verification;
 
 pub use addresses::{Addresses, Network};
@@ -583,7 +584,11 @@ impl Source {
     /// Returns what the preset knows about the source's events.
     #[doc(hidden)]
     pub fn payloads(&self) -> Payloads {
-        self.mapping.payloads(self.preset)
+        let mut payloads = self.mapping.payloads(self.preset);
+        if !payloads.types.is_empty() {
+            payloads.types.extend(self.unprefixed_thin_types());
+        }
+        payloads
     }
 
     /// Returns what each effect finds in an event. The entry is `None` if the effect does not handle the event's type.
@@ -633,6 +638,7 @@ impl Source {
         of_effects
             .chain(of_forward)
             .chain(self.repeated_by_refunds())
+            .chain(self.thin_type_risks())
     }
 
     /// Warns if a forward sends events with payment attempts to handlers. Only a message can have `follow_states`.

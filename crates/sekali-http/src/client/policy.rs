@@ -32,7 +32,8 @@ impl FetchPolicy {
     }
 
     /// Also allows `http://`. An attacker on the network path can then forge the response.
-    pub(crate) fn allow_http(self) -> Self {
+    #[doc(hidden)]
+    pub fn allow_http(self) -> Self {
         Self {
             allow_http: true,
             ..self

@@ -493,6 +493,13 @@ warnings! {
         meaning: "a source has several secrets and takes its tenant from the URL, so any tenant can sign for another",
         remedy: "give each tenant a source of its own; accept this if one sender holds all secrets, as during a rotation",
     }
+    /// A type of an effect or a handler does not fit the thin events of its source.
+    ThinType {
+        strict: OnlyAll, found_by: Effects, shown_by: [Check],
+        meaning: "with `fetch`, no [thin event](import.md#thin-events) has a type as it is spelled, or its object cannot be \
+            fetched",
+        remedy: "do as the warning says",
+    }
 }
 
 impl fmt::Display for WarningCode {

@@ -1,6 +1,7 @@
 //! Calls the provider's API within its rate limits, retries failures, and renews expired credentials.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -35,8 +36,20 @@ const MAX_PAUSE: Duration = Duration::from_mins(65);
 
 pub(crate) type ApiResponse = http::Response<Bytes>;
 
-/// Is called with the length of the pause when a rate limit makes a client wait.
-pub(crate) type OnPause<'a> = &'a (dyn Fn(Duration) + Sync);
+/// How often a client says that it is still waiting for an answer.
+const SLOW_ANSWER: Duration = Duration::from_secs(5);
+
+/// Why a client waits.
+#[derive(Clone, Copy)]
+pub(crate) enum ApiWait {
+    /// A rate limit makes it pause for this long.
+    RateLimit(Duration),
+    /// The provider has not answered for this long.
+    SlowAnswer(Duration),
+}
+
+/// Is called when a client waits, so that a command can say why.
+pub(crate) type OnWait<'a> = &'a (dyn Fn(ApiWait) + Sync);
 
 /// When the request for a response was sent. It is stored in the response's extensions.
 #[derive(Clone, Copy)]
@@ -46,7 +59,7 @@ pub(crate) struct SentAt(pub(crate) Instant);
 pub(crate) struct Client<'r> {
     pub(crate) api: &'r ProviderApi,
     store: &'r Store,
-    on_pause: OnPause<'r>,
+    on_wait: OnWait<'r>,
     credential: Option<AuthHeader>,
     /// How often a request is repeated after a server error or a lost connection.
     pub(crate) max_retries: u32,
@@ -61,11 +74,11 @@ pub(crate) struct Client<'r> {
 }
 
 impl<'r> Client<'r> {
-    pub(crate) fn new(api: &'r ProviderApi, store: &'r Store, on_pause: OnPause<'r>) -> Self {
+    pub(crate) fn new(api: &'r ProviderApi, store: &'r Store, on_wait: OnWait<'r>) -> Self {
         Self {
             api,
             store,
-            on_pause,
+            on_wait,
             credential: None,
             requests: None,
             max_retries: 4,
@@ -196,7 +209,11 @@ impl<'r> Client<'r> {
         credential: &AuthHeader,
     ) -> Result<http::Request<Full<Bytes>>> {
         let mut request = http::Request::builder().header(&credential.name, &credential.value);
-        if let Some(name) = self.tenant_header
+        let tenant_header = match &self.api.path_tenant_header {
+            Some(name) if self.tenant.contains('/') => Some(&**name),
+            _ => self.tenant_header,
+        };
+        if let Some(name) = tenant_header
             && !self.tenant.is_empty()
         {
             request = request.header(name, &self.tenant);
@@ -236,10 +253,21 @@ impl<'r> Client<'r> {
         if let Some(requests) = self.requests {
             requests.fetch_add(1, Ordering::Relaxed);
         }
-        let (mut parts, body) = timeout(LIMITS.within, http.call(&url, policy, request))
-            .await
-            .map_err(|_| FetchError::Timeout)??
-            .into_parts();
+
+        let mut call = pin!(http.call(&url, policy, request));
+        let mut waited = Duration::ZERO;
+        let response = loop {
+            if let Ok(response) = timeout(SLOW_ANSWER, &mut call).await {
+                break response?;
+            }
+            waited += SLOW_ANSWER;
+            if waited >= LIMITS.within {
+                return Err(FetchError::Timeout);
+            }
+            (self.on_wait)(ApiWait::SlowAnswer(waited));
+        };
+
+        let (mut parts, body) = response.into_parts();
         parts.extensions.insert(sent_at);
         Ok(ApiResponse::from_parts(parts, body?))
     }
@@ -251,7 +279,7 @@ impl<'r> Client<'r> {
             if pause.is_zero() {
                 break;
             }
-            (self.on_pause)(pause);
+            (self.on_wait)(ApiWait::RateLimit(pause));
             sleep(pause).await;
         }
         sleep_until(self.api.take_turn()).await;

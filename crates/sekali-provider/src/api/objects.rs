@@ -112,8 +112,13 @@ impl<'r> ObjectReader<'r> {
 
     /// Builds the request for one object.
     pub(crate) fn request_for(&self, object: &ObjectDescription, id: &str) -> Option<ApiRequest> {
+        self.request_by_id(object.one.as_ref()?, id)
+    }
+
+    /// Builds a request whose templates have the id `{/id}`.
+    pub(crate) fn request_by_id(&self, call: &Call, id: &str) -> Option<ApiRequest> {
         let item = to_raw_value(&serde_json::json!({ "id": id })).ok()?;
-        ResponseItem(&item).request(object.one.as_ref()?, &self.client.api.values)
+        ResponseItem(&item).request(call, &self.client.api.values)
     }
 
     /// Starts a list of objects. `item` has the values for its request.

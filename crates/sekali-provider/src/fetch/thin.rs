@@ -17,15 +17,29 @@ use crate::api::envelope::FetchedObject;
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
 
-impl<'f> ObjectFetch<'f> {
-    /// Returns the result of a thin event that needs no request, or `None` if its object has to be read.
+impl ObjectFetch<'_> {
+    /// Returns the result of a thin event that does not need its object, or `None` if that has to be read.
     pub(super) async fn thin_without_read(
-        &self,
+        &mut self,
         thin: &ThinEvents,
         event: &ClaimedEvent,
         notice: &Notice,
     ) -> Result<Option<FetchResult>> {
-        let object = &self.kind.object;
+        let kind = self.kind.clone();
+        let object = &kind.object;
+        let now_ns = self.reader.now_ns();
+        let placeholder = |json| FetchedObject {
+            kind: kind.clone(),
+            id: notice.id.clone(),
+            json: to_raw_value(&json).unwrap_or_default().into(),
+            tenant: event.scope.clone(),
+            at_ns: now_ns,
+        };
+        if !notice.has_object() {
+            let read = placeholder(json!({}));
+            let outcome = self.complete(thin, event, notice, &read, ObjectPurpose::Fact);
+            return outcome.await.map(Some);
+        }
 
         // The request is built from the object's description, never from the path in the event. The two must agree.
         let named_path = || {
@@ -53,18 +67,9 @@ impl<'f> ObjectFetch<'f> {
         // A deletion needs only the object's id.
         if object.deleted_type.as_ref() == Some(&notice.event_type) {
             let json = json!({ object.id_member(): notice.id, "object": object.kind.as_ref().unwrap_or(&object.name), "deleted": true });
-            let json = to_raw_value(&json).unwrap_or_default().into();
-            let read = FetchedObject {
-                kind: self.kind.clone(),
-                id: notice.id.clone(),
-                json,
-                tenant: event.scope.clone(),
-                at_ns: self.reader.now_ns(),
-            };
-            return self
-                .complete(event, notice, &read, ObjectPurpose::Fact)
-                .await
-                .map(Some);
+            let read = placeholder(json);
+            let outcome = self.complete(thin, event, notice, &read, ObjectPurpose::Fact);
+            return outcome.await.map(Some);
         }
 
         if self.source.effects_for(&notice.event_type).next().is_none() {
@@ -78,13 +83,10 @@ impl<'f> ObjectFetch<'f> {
 
     pub(super) async fn thin(
         &mut self,
-        thin: &'f ThinEvents,
+        thin: &ThinEvents,
         notices: &ClaimedNotices<'_>,
     ) -> Result<Vec<FetchResult>> {
         let (first, notice) = notices[0];
-        let client = &mut self.reader.client;
-        client.tenant_header = thin.tenant_header.as_deref().or(client.tenant_header);
-
         let outcome = match self.reader.one(&self.kind, &notice.id).await? {
             ObjectAnswer::Found(reads) if self.kind.is_deleted(reads[0].item()) => {
                 self.write_rows(&reads[0]).await?
@@ -93,7 +95,7 @@ impl<'f> ObjectFetch<'f> {
                 let mut outcomes = Vec::new();
                 for (event, notice) in notices {
                     outcomes.push(
-                        self.complete(event, notice, &reads[0], ObjectPurpose::Thin)
+                        self.complete(thin, event, notice, &reads[0], ObjectPurpose::Thin)
                             .await?,
                     );
                     // All notices show the same state. Each gets a later nanosecond, so that none of them counts as late.
@@ -115,8 +117,9 @@ impl<'f> ObjectFetch<'f> {
 
     /// Admits a thin event with its object.
     async fn complete(
-        &self,
-        thin: &ClaimedEvent,
+        &mut self,
+        thin: &ThinEvents,
+        stored: &ClaimedEvent,
         notice: &Notice,
         read: &FetchedObject,
         purpose: ObjectPurpose,
@@ -126,18 +129,22 @@ impl<'f> ObjectFetch<'f> {
             event_id: Some(notice.event_id.clone()),
             ..read.as_import(&notice.event_type)
         };
-        let occurred_at = thin.position.occurred_at.unwrap_or(read.at_ns);
-        Ok(match read.event(&description, occurred_at, None) {
-            Ok(event)
-                if self
-                    .is_erased(&event, Some(occurred_at / 1_000_000))
-                    .await? =>
-            {
-                erased()
-            }
-            Ok(event) => admitted(&self.admit(vec![event]).await?),
-            Err(problem) => FetchResult::Refused(problem),
-        })
+        let occurred_at = stored.position.occurred_at.unwrap_or(read.at_ns);
+        let event = match read.event(&description, occurred_at, None) {
+            Ok(event) => event,
+            Err(problem) => return Ok(FetchResult::Refused(problem)),
+        };
+        if self
+            .is_erased(&event, Some(occurred_at / 1_000_000))
+            .await?
+        {
+            return Ok(erased());
+        }
+
+        match self.find_twin(thin, stored, notice).await? {
+            Some(twin_id) => self.admit_unless_twin_ran(event, twin_id).await,
+            None => Ok(admitted(&self.admit(vec![event]).await?)),
+        }
     }
 
     /// Returns whether an event has said that a notice's object is deleted.

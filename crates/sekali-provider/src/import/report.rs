@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
 use sekali_engine::apply::side_paths::import::ColumnDifference;
 use sekali_model::text::counted;
@@ -18,8 +17,8 @@ pub enum Progress {
     WaitingForOtherRun,
     /// This many objects have been compared, and this many rows written.
     Compared(u64, u64),
-    /// The provider asked for a pause of this length.
-    RateLimited(Duration),
+    /// The run waits for the provider, or reads its log.
+    Provider(crate::reconcile::Progress),
     /// This many objects are read again, since a webhook may have been on its way.
     SecondLook(usize),
     /// Something differs.

@@ -23,12 +23,12 @@ use super::plan::Planner;
 use super::store::{Mark, ProbeTables, ReadUnfinished};
 use super::writers::Writers;
 use super::{Difference, ImportOptions, Importer, Input, OnProgress, Progress, Report, narrow};
-use crate::api::client::{Client, OnPause};
+use crate::api::client::{Client, OnWait};
 use crate::api::envelope::{FetchedObject, SourceObjectKind};
 use crate::api::objects::ObjectReader;
 use crate::api::received::{ReadReceived, SourceSample};
 use crate::api::state::RunLease;
-use crate::reconcile::tenants;
+use crate::reconcile::{self, tenants};
 
 const DEFAULT_LAG: Duration = Duration::from_secs(5);
 
@@ -55,7 +55,7 @@ pub(super) struct Run<'r> {
     pub(super) options: &'r ImportOptions,
     pub(super) turn: &'r mut Turn,
     pub(super) progress: OnProgress<'r>,
-    on_pause: OnPause<'r>,
+    on_wait: OnWait<'r>,
     pub(super) requests: &'r AtomicU64,
     began: Instant,
     pub(super) pages: u32,
@@ -130,7 +130,7 @@ pub(super) async fn run(
         options,
         turn,
         progress,
-        on_pause: &|pause| progress(Progress::RateLimited(pause)),
+        on_wait: &|wait| progress(Progress::Provider(reconcile::Progress::of_wait(wait))),
         requests: &AtomicU64::new(0),
         began: Instant::now(),
         pages: 0,
@@ -326,7 +326,7 @@ impl<'r> Run<'r> {
             .api
             .as_ref()
             .ok_or_else(|| refusal("the source needs api.key"))?;
-        let mut client = Client::new(api, self.store, self.on_pause);
+        let mut client = Client::new(api, self.store, self.on_wait);
         client.requests = Some(self.requests);
         let mut reader =
             ObjectReader::new(client, self.source, self.store, self.importer.lag()).await?;

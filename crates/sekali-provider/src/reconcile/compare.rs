@@ -87,11 +87,11 @@ pub(super) async fn run(
         )
     };
 
-    let on_pause = |pause| progress(Progress::RateLimited(pause));
+    let on_wait = |wait| progress(Progress::of_wait(wait));
     let mut run = ReconcileRun {
         reconciler,
         store,
-        client: Client::new(&reconciler.provider, store, &on_pause),
+        client: Client::new(&reconciler.provider, store, &on_wait),
         progress,
         reader: EntryReader {
             reconciler,
@@ -201,7 +201,7 @@ async fn save(
         (
             KeyInSource {
                 scope: event.scope.clone(),
-                event_id: event.event_id.clone(),
+                event_id: event.stored_id.clone(),
             },
             event.listed_at,
         )

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
+use sekali_engine::sources::source::{NOTICE_TYPE, Notice};
 use sekali_engine::store::{EventFilter, ReadPast};
 use sekali_model::facts::EventOrigin;
 use sekali_model::text::counted;
@@ -85,6 +86,14 @@ impl AccountEvidence {
         };
         let seqs = sample.iter().map(|event| event.seq).collect();
         for past in store.read(ReadPast { seqs }).await?.0 {
+            // A notice counts as the event that it announces.
+            let announced =
+                Notice::of(&past.event).filter(|_| past.event.event_type == NOTICE_TYPE);
+            if announced.is_some_and(|notice| !reconciler.subscribes_to(&notice.event_type)) {
+                evidence.awaited = evidence.awaited.saturating_sub(1);
+                continue;
+            }
+
             match source.environment_of(&past.event) {
                 // An event of the excluded environment need not be in this key's log.
                 Some(environment) if only.is_some_and(|only| only != environment) => {
@@ -189,11 +198,13 @@ async fn received(
     };
 
     // The type `unknown` marks a body that could not be read. It lacks the provider's id, so it cannot be found in the log.
+    // Nor has the log of thin events any full one.
     let counts = |event: &EventRow| {
-        event.origin == EventOrigin::Webhook
-            && event.event_type != "unknown"
-            && reconciler.subscribes_to(&event.event_type)
-            && is_wanted(event)
+        let is_compared = match reconciler.source.thin_events() {
+            Some(_) => event.event_type == NOTICE_TYPE,
+            None => event.event_type != "unknown" && reconciler.subscribes_to(&event.event_type),
+        };
+        event.origin == EventOrigin::Webhook && is_compared && is_wanted(event)
     };
 
     let mut found = Vec::new();

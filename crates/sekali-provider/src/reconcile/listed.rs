@@ -6,6 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_engine::sources::source::{NOTICE_TYPE, Notice};
 use sekali_model::clock::Clock;
 use sekali_model::event::{ClaimedEvent, Delivery, InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
@@ -17,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 use super::log::LogEntry;
 use super::{MissingEvent, Obstacle, Reconciler};
 use crate::api::item::{ApiRequest, ResponseItem};
+use crate::fetch::twins::twin_id;
 use crate::reconcile::store::KeyInSource;
 
 /// The prefix for the id of an event that may only write rows. A later delivery of that event then counts as new, and runs all
@@ -28,6 +30,8 @@ pub(super) struct ListedEvent {
     pub(super) at_ms: i64,
     /// The keys that it may be stored under. There is at least one. If it is filled, it gets the first.
     pub(super) keys: Vec<KeyInSource>,
+    /// Set for a thin event. It is stored as a notice, but counts as the event that it announces.
+    notice: Option<Notice>,
     /// `None` if the entry has no usable payload.
     pub(super) delivery: Option<Delivery>,
     /// Whether its id is certainly that of its webhook.
@@ -50,7 +54,10 @@ impl ListedEvent {
     }
 
     pub(super) fn event_type(&self) -> Option<&str> {
-        Some(&self.delivery.as_ref()?.event.event_type)
+        match &self.notice {
+            Some(notice) => Some(&notice.event_type),
+            None => Some(&self.delivery.as_ref()?.event.event_type),
+        }
     }
 
     pub(super) fn body_len(&self) -> usize {
@@ -62,7 +69,11 @@ impl ListedEvent {
     pub(super) fn as_missing(&self, obstacle: Option<Obstacle>) -> MissingEvent {
         let KeyInSource { scope, event_id } = self.keys[0].clone();
         MissingEvent {
-            event_id,
+            event_id: match &self.notice {
+                Some(notice) => notice.event_id.clone(),
+                None => event_id.clone(),
+            },
+            stored_id: event_id,
             scope,
             event_type: self.event_type().map(str::to_owned),
             listed_at: self.at_ms,
@@ -102,6 +113,7 @@ impl EntryReader<'_> {
                 scope: key_at(&self.log.tenant).unwrap_or_else(|| self.tenant.to_owned()),
                 event_id: id.unwrap_or_else(|| hex::encode(Sha256::digest(entry.json.get()))),
             }],
+            notice: None,
             delivery: None,
             is_redacted: false,
             is_redelivery: key_at(&self.log.redelivery).is_some_and(|flag| flag == "true"),
@@ -171,9 +183,17 @@ impl EntryReader<'_> {
                 ids.extend(delivery.former_id().map(str::to_owned));
                 let source = &self.reconciler.source;
                 let event = &mut delivery.event;
-                if event.scope.is_empty() {
+                let thin = source.thin_events();
+                let notice = thin
+                    .and(event.context.as_deref())
+                    .filter(|_| event.event_type == NOTICE_TYPE)
+                    .and_then(Notice::from_context);
+
+                // A thin event that runs as it is has no tenant, and neither has its webhook.
+                if event.scope.is_empty() && (thin.is_none() || notice.is_some()) {
                     self.tenant.clone_into(&mut event.scope);
                 }
+                ids.extend(thin.and_then(|thin| twin_id(thin, ResponseItem::parse(&event.body)?)));
 
                 let is_redacted = redacted.is_some_and(|mark| {
                     [&event.event_id, &event.entity_id, &event.scope]
@@ -200,6 +220,7 @@ impl EntryReader<'_> {
                             event_id,
                         })
                         .collect(),
+                    notice,
                     delivery: Some(delivery),
                     has_id,
                     is_redacted,

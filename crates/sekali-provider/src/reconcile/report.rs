@@ -5,6 +5,8 @@ use std::time::Duration;
 use sekali_model::reason::Status;
 use serde::Serialize;
 
+use crate::api::client::ApiWait;
+
 /// What a run is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -17,6 +19,26 @@ pub enum Progress {
     RateLimited(Duration),
     /// The provider has been asked to resend this many deliveries.
     Resending(usize),
+    /// The provider has not answered a request for this long.
+    SlowAnswer(Duration),
+}
+
+impl Progress {
+    pub(crate) fn of_wait(wait: ApiWait) -> Self {
+        match wait {
+            ApiWait::RateLimit(pause) => Self::RateLimited(pause),
+            ApiWait::SlowAnswer(waited) => Self::SlowAnswer(waited),
+        }
+    }
+
+    /// Returns whether it explains why nothing happens.
+    #[doc(hidden)]
+    pub fn is_wait(self) -> bool {
+        matches!(
+            self,
+            Self::WaitingForOtherRun | Self::RateLimited(_) | Self::SlowAnswer(_)
+        )
+    }
 }
 
 impl std::fmt::Display for Progress {
@@ -31,6 +53,11 @@ impl std::fmt::Display for Progress {
                 f,
                 "waiting {} s for the provider's rate limit",
                 pause.as_secs_f64().ceil()
+            ),
+            Self::SlowAnswer(waited) => write!(
+                f,
+                "still waiting for the provider's answer, after {} s",
+                waited.as_secs()
             ),
             Self::Resending(count) => {
                 write!(f, "waiting for the provider to resend {count} deliveries")
@@ -73,6 +100,9 @@ pub enum Recovery {
 pub struct MissingEvent {
     /// Its id.
     pub event_id: String,
+    /// The id under which filling stores it. For a thin event, that is the id of its notice.
+    #[serde(skip)]
+    pub(crate) stored_id: String,
     /// Its tenant.
     pub scope: String,
     /// Its type, if its payload was read.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_verify::api::Log;
 
@@ -26,13 +25,20 @@ impl Reconciler {
                 if it has one, write api.description";
             return Err(config.error("api", problem));
         };
-        if let Some(FetchRules::Thin(_)) = source.fetch() {
-            let problem = "the provider's log has no thin events, so it cannot be reconciled; \
-                `sekali import` finds wrong rows";
-            return Err(config.error("fetch", problem));
+
+        let mut access = ApiAccess::of_log(&api);
+        if let Some(thin) = source.thin_events() {
+            let problem = "Sekali knows no log of thin events for this provider; \
+                if it has one, write api.read.fetch.log";
+            api.log = thin
+                .log
+                .clone()
+                .ok_or_else(|| config.error("fetch", problem))?;
+            api.resend = None;
+            access = access.for_thin_events(thin);
         }
 
-        let provider = ProviderApi::new(&source, config, ApiAccess::of_log(&api), read_secret)?;
+        let provider = ProviderApi::new(&source, config, access, read_secret)?;
         let mut settings = config.reconcile.clone().unwrap_or_default();
         settings.types = source.mapping.rules.with_actions(&settings.types);
         if settings.max_pages == 0 {

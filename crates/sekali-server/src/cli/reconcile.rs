@@ -82,13 +82,7 @@ impl ReconcileArgs {
         }
 
         let spinner = Spinner::new("asking the provider");
-        let show = |progress: Progress| {
-            let is_wait = matches!(
-                progress,
-                Progress::RateLimited(_) | Progress::WaitingForOtherRun
-            );
-            spinner.show(progress.to_string(), is_wait);
-        };
+        let show = |progress: Progress| spinner.show(progress.to_string(), progress.is_wait());
         let report = reconciler.run(&store, &self.options(), &show).await;
         drop(spinner);
         let report = report?;

@@ -215,9 +215,10 @@ impl ProviderFacts<'_> {
             counted(count, "full event")
         );
         let detail = format!(
-            "a full event may be the only copy of a payment, so send only thin ones to this source, and run `sekali import {}`, \
-             which shows the payments that are unhandled. `sekali events list --status dead_letter` lists the full events; \
-             once one is handled, run `sekali events dismiss ID --because handled`",
+            "send only thin events to this source. A full event may be the only copy of a payment, and \
+             `sekali import {}` shows what never ran. `sekali events list --status dead_letter` lists the full events. \
+             If one has no thin twin, run it with `sekali events redrive ID`. If its twin has run, \
+             run `sekali events dismiss ID --because handled`",
             shell_word(id)
         );
         Some(HealthProblem::new(ProblemKind::FetchFailed, id, count, at, text).with_detail(detail))

@@ -3,9 +3,10 @@
 //! A few events cannot prove that a setting is wrong, so these are only notes. A name is a fault only if the preset knows that no
 //! event of the provider can ever match it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_engine::sources::effect::{Effect, EffectValues, UnknownName};
+use sekali_model::pattern::matches_pattern;
 
 use super::runner::{OrderResult, Runner};
 use super::search::{SearchResult, differences};
@@ -100,6 +101,8 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         }
     }
 
+    report_unlisted_types(subject, &payloads.types, report);
+
     let kept_out = subject.events.iter().filter(|event| event.is_kept_out);
     let names: Vec<String> = kept_out.map(|event| event.name.clone()).collect();
     if let Some(environment) = subject.source.only_environment()
@@ -108,6 +111,30 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         report.prominent_notes.push(format!(
             "environment = \"{environment}\" kept out {}",
             shortened(names).join(", ")
+        ));
+    }
+}
+
+/// Warns of the events' types that the preset's list lacks. Providers add types faster than releases come, so that is no fault.
+fn report_unlisted_types(subject: &TestSubject, listed: &[String], report: &mut TrialReport) {
+    let is_listed = |event_type: &str| {
+        event_type == "unknown"
+            || listed
+                .iter()
+                .any(|known| matches_pattern(known, event_type))
+    };
+    let mut unlisted = BTreeSet::from_iter(
+        subject
+            .events
+            .iter()
+            .map(|tested| tested.event.event_type.clone()),
+    );
+    unlisted.retain(|event_type| !is_listed(event_type));
+
+    if !listed.is_empty() && !unlisted.is_empty() {
+        report.prominent_notes.push(format!(
+            "your events have types that the preset does not know, which the provider may have added since this release: {}",
+            shortened(Vec::from_iter(unlisted)).join(", ")
         ));
     }
 }

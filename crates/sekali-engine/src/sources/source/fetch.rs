@@ -33,7 +33,7 @@ pub(crate) const CREATED_HEADER: &str = "sekali-created";
 /// What a notice announces. It is stored as the notice's context, because it may come from the URL, which is not stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Notice {
-    /// The kind of object.
+    /// The kind of object. It is empty for a thin event that has none.
     pub object: String,
     /// The id to ask for.
     pub id: String,
@@ -44,6 +44,11 @@ pub struct Notice {
 }
 
 impl Notice {
+    /// Returns whether there is an object to fetch.
+    pub fn has_object(&self) -> bool {
+        !self.object.is_empty()
+    }
+
     /// Returns a query for whether the inbox already has the event that this notice announces.
     pub fn is_stored(&self, source: &Source, scope: &str) -> IsStored {
         IsStored {
@@ -56,7 +61,12 @@ impl Notice {
 
     /// Reads a stored notice. Returns `None` if its payload is gone.
     pub fn of(event: &ClaimedEvent) -> Option<Self> {
-        serde_json::from_str(event.context.as_deref()?).ok()
+        Self::from_context(event.context.as_deref()?)
+    }
+
+    /// Reads a notice from the context of its event.
+    pub fn from_context(context: &str) -> Option<Self> {
+        serde_json::from_str(context).ok()
     }
 }
 
@@ -236,10 +246,10 @@ impl Source {
         }
     }
 
-    /// Returns whether the inbox can be compared with the provider's event log. That log has no thin events.
+    /// Returns whether the inbox can be compared with the provider's event log.
     #[doc(hidden)]
     pub fn has_log(&self) -> bool {
-        self.has_api() && self.knows_log && !matches!(self.fetch(), Some(FetchRules::Thin(_)))
+        self.has_api() && self.knows_log && self.thin_events().is_none_or(|thin| thin.log.is_some())
     }
 
     /// Lists the applications whose `each` and `after` handlers get the objects of thin events.
@@ -280,38 +290,7 @@ impl Source {
         let objects = &self.objects.objects;
 
         match self.fetch() {
-            Some(FetchRules::Thin(thin)) => {
-                let has_object = |object: &ObjectDescription| {
-                    object
-                        .at()
-                        .parse()
-                        .is_ok_and(|at| matches!(lookup.view.json_at(&at), Ok(Some(_))))
-                };
-                let full_type = event_type
-                    .strip_prefix(&thin.type_prefix)
-                    .unwrap_or(event_type);
-
-                // An effect that names the full event's type needs the object, even if its kind is not described.
-                let is_wanted_whole = self
-                    .effects_for(full_type)
-                    .any(|effect| !effect.matches(event_type));
-
-                // The event's type is tried first, in case the provider has another name for the kind of object.
-                let by_type = objects
-                    .iter()
-                    .find(|object| object.type_patterns().any(|pattern| pattern == full_type));
-                let kind = by_type
-                    .map(|object| object.name.clone())
-                    .or_else(|| text(&thin.object));
-
-                match kind.zip(text(&thin.id)) {
-                    Some((kind, id)) if self.objects.object(&kind).is_some() || is_wanted_whole => {
-                        NoticeKind::Notice(notice(&kind, id, full_type), text(&thin.tenant))
-                    }
-                    None if objects.iter().any(has_object) => NoticeKind::FullEvent,
-                    _ => NoticeKind::Event,
-                }
-            }
+            Some(FetchRules::Thin(thin)) => self.classify_thin(thin, event_type, lookup),
             Some(FetchRules::Bare(bare)) => {
                 let has_type = |object: &&ObjectDescription| {
                     object

@@ -36,7 +36,7 @@ pub(super) async fn check(
         {
             return Err(error.into());
         }
-        check_handlers(provider, store).await?;
+        check_handlers(provider, store, report).await?;
     }
 
     let mut warn =
@@ -108,13 +108,29 @@ pub(super) async fn check(
 }
 
 /// Fails if a handler that runs for each event handles a type whose objects are fetched, but the effect that feeds the handler
-/// does not accept fetched objects.
-async fn check_handlers(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<()> {
+/// does not accept fetched objects. Warns of a handler's type that no thin event has.
+async fn check_handlers(
+    provider: &ProviderSource<'_>,
+    store: &Store,
+    report: &mut CheckReport,
+) -> anyhow::Result<()> {
     let source = provider.source;
     let Some(FetchRules::Thin(_)) = source.fetch() else {
         return Ok(());
     };
     for (to, handler) in registrations(store, source).await.unwrap_or_default() {
+        for pattern in &handler.types {
+            if let Some(problem) = source.thin_misspelling(pattern) {
+                let message = format!(
+                    "handler {} of {to} takes {pattern}, {problem}",
+                    handler.name
+                );
+                report.warn(vec![
+                    Warning::new(WarningCode::ThinType, message).of_source(&source.id),
+                ]);
+            }
+        }
+
         let is_withheld = |types: &String| {
             source.objects.fetches_for(std::slice::from_ref(types))
                 && source

@@ -66,9 +66,9 @@ impl RedriveArgs {
                 status: Some(Status::DeadLetter),
                 ..self.filter.to_filter()?
             };
-            let count = self
-                .readmit(&config, &store, bulk::unusable(&store, filter).await?)
-                .await?;
+            let sources = config.sources_without_secrets()?;
+            let unusable = bulk::unusable(&store, filter, &sources).await?;
+            let count = self.readmit(&config, &store, unusable).await?;
             return self.print(count, 0);
         }
         if self.ids.is_empty() {

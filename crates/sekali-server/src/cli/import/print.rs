@@ -58,8 +58,8 @@ impl<'a> Printer<'a> {
                 "waiting for another import of this source, or up to 15 s for one that was stopped"
                     .to_owned()
             }
-            Progress::RateLimited(pause) => {
-                sekali_provider::reconcile::Progress::RateLimited(pause).to_string()
+            Progress::Provider(progress) => {
+                return self.spinner.show(progress.to_string(), progress.is_wait());
             }
             Progress::SecondLook(count) => format!(
                 "waiting to read {} again, since webhooks may be on their way",

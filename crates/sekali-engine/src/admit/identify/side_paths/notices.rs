@@ -26,7 +26,8 @@ pub(in crate::admit::identify) fn map_event_or_notice(
     match source.classify_delivery(&reader) {
         NoticeKind::Event => map_event(source, reader, arrival, raw),
         NoticeKind::Malformed => Err(Refusal::of(Reason::EntityMissing)),
-        // The provider sends each change both as a thin and as a full event. Running both would apply the change twice.
+        // The provider sends each change both as a thin and as a full event. Running both would apply the change twice, and only some
+        // thin events name their twin. Those settle this dead letter, or have made the delivery a duplicate.
         NoticeKind::FullEvent => Ok(NewEvent {
             initial_state: InitialState::Settled(Status::DeadLetter, Reason::FieldInvalid),
             detail: Some(Detail::FullEvent),
@@ -53,7 +54,7 @@ pub(in crate::admit::identify) fn map_event_or_notice(
 }
 
 const FULL_EVENT: &str = "this is a full event, but with fetch = true the source runs only thin ones, since each change comes as both; \
-    send only thin events to it, or remove fetch and redrive this one";
+    send only thin events to it. If no thin twin of this one has run, redrive it by its id";
 
 /// Turns a mapped event into a notice, with the id `(notice)<32 hex digits>`.
 fn into_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent {
@@ -62,15 +63,18 @@ fn into_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent
         ..notice
     };
 
-    let digest = if let Some(FetchRules::Bare(_)) = source.fetch() {
+    let digest = match source.fetch() {
         // A bare notice only names an object, so two changes may have the same body. Each needs its own fetch, and gets a random id.
         // It may be unsigned, so anyone may have named the entity and the customer, and neither is stored.
-        event.entity_id.clear();
-        event.customer_id = None;
-        Sha256::digest(IdGenerator::mint())
-    } else {
-        // The id follows from the content, so a retry is a duplicate.
-        Sha256::digest(event.fingerprint.to_bytes())
+        Some(FetchRules::Bare(_)) => {
+            event.entity_id.clear();
+            event.customer_id = None;
+            Sha256::digest(IdGenerator::mint())
+        }
+        // The provider's log has more fields of a thin event than its webhook has, so only its id shows that the two are the same.
+        Some(FetchRules::Thin(_)) => Sha256::digest(&event.event_id),
+        // The id may be forged. A retry has the same content, and a forgery does not.
+        Some(FetchRules::Confirm(_)) | None => Sha256::digest(event.fingerprint.to_bytes()),
     };
     let event_id = format!("(notice){}", hex::encode(&digest[..16]));
 

@@ -6,7 +6,7 @@ use sekali_model::headers;
 use sekali_verify::{EventIds, Request, View};
 
 use crate::admit::identify::{Arrival, EventBytes, NoticeHandling, ParsedDelivery, Refusal};
-use crate::sources::source::Source;
+use crate::sources::source::{NoticeKind, Source};
 
 /// What a stored body is under the current configuration.
 pub(crate) enum RereadResult {
@@ -32,8 +32,14 @@ pub(crate) fn reread(
     let decoded = source.mapping.open(&request);
     let json = decoded.json();
 
-    // A webhook that is read again does not become a notice, so it would run without its fetch.
-    if source.fetch().is_some() && origin == EventOrigin::Webhook {
+    // A webhook that is read again does not become a notice, so it would run without its fetch. Only a full event needs none.
+    let is_full_event = || {
+        let kind = source
+            .mapping
+            .look(&headers, &body, |reader| source.classify_delivery(&reader));
+        matches!(kind, NoticeKind::FullEvent)
+    };
+    if source.fetch().is_some() && origin == EventOrigin::Webhook && !is_full_event() {
         return Err(
             "its source has fetch = true, and so runs only what the provider's API confirms"
                 .to_owned(),
