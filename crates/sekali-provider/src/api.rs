@@ -25,6 +25,7 @@ pub(crate) mod objects;
 pub(crate) mod pages;
 pub(crate) mod received;
 pub(crate) mod state;
+pub(crate) mod used_types;
 
 const LIMITS: FetchLimits = FetchLimits {
     within: Duration::from_mins(1),

@@ -137,6 +137,7 @@ impl EndpointCheck {
                 .write(FinishRun {
                     lease,
                     checked_until: Some(leased.now_ms),
+                    sooner_by: Duration::ZERO,
                     problem: None,
                     checkpoint: None,
                 })

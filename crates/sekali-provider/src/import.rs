@@ -17,11 +17,11 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::engine::EngineOptions;
 use sekali_engine::sources::source::{ImportSettings, ReconcileSettings, Source, SourceDefinition};
-use sekali_model::error::{chain, storable};
+use sekali_model::error::chain;
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 
 use crate::api::ProviderApi;
-use crate::api::state::{FinishRun, RunLease, RunStart};
+use crate::api::state::{FinishRun, RunLease, RunStart, ScheduleRetry};
 use crate::reconcile::Reconciler;
 use run::Turn;
 
@@ -231,6 +231,7 @@ impl Importer {
             .write(FinishRun {
                 lease,
                 checked_until: None,
+                sooner_by: Duration::ZERO,
                 problem: None,
                 checkpoint: turn.rest,
             })
@@ -240,9 +241,10 @@ impl Importer {
 
     /// Runs one of its schedules, taking turns with other nodes. Never returns.
     pub async fn run_on_schedule(&self, store: &Store, job: ProviderJob, every: Duration) {
+        let mut retry = ScheduleRetry::new(every);
         loop {
             let wait = self
-                .run_if_due(store, job, every)
+                .run_if_due(store, job, every, &mut retry)
                 .await
                 .unwrap_or_else(|error| {
                     tracing::warn!(
@@ -264,6 +266,7 @@ impl Importer {
         store: &Store,
         job: ProviderJob,
         every: Duration,
+        retry: &mut ScheduleRetry,
     ) -> Result<Duration> {
         let lease = RunLease::new(job.key(&self.source.id));
         let leased = match lease.take(store, self.host(), every).await? {
@@ -294,10 +297,12 @@ impl Importer {
                 )),
             )
             .await;
+
+        let failure = retry.note(&result, store.clock().now_ms());
         let findings = match &result {
             Ok(report) => report.findings(job),
-            Err(error) => JobFindings {
-                failure: Some(storable(&chain(error))),
+            Err(_) => JobFindings {
+                failure,
                 ..store.read(ReadFindings(lease.source.clone())).await?
             },
         };
@@ -308,6 +313,7 @@ impl Importer {
             .write(FinishRun {
                 lease,
                 checked_until: Some(turn.now_ms),
+                sooner_by: retry.sooner_by(),
                 problem: None,
                 checkpoint: turn.rest,
             })

@@ -1,7 +1,7 @@
 //! Finds webhooks that never came, by comparing a provider's log with the inbox.
 //!
 //! A run pages through the log (`log`), identifies each item as if it had been delivered (`listed`), and looks its
-//! ids up (`compare`). It checks that the log is this endpoint's (`evidence`), and which missing events are safe (`obstacles`).
+//! ids up (`compare`). It checks that the log is this endpoint's (`evidence`), and which missing events are safe (`obstacles`, `types`).
 //! To fill a gap, it asks the provider to resend, and admits what still does not arrive (`fill`).
 //! Admission's unique key keeps each event from being applied twice, so a run can be killed or repeated at any point.
 //!
@@ -14,14 +14,14 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::source::{ReconcileSettings, Source};
 use sekali_model::clock::millis;
-use sekali_model::error::{chain, storable};
+use sekali_model::error::chain;
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::api::Api;
 use tokio::time::sleep;
 
 use crate::api::ProviderApi;
 pub use crate::api::ReadSecret;
-use crate::api::state::{FinishRun, RunLease, RunStart};
+use crate::api::state::{FinishRun, RunLease, RunStart, ScheduleRetry};
 use checkpoint::ReconcileCheckpoint;
 
 mod checkpoint;
@@ -34,8 +34,10 @@ mod obstacles;
 mod report;
 mod setup;
 pub(crate) mod store;
+mod types;
 
 pub(crate) use compare::tenants;
+pub(crate) use report::ListedObject;
 pub use report::{MissingEvent, Obstacle, Progress, Recovery, Report};
 
 /// How far back a source's first scheduled run looks.
@@ -72,6 +74,20 @@ pub struct RunOptions {
     pub max_pages: Option<u32>,
     /// How long to read, if not `reconcile.max_time`.
     pub max_time: Option<Duration>,
+    /// The only event types that are compared and filled. `*` matches any text. The default is `reconcile.types`.
+    pub types: Vec<String>,
+    pub(crate) starter: RunStarter,
+}
+
+/// Who has started a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum RunStarter {
+    /// A person, who has seen what the run fills.
+    #[default]
+    Command,
+    Schedule,
+    /// An import, which also wants to know what the log says about each object.
+    Import,
 }
 
 impl Reconciler {
@@ -92,7 +108,7 @@ impl Reconciler {
         let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
         let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
         let checkpoint = ReconcileCheckpoint::decode(leased.manual_checkpoint.as_deref())
-            .filter(|checkpoint| checkpoint.is_asked_for(since, until, options.fill));
+            .filter(|checkpoint| checkpoint.is_asked_for(since, until, options));
         let result = lease
             .during(
                 store,
@@ -104,11 +120,54 @@ impl Reconciler {
             .write(FinishRun {
                 lease,
                 checked_until: None,
+                sooner_by: Duration::ZERO,
                 problem: None,
                 checkpoint: encode_checkpoint(&result),
             })
             .await?;
         result.map(|(report, _)| report)
+    }
+
+    /// Compares the log from `since_ms` on for an import. It fills nothing, and leaves a command's checkpoint alone.
+    ///
+    /// A scheduled import leaves out the newest events, so that a webhook on its way raises no alert.
+    pub(crate) async fn run_for_import(
+        &self,
+        store: &Store,
+        since_ms: i64,
+        is_scheduled: bool,
+        max_time: Option<Duration>,
+        progress: OnProgress<'_>,
+    ) -> Result<Report> {
+        let lease = RunLease::new(self.source.id.clone());
+        let on_wait = || progress(Progress::WaitingForOtherRun);
+        let leased = lease.wait_for(store, &self.provider.host, on_wait).await?;
+
+        let options = RunOptions {
+            since_ms,
+            until_ms: is_scheduled.then(|| leased.now_ms - self.margin_ms()),
+            max_time,
+            starter: RunStarter::Import,
+            ..RunOptions::default()
+        };
+        let run = compare::run(self, store, &options, &leased, None, progress);
+        let result = lease.during(store, run).await;
+
+        store
+            .write(FinishRun {
+                lease,
+                checked_until: None,
+                sooner_by: Duration::ZERO,
+                problem: None,
+                checkpoint: leased.manual_checkpoint,
+            })
+            .await?;
+        result.map(|(report, _)| report)
+    }
+
+    /// Returns how old an event must be before a schedule counts it as missing.
+    fn margin_ms(&self) -> i64 {
+        self.settings.margin.or(self.api.lag).map_or(0, millis)
     }
 
     /// Returns the least number of requests that a run takes: one for each tenant.
@@ -124,22 +183,29 @@ impl Reconciler {
         let Some(every) = self.settings.every.map(Duration::from) else {
             return;
         };
+        let mut retry = ScheduleRetry::new(every);
         loop {
-            let wait = self.run_if_due(store, every).await.unwrap_or_else(|error| {
+            let result = self.run_if_due(store, every, &mut retry).await;
+            let wait = result.unwrap_or_else(|error| {
                 tracing::warn!(
                     target: "sekali::reconcile", event = "reconcile.failed",
                     source = &*self.source.id,
                     error = chain(&error),
                     "could not compare the inbox with the provider's log"
                 );
-                every
+                retry.pause()
             });
             sleep(wait.min(every)).await;
         }
     }
 
     /// Makes a scheduled run if one is due and no other node holds the lease. Returns how long to wait before the next try.
-    async fn run_if_due(&self, store: &Store, every: Duration) -> Result<Duration> {
+    async fn run_if_due(
+        &self,
+        store: &Store,
+        every: Duration,
+        retry: &mut ScheduleRetry,
+    ) -> Result<Duration> {
         let lease = RunLease::new(self.source.id.clone());
         let leased = match lease.take(store, &self.provider.host, every).await? {
             RunStart::Leased(leased) => leased,
@@ -153,11 +219,12 @@ impl Reconciler {
         let checked_until = leased
             .checked_until
             .unwrap_or(first_since.saturating_add(overlap_ms));
-        let until_ms = now_ms - self.settings.margin.or(self.api.lag).map_or(0, millis);
+        let until_ms = now_ms - self.margin_ms();
         let options = RunOptions {
             since_ms: (checked_until - overlap_ms).min(until_ms),
             until_ms: Some(until_ms),
             fill: self.settings.fill,
+            starter: RunStarter::Schedule,
             ..RunOptions::default()
         };
 
@@ -173,15 +240,17 @@ impl Reconciler {
             .await;
 
         // The schedule moves on only if the whole window was compared.
+        let failure = retry.note(&result, store.clock().now_ms());
         let (checked_until, problem) = match &result {
             Ok((report, None)) => (report.until.min(until_ms), report.gap.clone()),
             Ok((report, Some(_))) => (checked_until, report.unknown.clone()),
-            Err(error) => (checked_until, Some(storable(&chain(error)))),
+            Err(_) => (checked_until, failure),
         };
         store
             .write(FinishRun {
                 lease,
                 checked_until: Some(checked_until),
+                sooner_by: retry.sooner_by(),
                 problem,
                 checkpoint: encode_checkpoint(&result),
             })

@@ -10,6 +10,7 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::sources::source::SourceDefinition;
 use serde::{Deserialize, Serialize};
 
+pub mod missing;
 pub mod unhandled;
 
 /// A job that calls the API of a source's provider. Each has a row in `webhook_reconciliations`.
@@ -70,6 +71,8 @@ impl ProviderJob {
 pub struct JobFindings {
     /// When the run ended, in milliseconds UTC.
     pub at: i64,
+    /// When a run last ended without a failure, in milliseconds UTC.
+    pub checked_at: Option<i64>,
     /// Each cause of a problem, with how often the run found it.
     pub causes: BTreeMap<String, u64>,
     /// Since when every run has found each cause, in milliseconds UTC.
@@ -119,8 +122,14 @@ impl Transaction for SaveFindings {
             .keys()
             .map(|cause| (cause.clone(), last.since.get(cause).copied().unwrap_or(at)))
             .collect();
+        let checked_at = if self.1.failure.is_none() {
+            Some(at)
+        } else {
+            last.checked_at
+        };
         let json = serde_json::json!(JobFindings {
             at,
+            checked_at,
             since,
             ..self.1.clone()
         })

@@ -4,7 +4,7 @@
 //! from [`FailureCause`], so they cannot disagree. Do not add a condition to one of them directly. The facts come from the database,
 //! so each node gives the same answer.
 //!
-//! `kinds` declares the problems. Each of `receiver`, `sources`, `handlers`, `queues`, `ignored`, `order` and `provider` has
+//! `kinds` declares the problems. Each of `receiver`, `sources`, `handlers`, `queues`, `ignored`, `order`, `provider` and `missing` has
 //! a detector for some of them, in two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
 //! those facts to problems and notes. `CONTRIBUTING.md` has the steps to add a problem.
 
@@ -29,6 +29,7 @@ mod facts;
 mod handlers;
 mod ignored;
 mod kinds;
+mod missing;
 mod order;
 mod problem;
 mod provider;
@@ -41,6 +42,7 @@ mod sources;
 pub use cause::FailureCause;
 pub use facts::HealthFacts;
 pub use kinds::{DismissalRule, DoctorLevel, HiddenBy, ProblemKind, ProblemSpec, ProblemSubject};
+pub use missing::read_missing_events;
 pub use order::{LostOrder, WatchedOrder};
 use problem::DetectedProblem;
 pub use problem::{HealthProblem, Verdict};
@@ -93,6 +95,11 @@ pub struct WatchedSource {
     id: String,
     /// Whether the source can be reconciled with its provider's event log.
     has_log: bool,
+    /// Whether Sekali knows an API of the provider that could show lost events.
+    can_ask_provider: bool,
+    has_api_key: bool,
+    /// Whether it has `reconcile.every`.
+    reconciles_on_schedule: bool,
     /// The scheduled jobs that call the provider's API.
     jobs: Vec<ProviderJob>,
     /// Whether a refused delivery is lost, because the sender does not retry.
@@ -106,8 +113,17 @@ pub struct WatchedSource {
 impl From<&SourceDefinition> for WatchedSource {
     fn from(source: &SourceDefinition) -> Self {
         let built = Source::without_secrets(source.clone()).ok().map(Arc::new);
+        let has_objects = built
+            .as_ref()
+            .is_some_and(|built| !built.objects.objects.is_empty());
         Self {
             id: source.id.clone(),
+            can_ask_provider: has_objects || source.log_api().is_some(),
+            has_api_key: source.api.is_some(),
+            reconciles_on_schedule: source
+                .reconcile
+                .as_ref()
+                .is_some_and(|reconcile| reconcile.every.is_some()),
             has_log: built
                 .as_ref()
                 .map_or(source.api.is_some(), |built| built.has_log()),
@@ -135,6 +151,8 @@ pub struct Health {
     pub problems: Vec<HealthProblem>,
     /// What could not be checked.
     pub notes: Vec<String>,
+    /// Whether lost events are checked, in one sentence for each source whose provider has an API.
+    pub coverage: Vec<String>,
     /// The notes that can be dismissed like a problem. Their texts are in `notes` too.
     pub dismissable_notes: Vec<HealthProblem>,
     /// Why each destination has been failing since it last accepted a message, if that is known.
@@ -167,6 +185,7 @@ impl Health {
         let ignored = ignored::read(store, &facts, settings).await?;
         let lost_order = order::read(store, settings).await;
         let providers = provider::read(store, settings).await?;
+        let lost_events = missing::read(store, &facts, settings).await?;
 
         let findings = [
             receiver::detect(&facts, &receiver, settings),
@@ -176,6 +195,7 @@ impl Health {
             ignored::detect(&ignored),
             order::detect(&facts, &lost_order),
             provider::detect(&providers),
+            missing::detect(&lost_events),
         ];
         let causes = queues::outage_causes(&facts, &queues);
         Ok(Self::new(facts, causes, findings.into_iter().flatten()))
@@ -189,6 +209,7 @@ impl Health {
         let mut health = Self {
             problems: Vec::new(),
             notes: Vec::new(),
+            coverage: Vec::new(),
             dismissable_notes: Vec::new(),
             causes,
             facts,
@@ -206,6 +227,7 @@ impl Health {
                     health.problems.push(problem);
                 }
                 DetectedProblem::Note(note) => health.notes.push(note),
+                DetectedProblem::Coverage(sentence) => health.coverage.push(sentence),
                 DetectedProblem::DismissableNote(note) => {
                     health.notes.push(note.text.clone());
                     health.dismissable_notes.push(note);
@@ -230,6 +252,7 @@ impl Health {
             ok: problems.is_empty(),
             problems,
             notes: self.notes.clone(),
+            coverage: self.coverage.clone(),
         }
     }
 

@@ -114,6 +114,7 @@ fn problems(visitor: &Visitor, health: &Health) -> Markup {
                 }
             }
         }
+        @for sentence in &verdict.coverage { p.about { (sentence) } }
         @for note in &verdict.notes { p.card.about { "Note: " (advice(note)) } }
     }
 }

@@ -8,7 +8,10 @@ use std::time::Duration;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
+use sekali_model::backoff::Backoff;
 use sekali_model::clock::millis;
+use sekali_model::error::{chain, storable};
+use sekali_model::text::time;
 use tokio::time::sleep;
 
 const STEP: &str = "record the state of reconciling";
@@ -212,11 +215,60 @@ impl Transaction for RenewRun {
     }
 }
 
+/// Decides when a schedule tries again after a failure.
+///
+/// A daily run must not wait until tomorrow because the provider was down for a minute. The delay doubles, since a run that fails
+/// near its end uses up as many requests as one that succeeds.
+pub(crate) struct ScheduleRetry {
+    every: Duration,
+    failures: u32,
+}
+
+impl ScheduleRetry {
+    const BACKOFF: Backoff = Backoff {
+        first: Duration::from_mins(1),
+        cap: Duration::from_hours(1),
+    };
+
+    pub(crate) fn new(every: Duration) -> Self {
+        Self { every, failures: 0 }
+    }
+
+    /// Returns the time until the next run.
+    pub(crate) fn pause(&self) -> Duration {
+        match self.failures.checked_sub(1) {
+            Some(earlier) => Self::BACKOFF.delay(earlier).min(self.every),
+            None => self.every,
+        }
+    }
+
+    /// Returns how much sooner than usual that is.
+    pub(crate) fn sooner_by(&self) -> Duration {
+        self.every - self.pause()
+    }
+
+    /// Notes the result of a run. If it has failed, returns its error together with the time of the next try.
+    pub(crate) fn note<T>(&mut self, result: &Result<T>, now_ms: i64) -> Option<String> {
+        let Err(error) = result else {
+            self.failures = 0;
+            return None;
+        };
+        self.failures += 1;
+        let next_at = time((now_ms + millis(self.pause())) / 1000 * 1000);
+        Some(format!(
+            "{}. The next try is at {next_at}",
+            storable(&chain(error))
+        ))
+    }
+}
+
 /// Releases the lease. Does nothing if it was lost.
 pub(crate) struct FinishRun {
     pub(crate) lease: RunLease,
     /// The time from which the next scheduled run continues. `None` after a manual run.
     pub(crate) checked_until: Option<i64>,
+    /// How much sooner than usual the next scheduled run is due, on any node.
+    pub(crate) sooner_by: Duration,
     pub(crate) problem: Option<String>,
     /// Where the next run continues, as JSON.
     pub(crate) checkpoint: Option<String>,
@@ -235,7 +287,7 @@ impl Transaction for FinishRun {
         if let Some(until) = self.checked_until {
             let now_ms = conn.now_ms().await.step(STEP)?;
             let values = self.lease.after(&[
-                now_ms.into(),
+                (now_ms - millis(self.sooner_by)).into(),
                 until.into(),
                 self.problem.as_deref().into(),
                 self.checkpoint.as_deref().into(),

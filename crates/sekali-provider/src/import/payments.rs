@@ -232,7 +232,6 @@ impl Run<'_> {
                 .read(FindOldest {
                     source: self.source.id.clone(),
                     since_ms: earliest,
-                    by_occurrence: false,
                 })
                 .await?;
             // Without any webhook, the source starts now.

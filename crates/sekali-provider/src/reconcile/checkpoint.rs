@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::RunOptions;
 use crate::api::pages::PageCursor;
 
 /// How much one run may read.
@@ -19,6 +20,9 @@ pub(super) struct ReconcileCheckpoint {
     pub(super) since: i64,
     pub(super) until: i64,
     pub(super) fill: bool,
+    /// See [`RunOptions::types`].
+    #[serde(default)]
+    pub(super) types: Vec<String>,
     /// The tenant whose log is read next. Those that sort before it are done.
     pub(super) tenant: String,
     pub(super) page: Option<PageCursor>,
@@ -40,10 +44,11 @@ impl ReconcileCheckpoint {
     }
 
     /// Returns whether a command asks for this window again. With `--since 24h` the window has moved, but has the same length.
-    pub(super) fn is_asked_for(&self, since: i64, until: i64, fill: bool) -> bool {
+    pub(super) fn is_asked_for(&self, since: i64, until: i64, options: &RunOptions) -> bool {
         const SLACK_MS: u64 = 60_000;
         let is_as_long = (until - since).abs_diff(self.until - self.since) < SLACK_MS
             && (self.since..self.until).contains(&since);
-        self.fill == fill && ((since == self.since && until >= self.until) || is_as_long)
+        let has_same_options = self.fill == options.fill && self.types == options.types;
+        has_same_options && ((since == self.since && until >= self.until) || is_as_long)
     }
 }

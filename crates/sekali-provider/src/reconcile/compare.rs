@@ -1,6 +1,7 @@
 //! One run: reads the log of each tenant within the run's limits, and looks up every listed event.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::StatusCode;
 use jiff::Timestamp;
@@ -8,6 +9,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::millis;
 use sekali_model::text::counted;
+use sekali_status::findings::missing::MissingType;
 use sekali_status::outages::SettleCompared;
 use tokio::time::Instant;
 
@@ -16,7 +18,8 @@ use super::evidence::AccountEvidence;
 use super::listed::{EntryReader, FirstEntry, ListedEvent};
 use super::log::LogReader;
 use super::obstacles::safe_from;
-use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
+use super::types::EndpointTypes;
+use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions, RunStarter};
 use crate::api::ProviderApi;
 use crate::api::client::Client;
 use crate::api::state::LeasedState;
@@ -45,6 +48,7 @@ pub(super) struct ReconcileRun<'r> {
     /// See [`safe_from`].
     pub(super) safe_from_ms: Option<i64>,
     pub(super) evidence: AccountEvidence,
+    pub(super) types: EndpointTypes,
     pub(super) seen: HashMap<KeyInSource, FirstEntry>,
     /// The missing events that are not yet reported or filled.
     collected: Vec<ListedEvent>,
@@ -77,17 +81,10 @@ pub(super) async fn run(
     }
 
     let log_start_ms = (now_ms - millis(api.keeps)).max(0);
-    let (since, until) = if let Some(checkpoint) = &checkpoint {
-        (checkpoint.since, checkpoint.until)
-    } else {
-        let since = options.since_ms.max(log_start_ms);
-        (
-            since,
-            options.until_ms.unwrap_or(now_ms).min(now_ms).max(since),
-        )
-    };
+    let (since, until) = window(options, checkpoint.as_ref(), log_start_ms, now_ms);
 
     let on_wait = |wait| progress(Progress::of_wait(wait));
+    let requests = AtomicU64::new(0);
     let mut run = ReconcileRun {
         reconciler,
         store,
@@ -115,6 +112,7 @@ pub(super) async fn run(
         log_start_ms,
         safe_from_ms: safe_from(reconciler, store, since, now_ms, leased.pruned_until).await?,
         evidence: AccountEvidence::read(reconciler, store, &(since..=until), now_ms).await?,
+        types: EndpointTypes::read(reconciler, store, options).await?,
         seen: HashMap::new(),
         collected: Vec::new(),
         collected_bytes: 0,
@@ -123,6 +121,7 @@ pub(super) async fn run(
             .is_some_and(|earlier| earlier.has_passed_over),
         refused: BTreeSet::new(),
     };
+    run.client.requests = Some(&requests);
     run.evidence.is_confirmed = checkpoint
         .as_ref()
         .is_some_and(|earlier| earlier.is_confirmed);
@@ -148,7 +147,8 @@ pub(super) async fn run(
     }
 
     run.settle_collected().await?;
-    let report = run.finish(left.is_some(), is_continued.then_some(missing_before));
+    let mut report = run.finish(left.is_some(), is_continued.then_some(missing_before));
+    report.requests = requests.load(Ordering::Relaxed);
     let left = left.map(|left| ReconcileCheckpoint {
         is_confirmed: run.evidence.is_confirmed,
         has_passed_over: run.has_passed_over,
@@ -157,9 +157,28 @@ pub(super) async fn run(
     });
 
     // If several runs share the window, each adds its part of the missing events, and none replaces those of the others.
-    let is_whole = !is_continued && left.is_none();
+    let has_all_types = options.types.is_empty();
+    let is_whole = has_all_types && !is_continued && left.is_none();
     save(reconciler, store, &report, log_start_ms, is_whole).await?;
+    if has_all_types {
+        settle_outages(store, &report).await?;
+    }
     Ok((report, left))
+}
+
+/// Returns the start and the end of a run's window, which lies between the start of the log and now.
+fn window(
+    options: &RunOptions,
+    checkpoint: Option<&ReconcileCheckpoint>,
+    log_start_ms: i64,
+    now_ms: i64,
+) -> (i64, i64) {
+    if let Some(checkpoint) = checkpoint {
+        return (checkpoint.since, checkpoint.until);
+    }
+    let since = options.since_ms.max(log_start_ms);
+    let until = options.until_ms.unwrap_or(now_ms).min(now_ms).max(since);
+    (since, until)
 }
 
 /// Lists the tenants that need their own requests, in order. The empty one is the key's own account.
@@ -198,41 +217,39 @@ async fn save(
         .filter(|event| event.is_open())
         .take(MAX_SAVED);
     let events = open.map(|event| {
-        (
-            KeyInSource {
-                scope: event.scope.clone(),
-                event_id: event.stored_id.clone(),
-            },
-            event.listed_at,
-        )
+        let key = KeyInSource {
+            scope: event.scope.clone(),
+            event_id: event.stored_id.clone(),
+        };
+        let event_type = event.event_type.clone().map(|name| MissingType {
+            name,
+            is_new: event.is_new_type,
+        });
+        (key, event.listed_at, event_type)
     });
     store
         .write(SaveMissing {
-            source: source.clone(),
+            source,
             replaces: is_whole.then_some(since_ms..=until_ms),
             log_start_ms,
             has_schedule: reconciler.settings.every.is_some(),
             events: events.collect(),
         })
-        .await?;
+        .await
+}
 
-    // Record that the window was compared, unless the result is in doubt. An event that is older than the source's first one
-    // does not count as missing, although it may be.
-    if report.unknown.is_none()
-        && report
-            .missing
-            .iter()
-            .all(|event| event.obstacle != Some(Obstacle::Older))
-    {
-        if_granted(
-            store
-                .write(SettleCompared {
-                    source,
-                    since_ms,
-                    until_ms,
-                })
-                .await,
-        )?;
+/// Ends the problem of lost deliveries in the window, unless the result is in doubt. An event that is older than the source's first
+/// one does not count as missing, although it may be.
+async fn settle_outages(store: &Store, report: &Report) -> Result<()> {
+    let mut missing = report.missing.iter();
+    let has_older = missing.any(|event| event.obstacle == Some(Obstacle::Older));
+    if report.unknown.is_none() && !has_older {
+        let settle = SettleCompared {
+            source: (*report.source).into(),
+            since_ms: report.since,
+            until_ms: report.until,
+        };
+        if_granted(store.write(settle).await)?;
     }
     Ok(())
 }
@@ -289,6 +306,7 @@ impl ReconcileRun<'_> {
                         since,
                         until,
                         fill: self.options.fill,
+                        types: self.options.types.clone(),
                         tenant: tenant.clone(),
                         page: Some(cursor),
                         is_confirmed: false,
@@ -356,6 +374,10 @@ impl ReconcileRun<'_> {
             is_new
         });
 
+        if self.options.starter == RunStarter::Import {
+            listed.iter().for_each(|event| self.note_object(event));
+        }
+
         for event in self.keep_missing(listed).await? {
             for event in self.with_detail(event).await? {
                 self.collected_bytes += event.body_len();
@@ -370,17 +392,36 @@ impl ReconcileRun<'_> {
         Ok(())
     }
 
+    /// Notes that the log has an event about an object.
+    fn note_object(&mut self, event: &ListedEvent) {
+        let key = (event.keys[0].scope.clone(), event.entity_id().to_owned());
+        let object = self.report.objects.entry(key).or_default();
+        let last_at = match event.event_type() {
+            Some(name) if !self.types.used.is_used(name) => &mut object.last_unused_at,
+            _ => &mut object.last_used_at,
+        };
+        *last_at = Some(event.at_ms).max(*last_at);
+    }
+
     /// Counts the stored events and returns the others. Drops types that the endpoint does not subscribe to.
     async fn keep_missing(&mut self, mut listed: Vec<ListedEvent>) -> Result<Vec<ListedEvent>> {
+        // With `--type`, events of the endpoint's other types still show that the log is its own.
         listed.retain(|event| {
-            event
-                .event_type()
-                .is_none_or(|name| self.reconciler.subscribes_to(name))
+            event.event_type().is_none_or(|name| {
+                self.types.is_compared(name) || self.reconciler.subscribes_to(name)
+            })
         });
         let mut missing = Vec::new();
         for (stored, event) in self.statuses(&listed).await?.into_iter().zip(listed) {
             self.evidence
                 .note(self.reconciler, &event, stored.map(|stored| stored.origin));
+            if event
+                .event_type()
+                .is_some_and(|name| !self.types.is_compared(name))
+            {
+                continue;
+            }
+
             self.warn_of_version(&event);
             match stored {
                 Some(stored) => self.report.count_stored(stored.status),
@@ -456,9 +497,13 @@ impl ReconcileRun<'_> {
         for mut event in missing {
             // A later page may have had an earlier attempt.
             event.at_ms = self.first_entry(&event).at_ms;
-            match self.obstacle(&event).await? {
-                None if self.options.fill => events.push(event),
-                obstacle => self.report.missing.push(event.as_missing(obstacle)),
+            let found = event.as_missing(self.obstacle(&event).await?, &self.types);
+
+            let needs_person = found.is_new_type && self.options.starter != RunStarter::Command;
+            if self.options.fill && found.obstacle.is_none() && !needs_person {
+                events.push(event);
+            } else {
+                self.report.missing.push(found);
             }
         }
 

@@ -196,7 +196,7 @@ impl ReconcileRun<'_> {
     fn record(&mut self, event: &ListedEvent, recovery: Recovery) {
         self.report.missing.push(MissingEvent {
             recovery: Some(recovery),
-            ..event.as_missing(None)
+            ..event.as_missing(None, &self.types)
         });
     }
 }

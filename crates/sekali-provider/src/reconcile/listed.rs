@@ -16,6 +16,7 @@ use sekali_verify::{Environment, Pointer, Repeats, ValueSource, ValueSources, Ve
 use sha2::{Digest as _, Sha256};
 
 use super::log::LogEntry;
+use super::types::EndpointTypes;
 use super::{MissingEvent, Obstacle, Reconciler};
 use crate::api::item::{ApiRequest, ResponseItem};
 use crate::fetch::twins::twin_id;
@@ -60,13 +61,25 @@ impl ListedEvent {
         }
     }
 
+    /// Returns the id of the object that it is about, which is empty if it has none.
+    pub(super) fn entity_id(&self) -> &str {
+        self.delivery
+            .as_ref()
+            .map_or("", |delivery| &delivery.event.entity_id)
+    }
+
     pub(super) fn body_len(&self) -> usize {
         self.delivery
             .as_ref()
             .map_or(0, |delivery| delivery.event.body.len())
     }
 
-    pub(super) fn as_missing(&self, obstacle: Option<Obstacle>) -> MissingEvent {
+    pub(super) fn as_missing(
+        &self,
+        obstacle: Option<Obstacle>,
+        types: &EndpointTypes,
+    ) -> MissingEvent {
+        let event_type = self.event_type();
         let KeyInSource { scope, event_id } = self.keys[0].clone();
         MissingEvent {
             event_id: match &self.notice {
@@ -75,7 +88,10 @@ impl ListedEvent {
             },
             stored_id: event_id,
             scope,
-            event_type: self.event_type().map(str::to_owned),
+            event_type: event_type.map(str::to_owned),
+            is_new_type: event_type.is_some_and(|name| types.is_new(name, self.at_ms)),
+            is_used: event_type.is_none_or(|name| types.used.is_used(name)),
+            entity_id: self.entity_id().to_owned(),
             listed_at: self.at_ms,
             has_id: self.has_id,
             obstacle,

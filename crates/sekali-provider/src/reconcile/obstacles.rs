@@ -19,6 +19,10 @@ use crate::reconcile::store::{FindOldest, IsChangedSince};
 ///
 /// An earlier event may have been applied although the inbox lacks it: by the handler that preceded Sekali, or before its key was
 /// pruned. Returns `None` if the source has received no event and has no `reconcile.start`, so that no event is safe.
+///
+/// The source starts when it received its first webhook, and not at that event's own time.
+///
+/// Example: a shop switches on Friday, and its first webhook is a retry of Wednesday's event. The old handler has paid Thursday's.
 pub(super) async fn safe_from(
     reconciler: &Reconciler,
     store: &Store,
@@ -26,12 +30,11 @@ pub(super) async fn safe_from(
     now_ms: i64,
     pruned_until: Option<i64>,
 ) -> Result<Option<i64>> {
-    let by_occurrence = reconciler.api.log.kind == LogKind::Events;
     let start = match reconciler.settings.start {
         Some(start) => Some(start.as_millisecond()),
         None => {
             // The first attempt at a delivery may be long before the window.
-            let since_ms = if by_occurrence {
+            let since_ms = if reconciler.api.log.kind == LogKind::Events {
                 since_ms
             } else {
                 now_ms - 2 * millis(reconciler.api.keeps)
@@ -40,7 +43,6 @@ pub(super) async fn safe_from(
                 .read(FindOldest {
                     source: reconciler.source.id.clone(),
                     since_ms,
-                    by_occurrence,
                 })
                 .await?
         }

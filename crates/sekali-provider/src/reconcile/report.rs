@@ -1,5 +1,6 @@
 //! The progress and the result of a run.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use sekali_model::reason::Status;
@@ -111,6 +112,14 @@ pub struct MissingEvent {
     pub listed_at: i64,
     /// Whether the id is the provider's. If not, the event may be stored under another one.
     pub has_id: bool,
+    /// Whether no webhook of its type had arrived by its time, and `reconcile.types` does not name that. Another endpoint may
+    /// have handled it, so a schedule does not fill it.
+    pub is_new_type: bool,
+    /// Whether an effect or a handler takes its type.
+    #[serde(skip)]
+    pub(crate) is_used: bool,
+    #[serde(skip)]
+    pub(crate) entity_id: String,
     /// Why it cannot be filled.
     pub obstacle: Option<Obstacle>,
     /// How it was filled. `None` if it is still missing.
@@ -118,10 +127,22 @@ pub struct MissingEvent {
 }
 
 impl MissingEvent {
-    /// Returns whether the event counts for the metric. One that is older than the source's first was another receiver's job.
+    /// Returns whether the event counts for the metric.
+    ///
+    /// One from before the source's start was another receiver's job. So is one that this source neither gets nor needs.
     pub(crate) fn is_open(&self) -> bool {
-        self.recovery.is_none() && self.obstacle != Some(Obstacle::Older)
+        let is_foreign = self.is_new_type && !self.is_used;
+        self.recovery.is_none() && self.obstacle != Some(Obstacle::Older) && !is_foreign
     }
+}
+
+/// When the log last lists an event about one object, in milliseconds UTC.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ListedObject {
+    /// Among the types that an effect or a handler takes.
+    pub(crate) last_used_at: Option<i64>,
+    /// Among the others.
+    pub(crate) last_unused_at: Option<i64>,
 }
 
 /// The result of a run.
@@ -154,6 +175,12 @@ pub struct Report {
     pub continues: bool,
     /// A warning if the log has another API version than the received events.
     pub other_version: Option<String>,
+    /// What the log lists about each object, by tenant and id. It is only filled for an import.
+    #[serde(skip)]
+    pub(crate) objects: HashMap<(String, String), ListedObject>,
+    /// How many requests the provider got.
+    #[serde(skip)]
+    pub(crate) requests: u64,
 }
 
 impl Report {

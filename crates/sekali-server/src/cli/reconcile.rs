@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use sekali_model::clock::Clock;
 use sekali_model::text::{or_dash, time};
 use sekali_node::config::args::ConfigArgs;
@@ -29,10 +30,13 @@ pub(crate) struct ReconcileArgs {
     /// End of the window [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<i64>,
+    /// Compare and fill only these event types; * matches any text [default: reconcile.types]
+    #[arg(long = "type", value_name = "EVENT_TYPE", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    types: Vec<String>,
     /// Store the missing events, so that the server applies them
     #[arg(long)]
     fill: bool,
-    /// Also fill events from before the source's oldest stored one, which an earlier handler may have applied
+    /// Also fill events from before the source's first webhook, which an earlier handler may have applied
     #[arg(long, requires = "fill")]
     include_older: bool,
     /// Also fill events from which the provider removed values that an effect reads
@@ -103,6 +107,7 @@ impl ReconcileArgs {
         options.since_ms = self.since;
         options.until_ms = self.until;
         options.fill = self.fill;
+        options.types.clone_from(&self.types);
         options.all_effects = self.all_effects;
         options.max_pages = self.max_pages;
         options.max_time = self.max_time.map(Into::into);
@@ -159,6 +164,19 @@ impl ReconcileArgs {
             output::note(
                 "some events have no id and may be stored already, so they run only upserts and deletes; --all-effects runs the others",
             );
+        }
+        let is_unfilled_new_type = |event: &&MissingEvent| {
+            event.is_new_type && event.obstacle.is_none() && event.recovery.is_none()
+        };
+        let new_types = missing.iter().filter(is_unfilled_new_type);
+        let new_types =
+            BTreeSet::from_iter(new_types.filter_map(|event| event.event_type.as_deref()));
+        if !new_types.is_empty() {
+            output::note(&format!(
+                "no webhook of these types had arrived by then, so another endpoint may have handled them: {}; \
+                 --fill stores them too, unless --type names others",
+                Vec::from_iter(new_types).join(", ")
+            ));
         }
         if let Some(problem) = &report.resend_problem {
             output::note(&format!(

@@ -49,6 +49,9 @@ impl StatusArgs {
                     output::line(&format!("  {line}"));
                 }
             }
+            for sentence in &verdict.coverage {
+                output::line(sentence);
+            }
             for note in &verdict.notes {
                 output::line(&format!("note: {note}"));
             }

@@ -333,6 +333,15 @@ problems! {
         subject: Source,
         link: "/?source={subject}",
     }
+    TypeNotReceived {
+        means: "a provider lists events that an effect or handler takes, from [before the first webhook of their \
+            type](operations.md#types-that-have-never-arrived)",
+        reported_after: "the comparison",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+    }
     RowsDiffer {
         means: "a [scheduled import](import.md#schedules) has found rows that are not what the provider has",
         reported_after: "the comparison",

@@ -67,6 +67,8 @@ pub(super) enum DetectedProblem {
     Problem(HealthProblem),
     /// What could not be checked, or what may need a look.
     Note(String),
+    /// Whether a source's lost events are checked.
+    Coverage(String),
     /// A note that is dismissed like a problem of its kind. Its `text` is the whole note.
     DismissableNote(HealthProblem),
 }
@@ -161,6 +163,8 @@ pub struct Verdict {
     pub problems: Vec<HealthProblem>,
     /// What could not be checked, and what may need a look. Notes do not affect `ok`.
     pub notes: Vec<String>,
+    /// Whether lost events are checked, and when they last were. There is one sentence for each source whose provider has an API.
+    pub coverage: Vec<String>,
 }
 
 impl Verdict {
@@ -177,6 +181,7 @@ impl Verdict {
                     .with_detail(detail),
             ],
             notes: Vec::new(),
+            coverage: Vec::new(),
         }
     }
 

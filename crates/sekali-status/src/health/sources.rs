@@ -80,7 +80,7 @@ pub(super) fn detect(
     }
 
     for (id, state) in &facts.completeness {
-        problems.extend(gaps(id, state));
+        problems.extend(failed_comparison(id, state));
     }
     problems.extend(
         senders
@@ -233,26 +233,11 @@ fn field_problem(
     HealthProblem::new(kind, id, fields as i64, since, text).with_detail(detail)
 }
 
-fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
+fn failed_comparison(id: &str, state: &Completeness) -> Option<HealthProblem> {
+    let cause = state.problem.as_ref()?;
     let at = state.compared_at.unwrap_or_default();
-    let missing = (state.missing > 0).then(|| {
-        let text = format!(
-            "source {id} is missing {} that its provider lists",
-            counted(state.missing, "event")
-        );
-        HealthProblem {
-            detail: Some(format!("`sekali reconcile {id}` names them")),
-            ..HealthProblem::new(ProblemKind::EventsMissing, id, state.missing, at, text)
-        }
-    });
-    let failed = state.problem.is_some().then(|| {
-        let text = format!("source {id} could not be fully compared with its provider's log");
-        HealthProblem {
-            detail: state.problem.clone(),
-            ..HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text)
-        }
-    });
-    missing.into_iter().chain(failed)
+    let text = format!("source {id} could not be fully compared with its provider's log");
+    Some(HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text).with_detail(cause))
 }
 
 fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProblem {

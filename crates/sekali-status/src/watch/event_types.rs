@@ -16,7 +16,7 @@ mod store;
 pub(crate) use mismatches::Mismatch;
 pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
 pub use store::count_event_types;
-pub use store::{AllEventTypeStats, DismissCauses, ReadDismissed};
+pub use store::{AllEventTypeStats, DismissCauses, ReadDismissed, first_webhooks};
 
 /// The most types of a source that are counted separately. Senders choose the types.
 const MAX_TYPES: usize = 250;
@@ -52,11 +52,19 @@ pub(crate) struct TypeCount {
     pub(crate) received: i64,
     /// When the last one arrived, in milliseconds UTC.
     pub(crate) last_at: i64,
+    /// How many of them `reconcile` has filled in.
+    filled: i64,
+    /// The time of the first one that came as a webhook, in milliseconds UTC. Older releases count without it.
+    first_webhook_at: Option<i64>,
     /// The `seq` of the newest ones, oldest first.
     newest: Vec<i64>,
 }
 
 impl TypeCount {
+    fn has_webhook(&self) -> bool {
+        self.received > self.filled
+    }
+
     fn newest(&self, len: usize) -> &[i64] {
         &self.newest[self.newest.len().saturating_sub(len)..]
     }
@@ -138,9 +146,15 @@ pub(crate) fn is_dismissed(
 
 impl EventTypeStats {
     /// Counts an event. Events must come in the order of `seq`, and [`Self::trim`] must follow the last.
-    fn add(&mut self, event_type: &str, seq: i64, received_at: i64) {
+    ///
+    /// `webhook_at` is the event's own time in milliseconds UTC, or `None` if it was filled in.
+    fn add(&mut self, event_type: &str, seq: i64, received_at: i64, webhook_at: Option<i64>) {
         self.since.get_or_insert(received_at);
         let count = self.types.entry(event_type.to_owned()).or_default();
+        if !count.has_webhook() {
+            count.first_webhook_at = webhook_at;
+        }
+        count.filled += i64::from(webhook_at.is_none());
         count.received += 1;
         count.last_at = count.last_at.max(received_at);
         count.newest.push(seq);
@@ -229,7 +243,7 @@ mod tests {
             } else {
                 format!("type-{seq}")
             };
-            stats.add(&name, seq, seq);
+            stats.add(&name, seq, seq, Some(0));
             if seq % 1000 == 0 {
                 stats.trim();
             }

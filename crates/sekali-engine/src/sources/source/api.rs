@@ -77,9 +77,10 @@ pub struct ReconcileSettings {
     pub overlap: Span,
     /// Scheduled runs leave out events younger than this. The default is the preset's `lag`.
     pub margin: Option<Span>,
-    /// The event types that the endpoint subscribes to. `*` matches any text.
+    /// The event types that the endpoint subscribes to. `*` matches any text. A schedule fills a type that this does not
+    /// name only after its first webhook.
     pub types: Vec<String>,
-    /// When Sekali took over this source. The default is the time of its oldest stored event.
+    /// When Sekali took over this source. The default is when it received its first webhook.
     pub start: Option<jiff::Timestamp>,
     /// Whether to ask the provider for a signed delivery first.
     pub resend: bool,

@@ -1,6 +1,7 @@
 //! Compares listed events with the inbox, and admits those that are missing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -92,18 +93,20 @@ impl Transaction for FindStatuses {
     }
 }
 
-/// Finds the time of a source's oldest delivered event, in milliseconds UTC. If any event was received before `since_ms`, its
-/// time is returned instead. That is enough for the caller, and saves reading all events of an old source.
+/// Finds when a source received its first webhook, in milliseconds UTC. If it received any before `since_ms`, that one's time is
+/// returned instead. That is enough for the caller, and saves reading all events of an old source.
 pub(crate) struct FindOldest {
     pub(crate) source: Arc<str>,
     pub(crate) since_ms: i64,
-    /// Whether to use the time when an event occurred, or else when it was received.
-    pub(crate) by_occurrence: bool,
 }
 
 impl Transaction for FindOldest {
     type Output = Option<i64>;
     const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        Duration::from_mins(1)
+    }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
         let delivered = format!("from webhook_inbox where source = ? and {IS_WEBHOOK}");
@@ -113,23 +116,9 @@ impl Transaction for FindOldest {
             return Ok(Some(at));
         }
 
-        let oldest = format!(
-            "select min(received_at) as first_received_at, min(occurred_at) as first_occurred_at {delivered}"
-        );
-        conn.query_one(&oldest, &values[..1], |row| {
-            let occurred = row
-                .get::<Option<i64>>("first_occurred_at")?
-                .filter(|_| self.by_occurrence)
-                .map(|ns| ns / 1_000_000);
-            Ok(row
-                .get::<Option<i64>>("first_received_at")?
-                .into_iter()
-                .chain(occurred)
-                .min())
-        })
-        .await
-        .step(STEP)
-        .map(Option::flatten)
+        let oldest = format!("select min(received_at) {delivered}");
+        let found = conn.query_value::<Option<i64>>(&oldest, &values[..1]).await;
+        found.step(STEP).map(Option::flatten)
     }
 }
 

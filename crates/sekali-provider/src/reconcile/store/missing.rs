@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_status::findings::missing::{MissingType, save_types};
 
 use super::KeyInSource;
 
@@ -19,8 +20,8 @@ pub(crate) struct SaveMissing {
     pub(crate) log_start_ms: i64,
     /// Whether the source has a schedule. If not, any problem that an earlier schedule left is cleared.
     pub(crate) has_schedule: bool,
-    /// Each event with the time under which it is listed.
-    pub(crate) events: Vec<(KeyInSource, i64)>,
+    /// Each event with the time under which it is listed, and its type.
+    pub(crate) events: Vec<(KeyInSource, i64, Option<MissingType>)>,
 }
 
 static MISSING: Insert = Insert::new(
@@ -58,7 +59,7 @@ impl Transaction for SaveMissing {
 
         for events in self.events.chunks(500) {
             let mut rows = ValueRows::with_capacity(4, events.len());
-            for (key, at) in events {
+            for (key, at, _) in events {
                 rows.push([
                     source,
                     Value::Text(&key.scope),
@@ -70,6 +71,11 @@ impl Transaction for SaveMissing {
                 .await
                 .step(STEP)?;
         }
+
+        let typed = self.events.iter().filter_map(|(key, _, event_type)| {
+            Some((&*key.scope, &*key.event_id, event_type.as_ref()?))
+        });
+        save_types(conn, &self.source, typed).await?;
 
         let now_ms = conn.now_ms().await.step(STEP)?;
         conn.execute(

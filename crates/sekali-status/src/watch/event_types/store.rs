@@ -49,6 +49,10 @@ struct EventToCount {
     source: String,
     event_type: String,
     received_at: i64,
+    /// The event's own time, in nanoseconds UTC.
+    occurred_at: Option<i64>,
+    /// Whether `reconcile` has filled it in.
+    is_filled: bool,
     status: Option<Status>,
     has_detail: bool,
     /// Whether the event is left out of the counts. An imported key or object never arrived as a webhook, and a notice is counted
@@ -111,7 +115,15 @@ impl AllEventTypeStats {
     ) -> Result<()> {
         for event in events.iter().filter(|event| !event.is_imported) {
             let stats = self.by_source.entry(event.source.clone()).or_default();
-            stats.add(&event.event_type, event.seq, event.received_at);
+            let own_ms = event
+                .occurred_at
+                .map_or(i64::MAX, |at_ns| at_ns / 1_000_000);
+            let webhook_at = if event.is_filled {
+                None
+            } else {
+                Some(own_ms.min(event.received_at))
+            };
+            stats.add(&event.event_type, event.seq, event.received_at, webhook_at);
             // An unmatched event has certainly done nothing. Leaving it out saves reading the results of a busy source that nothing matches.
             if !stats.has_acted && event.status != Some(Status::IgnoredUnmatched) {
                 stats.unfinished.push(event.seq);
@@ -194,12 +206,13 @@ async fn has_any_acted(conn: &mut Conn<'_>, stats: &mut EventTypeStats) -> Resul
 }
 
 async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<EventToCount>> {
-    const AFTER: &str = "select seq, source, event_type, received_at, processing_status, status_detail, \
+    const AFTER: &str = "select seq, source, event_type, received_at, occurred_at, processing_status, status_detail, \
+        case when origin = 'reconciled' then 1 else 0 end as is_filled, \
         case when length(payload_hash) > 0 and (allowed_effects is null or origin = 'reconciled') then 0 else 1 end as is_imported \
         from webhook_inbox where seq > ? order by seq limit ?";
     conn.query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
         Ok(from_row!(row => EventToCount {
-            seq, source, event_type, received_at,
+            seq, source, event_type, received_at, occurred_at, is_filled,
             status: row.get("processing_status")?,
             has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
             is_imported,
@@ -245,6 +258,21 @@ impl Transaction for ReadStats {
         all_stats.count(conn, &events, &self.to_check).await?;
         Ok(all_stats)
     }
+}
+
+/// Returns the types of which a source has received a webhook, each with the time of the first, in milliseconds UTC.
+///
+/// The counts outlive pruning. The time is 0 if an older release has counted the first one.
+pub async fn first_webhooks(store: &Store, source: &str) -> Result<BTreeMap<String, i64>> {
+    let mut all_stats = AllEventTypeStats::read(store, Vec::new()).await?;
+    let stats = all_stats.by_source.remove(source).unwrap_or_default();
+    let arrived = stats
+        .types
+        .into_iter()
+        .filter(|(_, count)| count.has_webhook());
+    Ok(arrived
+        .map(|(event_type, count)| (event_type, count.first_webhook_at.unwrap_or(0)))
+        .collect())
 }
 
 /// Counts the events since the last call, except those of the last few seconds.

@@ -1,0 +1,70 @@
+//! Says which event types a source has a use for. A provider's log and its objects have many more than any endpoint needs.
+
+use std::sync::Arc;
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::sources::effect::Effect;
+use sekali_engine::sources::source::Source;
+use sekali_model::handled::Registration;
+use sekali_model::pattern::patterns_overlap;
+use sekali_status::handlers::registrations;
+
+/// A source's effects, and the handlers that its applications have listed.
+pub(crate) struct UsedTypes {
+    source: Arc<Source>,
+    /// Each handler with its destination.
+    handlers: Vec<(String, Registration)>,
+}
+
+impl UsedTypes {
+    pub(crate) async fn read(store: &Store, source: &Arc<Source>) -> Result<Self> {
+        Ok(Self {
+            source: source.clone(),
+            handlers: registrations(store, source).await?,
+        })
+    }
+
+    /// Returns whether an event of this type would run anything.
+    pub(crate) fn is_used(&self, event_type: &str) -> bool {
+        let mut rows = self.source.importing_effects();
+        rows.any(|effect| effect.matches(event_type)) || self.is_used_beyond_rows(event_type)
+    }
+
+    /// Returns whether an event of this type would run something that an import leaves out, such as a ledger or a handler.
+    pub(crate) fn is_used_beyond_rows(&self, event_type: &str) -> bool {
+        let is_forwarded = self.source.forward().is_some_and(|forward| {
+            forward.app().is_none() || self.has_handler(|_| true, event_type)
+        });
+        let mut left_out = self.source.left_out_effects();
+        is_forwarded
+            || left_out
+                .any(|effect| effect.matches(event_type) && self.passes_on(effect, event_type))
+    }
+
+    /// Returns whether a ledger, a handler or the like names a type of this pattern. One that takes every type names none.
+    pub(crate) fn is_named_beyond_rows(&self, pattern: &str) -> bool {
+        let names = |own: &String| own != "*" && patterns_overlap(own, pattern);
+        let mut left_out = self.source.left_out_effects();
+        let mut handlers = self.handlers.iter();
+        left_out.any(|effect| {
+            effect.type_patterns().iter().any(names) && self.passes_on(effect, pattern)
+        }) || handlers.any(|(_, handler)| handler.types.iter().any(names))
+    }
+
+    /// Returns false if an effect only sends these types to an application that has no handler for them.
+    fn passes_on(&self, effect: &Effect, types: &str) -> bool {
+        self.has_handler(|to| effect.destination() == Some(to), types)
+    }
+
+    /// An application that has never listed its handlers may have one for any type.
+    fn has_handler(&self, is_application: impl Fn(&str) -> bool, types: &str) -> bool {
+        let mut own = self
+            .handlers
+            .iter()
+            .filter(|(to, _)| is_application(to))
+            .peekable();
+        own.peek().is_none()
+            || own.any(|(_, handler)| handler.types.iter().any(|own| patterns_overlap(own, types)))
+    }
+}

@@ -1,0 +1,184 @@
+//! Detects the events that a provider's log has and the inbox lacks, and says whether lost events are checked at all.
+
+use std::sync::Arc;
+
+use sekali_db::Store;
+use sekali_db::error::{Result, if_granted};
+use sekali_model::text::{counted, time};
+
+use super::{
+    DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, WatchedSource,
+};
+use crate::findings::missing::{MissingEvents, ReadMissing};
+use crate::findings::{ProviderJob, ReadFindings};
+use crate::watch::event_types::{Dismissal, ReadDismissed, is_dismissed};
+
+/// What is known about one source's lost events.
+pub(super) struct LostEventFacts<'s> {
+    source: &'s WatchedSource,
+    missing: Option<MissingEvents>,
+    /// When the log was last compared, in milliseconds UTC.
+    compared_at: Option<i64>,
+    /// When an import of all objects, and one of the unfinished rows, last succeeded.
+    imported_at: Option<i64>,
+    unfinished_at: Option<i64>,
+}
+
+/// Returns the cause under which the missing events of a new type are dismissed.
+fn cause(event_type: &str) -> String {
+    format!("missing before the first webhook of {event_type}")
+}
+
+/// Reads a source's missing events, and which of them an operator has dismissed.
+///
+/// A dismissal covers the events of a type up to the newest that was missing then. A later one may be a real loss.
+pub async fn read_missing_events(store: &Store, source: &Arc<str>) -> Result<MissingEvents> {
+    let events = store.read(ReadMissing(source.clone())).await?;
+    let dismissed = if_granted(store.read(ReadDismissed).await)?
+        .and_then(|mut all| all.remove(&**source))
+        .unwrap_or_default();
+    Ok(MissingEvents::new(
+        source.clone(),
+        events,
+        |name, listed_at| is_dismissed(&dismissed, &cause(name), 0, Some(listed_at)),
+    ))
+}
+
+pub(super) async fn read<'s>(
+    store: &Store,
+    facts: &HealthFacts,
+    settings: &'s HealthSettings,
+) -> Result<Vec<LostEventFacts<'s>>> {
+    let mut all = Vec::new();
+    for source in settings
+        .sources
+        .iter()
+        .filter(|source| source.can_ask_provider)
+    {
+        let completeness = facts.completeness.get(&source.id);
+        let mut lost = LostEventFacts {
+            source,
+            missing: None,
+            compared_at: completeness.and_then(|state| state.compared_at),
+            imported_at: None,
+            unfinished_at: None,
+        };
+
+        if completeness.is_some_and(|state| state.missing > 0) {
+            lost.missing = Some(read_missing_events(store, &(*source.id).into()).await?);
+        }
+        if source.has_api_key && !source.reconciles_on_schedule {
+            lost.imported_at = last_success(store, source, ProviderJob::Import).await?;
+            lost.unfinished_at = last_success(store, source, ProviderJob::Unfinished).await?;
+        }
+        all.push(lost);
+    }
+    Ok(all)
+}
+
+async fn last_success(
+    store: &Store,
+    source: &WatchedSource,
+    job: ProviderJob,
+) -> Result<Option<i64>> {
+    let findings = if_granted(store.read(ReadFindings(job.key(&source.id))).await)?;
+    Ok(findings.and_then(|findings| findings.checked_at))
+}
+
+pub(super) fn detect(all: &[LostEventFacts<'_>]) -> Vec<DetectedProblem> {
+    let mut findings = Vec::new();
+    for facts in all {
+        findings.extend(facts.expected_events().map(DetectedProblem::Problem));
+        findings.extend(facts.new_types().map(DetectedProblem::Problem));
+        findings.push(DetectedProblem::Coverage(facts.coverage()));
+    }
+    findings
+}
+
+impl LostEventFacts<'_> {
+    fn expected_events(&self) -> Option<HealthProblem> {
+        let missing = self.missing.as_ref()?;
+        let count = missing.expected.len();
+        if count == 0 {
+            return None;
+        }
+
+        let id = &self.source.id;
+        let text = format!(
+            "source {id} is missing {} that its provider lists",
+            counted(count, "event")
+        );
+        let at = self.compared_at.unwrap_or_default();
+        let problem = HealthProblem::new(ProblemKind::EventsMissing, id, count as i64, at, text);
+        Some(problem.with_detail(missing.advice_for_expected()))
+    }
+
+    fn new_types(&self) -> Option<HealthProblem> {
+        let missing = self.missing.as_ref()?;
+        let events = || missing.of_new_types.values().flatten();
+        let newest_at = events().map(|event| event.listed_at).max()?;
+        let count = events().count();
+
+        let causes = missing.of_new_types.iter().filter_map(|(name, events)| {
+            Some(Dismissal::Found {
+                cause: cause(name),
+                count: events.len() as u64,
+                at: events.last()?.listed_at,
+            })
+        });
+
+        let id = &self.source.id;
+        let text = format!(
+            "source {id} is missing {} of a type that it handles, but had never received",
+            counted(count, "event")
+        );
+        let advice = format!(
+            "{}. If an endpoint goes on handling a type, leave it out of reconcile.types",
+            missing.advice_for_new_types()
+        );
+        let problem = HealthProblem::new(
+            ProblemKind::TypeNotReceived,
+            id,
+            count as i64,
+            newest_at,
+            text,
+        );
+        Some(problem.with_dismissal(causes.collect(), &advice))
+    }
+
+    /// Says whether a lost event of the source would be noticed, and when that was last checked.
+    fn coverage(&self) -> String {
+        let source = self.source;
+        let head = format!("lost events of source {}", source.id);
+        if !source.has_api_key {
+            return format!("{head} are not checked, because it has no api.key");
+        }
+
+        let is_scheduled = |job| source.jobs.contains(&job);
+        let (how, last_at) = if source.reconciles_on_schedule {
+            ("are checked in the provider's log", self.compared_at)
+        } else if is_scheduled(ProviderJob::Import) {
+            ("are checked by a scheduled import", self.imported_at)
+        } else if is_scheduled(ProviderJob::Unfinished) {
+            ("are checked only for unfinished rows", self.unfinished_at)
+        } else if source.has_log {
+            let last_at = self.compared_at.max(self.imported_at);
+            (
+                "are checked only by hand, because reconcile.every is not set",
+                last_at,
+            )
+        } else {
+            (
+                "are checked only by hand, because import.every is not set",
+                self.imported_at,
+            )
+        };
+        match last_at {
+            Some(at_ms) => format!(
+                "{head} {how}; the last check was at {}",
+                time(at_ms / 1000 * 1000)
+            ),
+            None => format!("{head} {how}; no check has finished yet"),
+        }
+    }
+}
