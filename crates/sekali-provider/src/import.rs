@@ -1,11 +1,11 @@
-//! Compares a provider's objects with the user's rows, and writes those that differ.
+//! Finds the events that never arrived and the rows that differ, and writes those rows.
 //!
 //! `lists`, `by_id` and `file` read objects. `batch` takes a page of them through these steps:
 //!
 //! 1. `plan` makes events of each object, as its webhooks would have been.
-//! 2. `payments` holds back what was paid without an event.
+//! 2. `history` stores the objects that show a lost event, unless the provider's `log` has explained that.
 //! 3. The engine compares the rows of those events with the tables.
-//! 4. `narrow` decides which differences count, and what the event must leave alone. If others write the row too, it asks `claims` and `writers`.
+//! 4. `outcome` decides which differences count. `narrow` gives it what `claims` and `writers` know about the row's other writers.
 //! 5. An event that changes something is stored and applied like any other.
 //!
 //! Only the last step writes a row, and the order protects it. So a run can be killed or repeated at any point.
@@ -31,12 +31,15 @@ mod by_id;
 mod checkpoint;
 mod claims;
 mod file;
+mod history;
 mod kinds;
 mod lists;
+mod log;
+mod lost;
 mod narrow;
 mod narrowed;
 pub(crate) mod outcome;
-mod payments;
+mod own_events;
 mod plan;
 mod postponed;
 mod report;
@@ -58,7 +61,7 @@ pub struct Importer {
     api: Option<ProviderApi>,
     settings: ImportSettings,
     reconcile: ReconcileSettings,
-    /// Finds the events of payments that were never handled.
+    /// Reads the provider's log, if there is one.
     reconciler: Option<Reconciler>,
 }
 

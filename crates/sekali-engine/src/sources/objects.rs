@@ -113,6 +113,10 @@ pub struct OwnEvents {
     pub coded_types: Option<Vec<String>>,
     /// The code that the webhook of each type usually has.
     pub usual_codes: BTreeMap<String, String>,
+    /// Where an object has the id of its payment attempt, by which it can be requested too.
+    pub attempt: Option<Pointer>,
+    /// The types after which an attempt cannot be paid any more.
+    pub failed_types: Vec<String>,
 }
 
 /// A kind of object.
@@ -379,16 +383,6 @@ impl ObjectDescription {
     pub fn paid_types(&self) -> impl Iterator<Item = &String> {
         let paid = self.states.iter().filter(|state| !state.paid_at.is_empty());
         paid.flat_map(|state| &state.types)
-    }
-
-    /// Returns whether every event of a type reports the object's payment.
-    pub fn proves_payment(&self, event_type: &str) -> bool {
-        let mut states = self
-            .states
-            .iter()
-            .filter(|state| state.types.iter().any(|listed| listed == event_type))
-            .peekable();
-        states.peek().is_some() && states.all(|state| !state.paid_at.is_empty())
     }
 
     /// Returns whether the `list` requests return every object of this kind.

@@ -158,6 +158,19 @@ impl FetchedObject {
         self.kind.is_deleted(self.item())
     }
 
+    /// Returns the id of its payment attempt, if the provider has several under one id.
+    pub(crate) fn attempt(&self) -> Option<String> {
+        let at = self
+            .kind
+            .source
+            .objects
+            .own_events
+            .as_ref()?
+            .attempt
+            .as_ref()?;
+        Some(self.item().at(at)?.text())
+    }
+
     /// Returns which parts of its event can be compared. For a deleted object, that includes the event's type.
     pub(crate) fn form(&self) -> Arc<ObjectForm> {
         let mut form = self.kind.form.clone();

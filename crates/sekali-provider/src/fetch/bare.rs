@@ -77,7 +77,8 @@ impl ObjectFetch<'_> {
 
         let entity = delivery(&read.kind.source, event.clone(), self.store).entity();
         let sent = self.store.read(ReadSent(Vec::from_iter(entity))).await?;
-        let seqs = sent.iter().flatten().map(|event| event.seq).collect();
+        let usable = sent.iter().flatten().filter(|event| !event.was_refused);
+        let seqs = usable.map(|event| event.seq).collect();
         // A notice from before `fetch` was switched on shows no state at all.
         let is_unpaid = |item: ResponseItem<'_>| {
             self.kind.states(item).next().is_some() && self.kind.paid_state(item).is_none()

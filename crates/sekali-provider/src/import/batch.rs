@@ -57,9 +57,9 @@ impl Run<'_> {
                 bytes <= MAX_BYTES && read.kind.object.name == first.kind.object.name
             });
             let batch = reads.drain(..fitting.count().max(1)).collect();
-            let objects = self.plan(batch).await?;
-            let mut objects = self.take_own_events(objects).await?;
-            self.hold_unhandled(&mut objects).await?;
+            let mut objects = self.plan(batch).await?;
+            self.take_own_events(&mut objects).await?;
+            let mut objects = self.look_for_lost_events(objects).await?;
             while objects.iter().any(|object| !object.passes.is_empty()) {
                 self.run_next_passes(&mut objects).await?;
             }
@@ -143,6 +143,7 @@ impl Run<'_> {
             match (object.passes.is_empty(), &object.for_handlers) {
                 _ if self.state.round != Round::First => {}
                 (false, _) => report.compared += 1,
+                (true, None) if self.kinds_without_rows.contains(name) => {}
                 (true, None) => report.skip(
                     name,
                     &format!("no effect writes a row for {}", object.types[0]),

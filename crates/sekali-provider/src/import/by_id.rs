@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use sekali_db::error::Result;
 use sekali_model::error::chain;
@@ -58,6 +57,39 @@ impl Run<'_> {
         };
         tenant.clone_into(&mut reader.client.tenant);
         reader.one(kind, id).await
+    }
+
+    /// Asks for the object of a row, and for each of its open payment attempts that the answer does not show.
+    async fn ask_with_attempts(
+        &mut self,
+        kind: &Arc<SourceObjectKind>,
+        id: &str,
+        tenant: &str,
+    ) -> Result<ObjectAnswer> {
+        let mut reads = match self.ask(kind, id, tenant).await? {
+            ObjectAnswer::Found(reads) => reads,
+            ObjectAnswer::Unknown => Vec::new(),
+            refused @ ObjectAnswer::Refused(_) => return Ok(refused),
+        };
+
+        for attempt in self.open_attempts(kind, id, tenant).await? {
+            if reads
+                .iter()
+                .any(|read| read.attempt().as_ref() == Some(&attempt))
+            {
+                continue;
+            }
+            match self.ask(kind, &attempt, tenant).await? {
+                ObjectAnswer::Found(others) => reads.extend(others),
+                ObjectAnswer::Unknown => {}
+                refused @ ObjectAnswer::Refused(_) => return Ok(refused),
+            }
+        }
+        Ok(if reads.is_empty() {
+            ObjectAnswer::Unknown
+        } else {
+            ObjectAnswer::Found(reads)
+        })
     }
 
     fn last_id(&self) -> Option<String> {
@@ -200,7 +232,7 @@ impl Run<'_> {
             } else if kind.object.has_whole_list() && table.is_some() && so_far >= MAX_UNKNOWN {
                 continue;
             }
-            match self.ask(kind, id, &tenant).await? {
+            match self.ask_with_attempts(kind, id, &tenant).await? {
                 ObjectAnswer::Found(reads) => return Ok(reads),
                 ObjectAnswer::Unknown => {}
                 ObjectAnswer::Refused(error) => {
@@ -264,7 +296,7 @@ impl Run<'_> {
             if keeps_rows
                 && self.store.read(ReadSent(vec![entity])).await?[0]
                     .iter()
-                    .any(|event| event.event_type == *deleted_type)
+                    .any(|event| event.event_type == *deleted_type && !event.was_refused)
             {
                 return Ok(true);
             }
@@ -287,7 +319,7 @@ impl Run<'_> {
         self.doubted_at = Instant::now();
         self.state.doubts.push(Doubt {
             object: kind.object.name.clone(),
-            id: id.clone(),
+            id: object.read.attempt().unwrap_or_else(|| id.clone()),
             tenant: tenant.clone(),
             entity_id: object.event.entity_id.clone(),
             ordinal: object.ordinal,
@@ -297,14 +329,11 @@ impl Run<'_> {
 
     /// Reads the objects that were put aside, once a read counts as newer than the events of that time.
     pub(super) async fn look_again(&mut self) -> Result<()> {
-        /// A read may be dated two seconds early, since a `Date` header has whole ones.
-        const ROUNDING: Duration = Duration::from_millis(2100);
         self.state.round = Round::SecondLook;
-        self.look_for_missing_events().await;
         let doubts = std::mem::take(&mut self.state.doubts);
         if !doubts.is_empty() {
             (self.progress)(Progress::SecondLook(doubts.len()));
-            sleep_until(self.doubted_at + self.importer.lag() + ROUNDING).await;
+            sleep_until(self.doubted_at + self.importer.time_on_the_way()).await;
         }
         for Doubt {
             object,

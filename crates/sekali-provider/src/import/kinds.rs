@@ -12,6 +12,7 @@ use sekali_order::RowChange;
 
 use super::ImportOptions;
 use crate::api::envelope::{FetchedObject, SourceObjectKind};
+use crate::api::used_types::UsedTypes;
 
 /// A column of the user's that has the ids of objects.
 pub(super) struct IdColumn {
@@ -100,7 +101,23 @@ fn require_description(source: &Source) -> Result<(), String> {
     Ok(())
 }
 
-/// Lists the kinds of a run over all objects, parents first.
+/// Explains why a source has no object to import.
+pub(super) fn nothing_to_import(source: &Arc<Source>) -> String {
+    let hint = if source.effects.iter().any(Effect::is_for_app) {
+        "; for handlers, add --handlers"
+    } else if source.forward().is_some() {
+        ", and a forward takes no imports"
+    } else {
+        ""
+    };
+    format!(
+        "no upsert or update of source {} takes one of its objects ({}){hint}",
+        source.id,
+        names(all(source))
+    )
+}
+
+/// Lists the kinds whose rows a run over all objects compares, parents first.
 pub(super) fn to_read(
     source: &Arc<Source>,
     options: &ImportOptions,
@@ -130,13 +147,6 @@ pub(super) fn to_read(
         });
         kinds.reverse();
     }
-    if kinds.is_empty() {
-        let known = names(all(source));
-        return Err(format!(
-            "no upsert or update of source {} takes one of its objects ({known}); for handlers, add --handlers",
-            source.id
-        ));
-    }
     if let Some(kind) = kinds.iter().find(|kind| !is_findable(kind)) {
         let (name, id) = (&kind.object.name, kind.object.id_member());
         return Err(format!(
@@ -155,27 +165,24 @@ pub(super) fn to_read(
     Ok(ordered)
 }
 
-/// Lists the further kinds whose payment an effect awaits by name. The rows of a payment intent could hide that its checkout never ran.
-pub(super) fn only_awaited(
+/// Lists the further kinds that a ledger or a handler takes by name. They have no rows, but may show that an event was lost.
+pub(super) fn without_rows(
     source: &Arc<Source>,
     written: &[Arc<SourceObjectKind>],
+    used: &UsedTypes,
 ) -> Vec<Arc<SourceObjectKind>> {
-    let writes_payments = written
-        .iter()
-        .any(|kind| kind.object.paid_types().next().is_some());
-    let is_named = |own: &String| {
-        source
-            .left_out_effects()
-            .any(|effect| effect.type_patterns().contains(own))
+    let is_wanted = |kind: &Arc<SourceObjectKind>| {
+        let object = &kind.object;
+        let is_written = written.iter().any(|own| own.object.name == object.name);
+        // A list for each parent would take a request for each.
+        let is_listed = !object.list.is_empty() && object.parent.is_none();
+        !is_written
+            && is_listed
+            && object
+                .type_patterns()
+                .any(|own| used.is_named_beyond_rows(&own))
     };
-    let others = all(source).filter(|kind| {
-        written
-            .iter()
-            .all(|own| own.object.name != kind.object.name)
-    });
-    others
-        .filter(|kind| writes_payments && kind.object.paid_types().any(is_named))
-        .collect()
+    all(source).filter(is_wanted).collect()
 }
 
 /// Returns whether one kind finds a row by a value that another writes.

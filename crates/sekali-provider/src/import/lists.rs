@@ -21,7 +21,7 @@ pub(super) struct List {
     pub(super) kind: Arc<SourceObjectKind>,
     pub(super) call: Call,
     pub(super) tenant: String,
-    /// Whether it is only read for unhandled payments, so that the key need not allow it.
+    /// Whether it is only read for lost events, so that the key need not allow it.
     pub(super) is_optional: bool,
 }
 
@@ -65,9 +65,8 @@ impl Run<'_> {
         if !list.is_optional {
             return Err(Error::Unreachable { problem });
         }
-        self.state
-            .report
-            .skip("the searches for unhandled payments", &problem);
+        let unchecked = format!("lost events of some objects, because Sekali {problem}");
+        self.state.report.not_checked.push(unchecked);
         self.advance(0, None).await
     }
 

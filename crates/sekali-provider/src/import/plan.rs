@@ -87,10 +87,7 @@ pub(super) struct Pass {
 }
 
 /// Lists the effects that match a type, and that an import never runs.
-pub(super) fn left_out<'s>(
-    source: &'s Source,
-    event_type: &'s str,
-) -> impl Iterator<Item = &'s Effect> {
+fn left_out<'s>(source: &'s Source, event_type: &'s str) -> impl Iterator<Item = &'s Effect> {
     source
         .left_out_effects()
         .filter(|effect| effect.matches(event_type))
@@ -244,6 +241,26 @@ impl Planner {
             }
         }
         Ok(passes)
+    }
+
+    /// Lists the mapped values of an object that differ from an earlier state of it.
+    pub(super) fn values_changed(&self, object: &Planned, earlier: &FetchedObject) -> Vec<String> {
+        let source = &earlier.kind.source;
+        let now_ms = self.undated_at.unwrap_or(earlier.at_ns) / 1_000_000;
+
+        // An event of another API version may lack a field that an effect needs. That is no change of the object.
+        let plan_earlier = |pass: &Pass| {
+            let event = NewEvent {
+                context: pass.event.context.clone(),
+                ..self.event(earlier, &pass.event.event_type, 0).ok()?
+            };
+            Candidate::plan(&self.sources, &source.id, &event, earlier.form(), now_ms).ok()
+        };
+        let changes = object
+            .passes
+            .iter()
+            .filter_map(|(pass, candidate)| Some(candidate.values_unlike(&plan_earlier(pass)?)));
+        changes.flatten().collect()
     }
 
     /// The event is dated `before` nanoseconds earlier than the read, which orders the object's events.

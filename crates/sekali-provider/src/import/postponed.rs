@@ -12,13 +12,8 @@ use crate::api::item::ResponseItem;
 
 /// Tells the objects of one id apart, such as the invoices of an order.
 fn own_digest(read: &FetchedObject) -> i64 {
-    digest(
-        &read
-            .item()
-            .member("id")
-            .map(ResponseItem::text)
-            .unwrap_or_default(),
-    )
+    let own_id = || read.item().member("id").map(ResponseItem::text);
+    digest(&read.attempt().or_else(own_id).unwrap_or_default())
 }
 
 impl Run<'_> {

@@ -21,6 +21,8 @@ pub enum Progress {
     Provider(crate::reconcile::Progress),
     /// This many objects are read again, since a webhook may have been on its way.
     SecondLook(usize),
+    /// The run waits for webhooks that may be on their way, before it reports them as lost.
+    WaitingForWebhooks,
     /// Something differs.
     Found(Difference),
 }
@@ -39,7 +41,7 @@ pub enum DifferenceKind {
     AttemptMissing,
     /// The object is an event of the provider that never came.
     EventMissing,
-    /// The object is paid, and no event has said so.
+    /// The object shows a change for which no event has run.
     Unhandled,
     /// Sekali has written the row, and something else has deleted it.
     DeletedHere,
@@ -78,7 +80,7 @@ impl fmt::Display for DifferenceKind {
             Self::Differs => "differs",
             Self::Surplus => "deleted at the provider",
             Self::EventMissing => "event missing",
-            Self::Unhandled => "paid at the provider, never handled",
+            Self::Unhandled => "changed, never handled",
             Self::DeletedHere => "deleted by the application",
             Self::NotAtProvider => "not at the provider",
             Self::NeedsRow => "needs a row",
@@ -178,12 +180,18 @@ pub struct Report {
     pub stored: u64,
     /// Always 0, since an import never fills in a log. Scripts may still read it.
     pub reconciled: u64,
-    /// How many events of the provider's log never arrived. The log is read only if a payment was never handled.
+    /// How many events of the provider's log never arrived. The log is read only if imports leave something out.
     #[serde(default)]
     pub missing_events: u64,
     /// The time of the oldest of them, in milliseconds UTC.
     #[serde(default)]
     pub missing_since: Option<i64>,
+    /// What to do about them, as sentences with commands.
+    #[serde(default)]
+    pub missing_advice: Vec<String>,
+    /// What the run could not check, each with the reason.
+    #[serde(default)]
+    pub not_checked: Vec<String>,
     /// How many requests the provider got.
     pub requests: u64,
     /// Why there may be further differences.

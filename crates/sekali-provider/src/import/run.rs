@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::checkpoint::{Checkpoint, Round};
 use super::kinds::{self, IdColumn};
 use super::lists::List;
-use super::payments::Payments;
+use super::log::LogEvidence;
 use super::plan::Planner;
 use super::store::{Mark, ProbeTables, ReadUnfinished};
 use super::writers::Writers;
@@ -27,7 +27,9 @@ use crate::api::client::{Client, OnWait};
 use crate::api::envelope::{FetchedObject, SourceObjectKind};
 use crate::api::objects::ObjectReader;
 use crate::api::received::{ReadReceived, SourceSample};
-use crate::api::state::RunLease;
+use crate::api::state::{ReadPruned, RunLease};
+use crate::api::used_types::UsedTypes;
+use crate::reconcile::store::FindOldest;
 use crate::reconcile::{self, tenants};
 
 const DEFAULT_LAG: Duration = Duration::from_secs(5);
@@ -62,7 +64,16 @@ pub(super) struct Run<'r> {
     pub(super) stepper: Stepper,
     pub(super) planner: Arc<Planner>,
     pub(super) received: SourceSample,
-    pub(super) payments: Payments,
+    pub(super) used: Arc<UsedTypes>,
+    /// When the source began, in milliseconds UTC. It is only read if the run leaves something out.
+    pub(super) start_ms: Option<i64>,
+    /// Events from before this time may have been pruned.
+    pub(super) pruned_until_ms: Option<i64>,
+    pub(super) log: LogEvidence,
+    /// When the webhooks have arrived that may have been on their way.
+    pub(super) webhooks_due_at: Instant,
+    /// The names of the kinds that are only read for their lost events.
+    pub(super) kinds_without_rows: BTreeSet<String>,
     /// Asks for single objects. `None` for a file.
     pub(super) reader: Option<ObjectReader<'r>>,
     pub(super) tenants: Vec<String>,
@@ -137,7 +148,12 @@ pub(super) async fn run(
         stepper: Stepper::new(store, &importer.engine).with_grants(store.write(ReadGrants).await?),
         planner: Arc::new(planner),
         received,
-        payments: Payments::new(importer, store).await?,
+        used: UsedTypes::read(store, source).await?.into(),
+        start_ms: None,
+        pruned_until_ms: store.read(ReadPruned(source.id.clone())).await?,
+        log: LogEvidence::default(),
+        webhooks_due_at: Instant::now(),
+        kinds_without_rows: BTreeSet::new(),
         reader: None,
         tenants: options.scope.tenants.clone(),
         needs_tenant: false,
@@ -157,6 +173,7 @@ pub(super) async fn run(
     result?;
     if !run.state.report.continues {
         run.start_over().await?;
+        run.report_lost_events().await?;
     }
     run.state.report.requests += run.requests.load(Ordering::Relaxed);
     Ok(run.state.report)
@@ -173,24 +190,42 @@ impl Importer {
     pub(super) fn lag(&self) -> Duration {
         self.source.objects.lag.map_or(DEFAULT_LAG, Into::into)
     }
+
+    /// Returns how long a run waits for a webhook that may be on its way. A read after that time also counts as newer than it.
+    pub(super) fn time_on_the_way(&self) -> Duration {
+        /// A read may be dated two seconds early, since a `Date` header has whole ones.
+        const ROUNDING: Duration = Duration::from_millis(2100);
+        self.lag() + ROUNDING
+    }
 }
 
 impl<'r> Run<'r> {
     async fn read(&mut self, input: Input) -> Result<()> {
+        let reads_log = matches!(input, Input::All);
         let steps = match input {
             Input::File(file) => {
                 self.start_over().await?;
+                self.find_start().await?;
                 self.read_file(file).await?;
+                if self.state.report.objects.is_empty() {
+                    self.state.report.incomplete = Some("the file has no usable object".to_owned());
+                }
                 self.require_comparison();
                 return Ok(());
             }
             Input::All => self.steps_for_all().await?,
             Input::Unfinished => self.steps_for_unfinished().await?,
         };
-        if steps.is_empty() {
+        if steps.is_empty() && !reads_log {
             return Ok(());
         }
+
         self.continue_last_run(steps.len()).await?;
+        self.find_start().await?;
+        if reads_log {
+            self.read_log().await?;
+        }
+
         while let Some(step) = self.next_step(&steps) {
             if self.is_at_limit() {
                 self.state.report.continues = true;
@@ -228,21 +263,67 @@ impl<'r> Run<'r> {
         steps.get(state.step)
     }
 
-    /// An empty account is more often the wrong one.
+    /// Returns whether the source does anything for an event that an import does not, such as running a ledger or a handler.
+    pub(super) fn leaves_something_out(&self) -> bool {
+        self.source.forward().is_some() || self.source.left_out_effects().next().is_some()
+    }
+
+    /// Finds when the source began: at `reconcile.start`, or else when it received its first webhook.
+    async fn find_start(&mut self) -> Result<()> {
+        let start_ms = match self.importer.reconcile.start {
+            _ if !self.leaves_something_out() => None,
+            Some(start) => Some(start.as_millisecond()),
+            None => {
+                let source = self.source.id.clone();
+                self.store
+                    .read(FindOldest {
+                        source,
+                        since_ms: 0,
+                    })
+                    .await?
+            }
+        };
+        // Most providers have whole seconds.
+        self.start_ms = start_ms.map(|at_ms| at_ms / 1000 * 1000);
+        Ok(())
+    }
+
+    /// Keeps a run from reporting success if it has read objects for rows, and compared none.
     fn require_comparison(&mut self) {
         let report = &mut self.state.report;
-        if report.compared + report.for_handlers == 0 {
-            let why = if report.objects.is_empty() {
-                "no object was read; check the mode and the account of api.key"
-            } else {
-                "no object was compared with a row"
-            };
+        let mut kinds = report.objects.keys();
+        let has_objects = kinds.any(|name| !self.kinds_without_rows.contains(name));
+        if has_objects && report.compared + report.for_handlers == 0 {
+            let why = "no object was compared with a row";
             report.incomplete.get_or_insert_with(|| why.to_owned());
         }
     }
 
     async fn steps_for_all(&mut self) -> Result<Vec<Step>> {
         let kinds = kinds::to_read(self.source, self.options).map_err(refusal)?;
+        let without_rows = if self.options.scope.objects.is_empty() {
+            kinds::without_rows(self.source, &kinds, &self.used)
+        } else {
+            Vec::new()
+        };
+        self.kinds_without_rows = without_rows
+            .iter()
+            .map(|kind| kind.object.name.clone())
+            .collect();
+
+        // Without rows, a run can still find lost events. A schedule may also be set up before the first effect.
+        if kinds.is_empty() {
+            let problem = kinds::nothing_to_import(self.source);
+            let reads_log = self.importer.reconciler.is_some() && self.leaves_something_out();
+            if without_rows.is_empty() && !reads_log && !self.turn.is_scheduled {
+                return Err(refusal(problem));
+            }
+            self.state
+                .report
+                .not_checked
+                .push(format!("rows, because {problem}"));
+        }
+
         narrow::check_columns(
             kinds.iter().flat_map(|kind| kinds::effects_of(kind)),
             &self.options.scope.columns,
@@ -264,12 +345,7 @@ impl<'r> Run<'r> {
         self.connect(&columns).await?;
         let mut steps = Vec::new();
         self.writers = Writers::new(self.source, &kinds);
-        let awaited = if self.options.scope.objects.is_empty() {
-            kinds::only_awaited(self.source, &kinds)
-        } else {
-            Vec::new()
-        };
-        for (index, kind) in kinds.iter().chain(&awaited).enumerate() {
+        for (index, kind) in kinds.iter().chain(&without_rows).enumerate() {
             for tenant in &self.tenants {
                 steps.extend(kind.object.list.iter().map(|call| {
                     Step::List(List {

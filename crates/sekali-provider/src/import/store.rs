@@ -8,6 +8,7 @@ use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::entities::read_entities;
+use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use sekali_repair::corrections::DismissEvent;
@@ -258,6 +259,34 @@ impl Transaction for ReadUnprocessed {
             Ok((self.0[index], (status, row.get("error_message")?)))
         });
         Ok(found.await.step(Self::STEP)?.into_iter().collect())
+    }
+}
+
+/// Reads the bodies of events, by their numbers. A pruned or damaged one is left out.
+pub(super) struct ReadBodies(pub(super) Vec<i64>);
+
+impl Transaction for ReadBodies {
+    type Output = BTreeMap<i64, Vec<u8>>;
+    const STEP: &'static str = "read the last events of objects";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        static BODIES: Select = Select::new(
+            "p.body, p.encoding, p.raw_bytes, i.payload_hash",
+            "webhook_payloads p join webhook_inbox i on i.seq = p.seq",
+            "p.seq = {0}",
+            &[Kind::Int],
+        );
+        let rows = self.0.iter().copied().collect();
+        let found = conn.select_all(&BODIES, &rows, |index, row| {
+            let body = StoredBody::read(row)?.and_then(StoredBody::intact);
+            Ok(body.map(|body| (self.0[index], body)))
+        });
+        Ok(found
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .flatten()
+            .collect())
     }
 }
 

@@ -111,7 +111,7 @@ impl ImportArgs {
         let report = importer
             .run(&store, input, &options, &|progress| printer.show(progress))
             .await?;
-        printer.finish(&report)?;
+        printer.finish(&report, provider.source, &options.scope)?;
         let has_failed = report
             .all_counts()
             .any(|(_, kind, _)| kind == DifferenceKind::Failed);
@@ -167,6 +167,14 @@ impl LatestHandlers {
                 found.destinations.extend(client.destination);
             }
         }
+        let is_forwarded = sources
+            .get(source)
+            .is_some_and(|own| own.forward().is_some());
+        ensure!(
+            !(found.types.is_empty() && is_forwarded),
+            "source {source} reaches its application through a forward, and a forward takes no imports; \
+             only a `message` effect gives objects to `latest` handlers"
+        );
         ensure!(
             !found.types.is_empty(),
             "no application has a `latest` handler for source {source}; leave --handlers out"

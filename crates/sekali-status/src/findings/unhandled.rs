@@ -1,41 +1,126 @@
-//! Tracks payments that the provider has, but that no event has reported.
+//! Tracks the objects that show a change for which no event has run. An import finds them.
 //!
-//! A payment stops being a problem when its event arrives, or when an operator dismisses it.
+//! An object stops being a problem when the lost events arrive after all, or when an operator dismisses it. Repairing its row changes
+//! nothing, and neither does an event about a later change.
 
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
-
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
+use sekali_model::reason::Status;
+use serde::{Deserialize, Serialize};
 
-const STEP: &str = "look for payments that were never handled";
+const STEP: &str = "look for events that were never handled";
 
-/// A payment that an import has not written.
-pub(crate) struct UnhandledPayment {
-    pub(crate) entity: EntityKey,
-    /// The entity's last event when the payment was found, or 0.
+/// An object whose events were lost.
+pub struct UnhandledObject {
+    /// Its entity.
+    pub entity: EntityKey,
+    /// What was lost.
+    pub lost: LostEvents,
+    /// The entity's last event when the loss was found, or 0.
     after_seq: i64,
-    /// The event types that can report the payment.
-    awaited: Vec<String>,
+    /// From when it counts, in milliseconds UTC. Until then, the webhook may be on its way.
     pub(crate) found_at: i64,
 }
 
+/// The events that an object has lost. This is stored as JSON in the column `awaited`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct LostEvents {
+    /// All of these have to arrive.
+    pub awaited: Vec<AwaitedEvent>,
+    /// The numbers of its events that were stored and ran nothing. Such an event counts as arriving when it is replayed.
+    pub ignored: Vec<i64>,
+}
+
+/// One lost event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedEvent {
+    /// It has one of these types.
+    pub types: Vec<String>,
+    /// A digest of what it has changed, which tells it from a later loss of the same type. It is 0 if an older release found it.
+    pub digest: i64,
+}
+
+impl LostEvents {
+    fn parse(json: &str) -> Self {
+        // Older releases store only the types of one payment.
+        if let Ok(types) = serde_json::from_str(json) {
+            return Self {
+                awaited: vec![AwaitedEvent { types, digest: 0 }],
+                ignored: Vec::new(),
+            };
+        }
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    /// Returns whether `other` has no lost event that these lack.
+    fn cover(&self, other: &Self) -> bool {
+        let is_known = |event: &AwaitedEvent| {
+            self.awaited.iter().any(|own| {
+                let has_same_type = own.types.iter().any(|name| event.types.contains(name));
+                has_same_type && (own.digest == event.digest || own.digest == 0)
+            })
+        };
+        other.awaited.iter().all(is_known)
+    }
+}
+
+impl UnhandledObject {
+    /// Returns whether all of its lost events are among the entity's events by now.
+    fn is_settled_by(&self, events: &[SentEvent]) -> bool {
+        let has_arrived = |event: &&SentEvent| {
+            let is_given_up = event.was_refused || event.status == Some(Status::Discarded);
+            let is_replayed = self.lost.ignored.contains(&event.seq)
+                && event.status != Some(Status::IgnoredUnmatched);
+            !is_given_up && (event.seq > self.after_seq || is_replayed)
+        };
+        // An event about a later change is not the lost one.
+        //
+        // Example: a partial refund is lost on Monday, and a second one arrives on Friday. The ledger still lacks the first.
+        let is_from_before = |event: &&SentEvent| {
+            event.is_fetched || event.occurred_at_ns <= Some(self.found_at * 1_000_000)
+        };
+
+        let arrived = Vec::from_iter(events.iter().filter(has_arrived).filter(is_from_before));
+        let awaited = &self.lost.awaited;
+        !awaited.is_empty()
+            && awaited.iter().all(|lost| {
+                arrived
+                    .iter()
+                    .any(|event| lost.types.contains(&event.event_type))
+            })
+    }
+}
+
 /// An event that was allowed to run all of its effects. An imported object, for example, is not.
+#[derive(Clone)]
 pub struct SentEvent {
     /// The event's sequence number in the inbox.
     pub seq: i64,
     /// The event's type.
     pub event_type: String,
+    /// Its version, if the sender has versions.
+    pub version: Option<i64>,
+    /// Its own time, in nanoseconds UTC.
+    pub occurred_at_ns: Option<i64>,
+    /// Its status, unless a later release wrote one that this release does not know.
+    pub status: Option<Status>,
+    /// Whether admission has made it a dead letter, such as a forgery or a full event at a source of thin ones.
+    pub was_refused: bool,
+    /// Whether its object was read from the provider's API. Its time may then be that of the read.
+    is_fetched: bool,
 }
 
 static SENT: Select = Select::new(
-    "i.seq, i.event_type",
+    "i.seq, i.event_type, i.source_version, i.occurred_at, i.processing_status, \
+     case when i.attempts = 0 and i.processing_status in ('dead_letter', 'discarded') then 1 else 0 end as was_refused, \
+     case when i.origin = 'api' then 1 else 0 end as is_fetched",
     "webhook_positions p join webhook_inbox i on i.seq = p.seq",
-    "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} and i.allowed_effects is null \
-     and coalesce(i.status_detail, '') not in ('signature_contradicted', 'full_event')",
+    "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} and i.allowed_effects is null",
     &[Kind::Key, Kind::Key, Kind::Key, Kind::Key],
 );
 
@@ -47,13 +132,14 @@ async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec
         .for_each(|entity| rows.push(columns(entity)));
 
     let found = conn.select_all(&SENT, &rows, |index, row| {
-        Ok((
-            index,
-            SentEvent {
-                seq: row.get("seq")?,
-                event_type: row.get("event_type")?,
-            },
-        ))
+        let event = from_row!(row => SentEvent {
+            seq, event_type,
+            version: row.get("source_version")?,
+            occurred_at_ns: row.get("occurred_at")?,
+            status: row.get("processing_status")?,
+            was_refused, is_fetched,
+        });
+        Ok((index, event))
     });
 
     let mut events = Vec::from_iter(entities.iter().map(|_| Vec::new()));
@@ -75,140 +161,169 @@ impl Transaction for ReadSent {
     }
 }
 
-/// Records an unhandled payment.
-pub struct SaveUnhandled {
-    /// The object that was paid.
+/// What an import has found about one object.
+pub struct UnhandledFinding {
+    /// The object's entity.
     pub entity: EntityKey,
-    /// Only events after this one can end the problem.
+    /// The entity's last event, or 0.
     pub after_seq: i64,
-    /// The types of the events that would end it.
-    pub awaited: Vec<String>,
+    /// What was lost.
+    pub lost: LostEvents,
+    /// Whether the provider's log shows that nothing had to run. The finding is then stored as dismissed, so that it does not
+    /// become a problem when the log has forgotten that.
+    pub is_explained: bool,
 }
+
+/// Records what an import has found.
+pub struct SaveUnhandled {
+    /// The objects.
+    pub findings: Vec<UnhandledFinding>,
+    /// For how long a new finding does not count, in milliseconds.
+    pub grace_ms: i64,
+}
+
+static SAVE: Insert = Insert::new(
+    "webhook_unhandled",
+    &[
+        ("source", Kind::Key),
+        ("scope", Kind::Key),
+        ("entity_type", Kind::Key),
+        ("entity_id", Kind::Key),
+        ("after_seq", Kind::Int),
+        ("awaited", Kind::Text),
+        ("found_at", Kind::Int),
+        ("dismissed", Kind::Int),
+    ],
+    OnConflict::Update {
+        key: "source, scope, entity_type, entity_id",
+        columns: &["after_seq", "awaited", "found_at", "dismissed"],
+    },
+);
 
 impl Transaction for SaveUnhandled {
-    type Output = ();
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        static SAVE: Insert = Insert::new(
-            "webhook_unhandled",
-            &[
-                ("source", Kind::Key),
-                ("scope", Kind::Key),
-                ("entity_type", Kind::Key),
-                ("entity_id", Kind::Key),
-                ("after_seq", Kind::Int),
-                ("awaited", Kind::Text),
-                ("found_at", Kind::Int),
-            ],
-            OnConflict::Update {
-                key: "source, scope, entity_type, entity_id",
-                columns: &["after_seq", "awaited"],
-            },
-        );
-
-        let awaited = serde_json::json!(self.awaited).to_string();
-        let mut rows = ValueRows::with_capacity(7, 1);
-        rows.push_both(
-            columns(&self.entity),
-            [
-                self.after_seq.into(),
-                Value::Text(&awaited),
-                conn.now_ms().await.step(STEP)?.into(),
-            ],
-        );
-
-        conn.change(BulkWrite::insert(&SAVE, rows))
-            .await
-            .step(STEP)
-            .map(drop)
-    }
-}
-
-/// Reads whether an operator has dismissed an entity's payment.
-pub struct IsDismissed(pub EntityKey);
-
-impl Transaction for IsDismissed {
+    /// Whether a problem is new.
     type Output = bool;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const READ: &str = "select dismissed from webhook_unhandled where source = ? and scope = ? and entity_type = ? and entity_id = ?";
-        Ok(conn
-            .query_value::<i64>(READ, &columns(&self.0))
-            .await
-            .step(STEP)?
-            == Some(1))
+        const STORED: &str = "select awaited, found_at, dismissed from webhook_unhandled \
+            where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+        let now_ms = conn.now_ms().await.step(STEP)?;
+
+        let mut has_new_problem = false;
+        for finding in &self.findings {
+            let key = columns(&finding.entity);
+            let stored = conn.query_one(STORED, &key, |row| {
+                let lost = LostEvents::parse(&row.get::<String>("awaited")?);
+                Ok((
+                    lost.cover(&finding.lost),
+                    row.get::<i64>("found_at")?,
+                    row.get::<bool>("dismissed")?,
+                ))
+            });
+
+            // A dismissal holds for what was lost at that time. A problem is only ever ended by its events or by an operator.
+            let found_at = match stored.await.step(STEP)? {
+                Some((true, _, true)) => continue,
+                Some((_, _, false)) if finding.is_explained => continue,
+                Some((true, found_at, false)) => found_at,
+                Some((false, ..)) | None => {
+                    has_new_problem |= !finding.is_explained;
+                    now_ms + self.grace_ms
+                }
+            };
+
+            let awaited = serde_json::json!(finding.lost).to_string();
+            let mut rows = ValueRows::with_capacity(8, 1);
+            rows.push_both(
+                key,
+                [
+                    finding.after_seq.into(),
+                    Value::Text(&awaited),
+                    found_at.into(),
+                    i64::from(finding.is_explained).into(),
+                ],
+            );
+            conn.change(BulkWrite::insert(&SAVE, rows))
+                .await
+                .step(STEP)?;
+        }
+        Ok(has_new_problem)
     }
 }
 
-/// Reads a source's payments that are still unhandled and not dismissed.
-pub(crate) struct ReadUnhandled(pub(crate) Arc<str>);
+/// Reads a source's objects whose events are still lost, and that are not dismissed.
+pub struct ReadUnhandled(pub Arc<str>);
 
 impl Transaction for ReadUnhandled {
-    type Output = Vec<UnhandledPayment>;
+    type Output = Vec<UnhandledObject>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let payments = not_dismissed(conn, &self.0).await?.into_iter();
-        Ok(payments
-            .filter_map(|(payment, has_arrived)| (!has_arrived).then_some(payment))
-            .collect())
+        let objects = not_dismissed(conn, &self.0).await?;
+        if objects.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let now_ms = conn.now_ms().await.step(STEP)?;
+        let open = objects
+            .into_iter()
+            .filter(|(object, is_settled)| !is_settled && object.found_at <= now_ms);
+        Ok(open.map(|(object, _)| object).collect())
     }
 }
 
-/// Lists a source's payments that are not dismissed, each with whether its event has arrived since.
+/// Lists a source's objects that are not dismissed, each with whether its events have arrived since.
 async fn not_dismissed(
     conn: &mut Conn<'_>,
     source: &Arc<str>,
-) -> Result<Vec<(UnhandledPayment, bool)>> {
-    const OPEN: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled where source = ? and dismissed = 0";
+) -> Result<Vec<(UnhandledObject, bool)>> {
+    const OPEN: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled \
+        where source = ? and dismissed = 0 order by scope, entity_type, entity_id";
 
-    let payments = conn
+    let objects = conn
         .query(OPEN, &[Value::Text(source)], |row| {
             let entity = from_row!(row => EntityKey {
                 source: source.clone(),
                 scope, entity_type, entity_id,
             });
-            Ok(UnhandledPayment {
+            Ok(UnhandledObject {
                 entity,
                 after_seq: row.get("after_seq")?,
-                awaited: serde_json::from_str(&row.get::<String>("awaited")?).unwrap_or_default(),
+                lost: LostEvents::parse(&row.get::<String>("awaited")?),
                 found_at: row.get("found_at")?,
             })
         })
         .await
         .step(STEP)?;
 
-    let mut have_arrived = Vec::new();
-    for batch in payments.chunks(500) {
-        let events = sent_events(
-            conn,
-            &Vec::from_iter(batch.iter().map(|payment| &payment.entity)),
-        )
-        .await?;
-        for (payment, events) in batch.iter().zip(events) {
-            have_arrived.push(events.iter().any(|event| {
-                event.seq > payment.after_seq && payment.awaited.contains(&event.event_type)
-            }));
-        }
+    let mut are_settled = Vec::new();
+    for batch in objects.chunks(500) {
+        let entities = Vec::from_iter(batch.iter().map(|object| &object.entity));
+        let events = sent_events(conn, &entities).await?;
+        are_settled.extend(
+            batch
+                .iter()
+                .zip(events)
+                .map(|(object, events)| object.is_settled_by(&events)),
+        );
     }
-    Ok(payments.into_iter().zip(have_arrived).collect())
+    Ok(objects.into_iter().zip(are_settled).collect())
 }
 
-/// Deletes the payments whose events have arrived. Otherwise they would count as unhandled again once those events are pruned.
+/// Deletes the objects whose events have arrived. Otherwise they would count as unhandled again once those events are pruned.
 pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
     if conn.may("select", "webhook_unhandled").await.step(STEP)? {
-        for (payment, has_arrived) in not_dismissed(conn, &source.into()).await? {
-            if has_arrived {
-                forget(conn, &payment.entity).await?;
+        for (object, is_settled) in not_dismissed(conn, &source.into()).await? {
+            if is_settled {
+                forget(conn, &object.entity).await?;
             }
         }
     }
     Ok(())
 }
 
-/// Dismisses a source's unhandled payments, so that the next import writes their rows.
+/// Dismisses a source's unhandled objects. Each is reported again if it loses another event.
 pub struct DismissUnhandled(pub String);
 
 impl Transaction for DismissUnhandled {
@@ -216,15 +331,18 @@ impl Transaction for DismissUnhandled {
     const STEP: &'static str = "dismiss a problem";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const DISMISS: &str = "update webhook_unhandled set dismissed = 1 where source = ?";
-        conn.execute(DISMISS, &[Value::Text(&self.0)])
+        // The operator has not seen a finding that does not count yet.
+        const DISMISS: &str =
+            "update webhook_unhandled set dismissed = 1 where source = ? and found_at <= ?";
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        conn.execute(DISMISS, &[Value::Text(&self.0), now_ms.into()])
             .await
             .step(Self::STEP)
             .map(drop)
     }
 }
 
-/// Deletes the record of an entity's unhandled payment.
+/// Deletes the record of an entity's lost events.
 pub async fn forget(conn: &mut Conn<'_>, entity: &EntityKey) -> Result<()> {
     const DELETE: &str = "delete from webhook_unhandled where source = ? and scope = ? and entity_type = ? and entity_id = ?";
     conn.execute(DELETE, &columns(entity))

@@ -77,7 +77,7 @@ pub enum DismissalRule {
     Causes,
     /// `sources dismiss` accepts this fault for the source's fields.
     Fields(FieldFault),
-    /// `sources dismiss` settles the source's unhandled payments.
+    /// `sources dismiss` settles the source's objects whose events were lost.
     Payments,
     /// `destinations dismiss` takes the names of the handlers.
     Handlers,
@@ -196,7 +196,8 @@ problems! {
         button: Some("Mark as settled"),
     }
     PaymentUnhandled {
-        means: "an object is [paid at the provider, and no event has said so](import.md#payments-that-were-never-handled)",
+        means: "an import has found [an object with a change for which no event ran](import.md#without-a-log), such as a payment or a \
+            refund",
         reported_after: "the comparison",
         subject: Source,
         link: "/sources#source-{subject}",

@@ -1,4 +1,4 @@
-//! Detects the problems that calls to a provider's API have revealed: wrong rows, payments without an event, and a wrong endpoint.
+//! Detects the problems that calls to a provider's API have revealed: wrong rows, objects whose events were lost, and a wrong endpoint.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use sekali_engine::sources::objects::FetchRules;
 use sekali_model::text::{counted, shell_word};
 
 use super::{DetectedProblem, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
-use crate::findings::unhandled::{ReadUnhandled, UnhandledPayment};
+use crate::findings::unhandled::{ReadUnhandled, UnhandledObject};
 use crate::findings::{JobFindings, ProviderJob, ReadFindings};
 use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
 
@@ -22,7 +22,7 @@ pub(super) struct ProviderFacts<'s> {
     /// What each scheduled job has found.
     jobs: Vec<(ProviderJob, JobFindings)>,
     dismissed: Dismissals,
-    unhandled: Vec<UnhandledPayment>,
+    unhandled: Vec<UnhandledObject>,
     notices: NoticeCounts,
 }
 
@@ -81,7 +81,7 @@ pub(super) fn detect(all: &[ProviderFacts<'_>]) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     for facts in all {
         findings.extend(facts.found_by_jobs());
-        findings.extend(facts.unhandled_payments().map(DetectedProblem::Problem));
+        findings.extend(facts.unhandled_objects().map(DetectedProblem::Problem));
         findings.extend(facts.full_events().map(DetectedProblem::Problem));
         findings.extend(facts.unknown_objects());
     }
@@ -173,33 +173,36 @@ impl ProviderFacts<'_> {
         Some(problem.with_dismissal(causes.collect(), advice).into())
     }
 
-    fn unhandled_payments(&self) -> Option<HealthProblem> {
+    fn unhandled_objects(&self) -> Option<HealthProblem> {
         let (source, open) = (self.source, &self.unhandled);
-        let at = open.iter().map(|payment| payment.found_at).max()?;
+        let at = open.iter().map(|object| object.found_at).max()?;
         let id = shell_word(&source.id);
-        let remedy = if source.has_log {
+        let has_ignored = open.iter().any(|object| !object.lost.ignored.is_empty());
+        let remedy = if has_ignored {
+            "some have an event that was stored and ran nothing, which you can replay; `sekali events list --entity ID` shows it".to_owned()
+        } else if source.has_log {
             format!(
-                "unless an earlier handler has applied its event, run `sekali reconcile {id} --fill` with a --since before the payment"
+                "`sekali reconcile {id} --since 30d` names the events if the provider's log still has them, and api.key may read it"
             )
         } else if source.built.as_ref()?.objects.own_events.is_some() {
             "set reconcile.start to when Sekali took over, and import again; if it is set, have the provider send the webhook again".to_owned()
         } else {
-            "have the provider send the webhook again".to_owned()
+            "have the provider send the webhooks again".to_owned()
         };
 
         let kind = ProblemKind::PaymentUnhandled;
         let text = format!(
-            "source {} has {} paid at the provider, never handled",
+            "source {} has {} with a change that was never handled, so ledger entries and handlers may not have run",
             source.id,
             counted(open.len(), "object")
         );
         let detail = format!(
-            "its ledgers and handlers have not run; {remedy}. If you have settled it by hand, run `sekali sources dismiss {id} {kind}`"
+            "{remedy}. If you have settled them by hand, run `sekali sources dismiss {id} {kind}`"
         );
         let ids = open
             .iter()
             .take(MAX_NAMED)
-            .map(|payment| &*payment.entity.entity_id);
+            .map(|object| &*object.entity.entity_id);
         Some(HealthProblem {
             // Senders choose the ids, so they go into `error` and not into `text`.
             error: Some(format!("entities: {}", Vec::from_iter(ids).join(", "))),

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Cell, Conn};
 use sekali_model::event::{ClaimedEvent, NewEvent};
 
 use crate::apply::load::EventWithValues;
@@ -56,6 +56,62 @@ impl Candidate {
     pub fn effects(&self) -> impl Iterator<Item = usize> {
         self.prepared.plans.iter().map(|(index, _)| *index)
     }
+
+    /// Lists its mapped values that differ from those of an `earlier` state of its object, which was planned under the same type.
+    ///
+    /// A field that either lacks is no difference, and neither is a list that either has only in part.
+    pub fn values_unlike(&self, earlier: &Self) -> Vec<String> {
+        let mut changed = Vec::new();
+        for (plan_index, effect_index) in self.effects().enumerate() {
+            let effect = self.prepared.effect(plan_index);
+            let Some(earlier_index) = earlier.effects().position(|index| index == effect_index)
+            else {
+                changed.push(format!("the condition of {}", effect.name()));
+                continue;
+            };
+            let (Some(row), Some(rows), Some(earlier_rows)) = (
+                effect.any_row(),
+                self.whole_rows(plan_index),
+                earlier.whole_rows(earlier_index),
+            ) else {
+                continue;
+            };
+
+            if rows.len() != earlier_rows.len() {
+                changed.push(format!("{} rows of {}", rows.len(), effect.name()));
+                continue;
+            }
+            for (cells, earlier_cells) in rows.iter().zip(earlier_rows) {
+                for (value, (cell, earlier_cell)) in
+                    row.columns().zip(cells.iter().zip(earlier_cells))
+                {
+                    let is_comparable = *cell != Cell::Keep
+                        && *earlier_cell != Cell::Keep
+                        && self.form.determines(value);
+                    if is_comparable && !is_same_value(cell, earlier_cell) {
+                        changed.push(format!("{} {:?}", value.from, cell.to_text()));
+                    }
+                }
+            }
+        }
+        changed
+    }
+
+    /// Returns the cells of each row of a plan, unless it is a list that is absent or cut short.
+    fn whole_rows(&self, plan_index: usize) -> Option<&[Vec<Cell>]> {
+        let plan = self.prepared.plan(plan_index)?;
+        match plan.list() {
+            Some(list) if list.is_present() && !list.is_cut_short => Some(&list.rows),
+            Some(_) => None,
+            None => Some(std::slice::from_ref(&plan.row()?.cells)),
+        }
+    }
+}
+
+/// Returns whether two cells have the same value. An API and a webhook may indent JSON differently, or order its members.
+fn is_same_value(one: &Cell, other: &Cell) -> bool {
+    let json = |cell: &Cell| serde_json::from_str::<serde_json::Value>(&cell.to_text()?).ok();
+    one == other || (json(one).is_some() && json(one) == json(other))
 }
 
 /// Returns the rows of each event. All are of one source.

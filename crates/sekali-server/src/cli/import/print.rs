@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use sekali_model::text::{counted, shell_word, time};
-use sekali_provider::import::{Difference, DifferenceKind, Progress, Report};
+use sekali_engine::sources::effect::Effect;
+use sekali_engine::sources::source::Source;
+use sekali_model::text::{counted, time};
+use sekali_provider::import::{Difference, DifferenceKind, Progress, Report, Scope};
 use sekali_terminal::output;
 use sekali_terminal::output::Spinner;
 use serde_json::json;
@@ -15,9 +17,6 @@ use super::ImportArgs;
 const MAX_SHOWN: u64 = 10;
 /// How many characters of a value are shown.
 const MAX_VALUE_LEN: usize = 60;
-
-const EARLIER_HANDLER: &str = "warning: that runs their ledgers and handlers. If an earlier handler has applied some of them, \
-    they would count twice, so look without --fill first";
 
 pub(super) struct Printer<'a> {
     args: &'a ImportArgs,
@@ -61,6 +60,9 @@ impl<'a> Printer<'a> {
             Progress::Provider(progress) => {
                 return self.spinner.show(progress.to_string(), progress.is_wait());
             }
+            Progress::WaitingForWebhooks => {
+                "waiting a moment, since webhooks may be on their way".to_owned()
+            }
             Progress::SecondLook(count) => format!(
                 "waiting to read {} again, since webhooks may be on their way",
                 counted(count, "object")
@@ -86,7 +88,12 @@ impl<'a> Printer<'a> {
         }
     }
 
-    pub(super) fn finish(self, report: &Report) -> anyhow::Result<()> {
+    pub(super) fn finish(
+        self,
+        report: &Report,
+        source: &Source,
+        scope: &Scope,
+    ) -> anyhow::Result<()> {
         let Self {
             args,
             spinner,
@@ -96,7 +103,9 @@ impl<'a> Printer<'a> {
         let shown = shown.into_inner().unwrap_or_else(PoisonError::into_inner);
         if args.json {
             let mut all = json!(report);
-            all["ok"] = json!(report.found() == report.written() && report.incomplete.is_none());
+            let rows_are_right = report.found() == report.written() && report.incomplete.is_none();
+            all["ok"] = json!(rows_are_right && report.missing_events == 0);
+            all["not_checked"] = json!(not_checked(args, report, source, scope));
             all["found"] = json!(report.found());
             all["written"] = json!(report.written());
             all["differences"] = json!(shown.for_json);
@@ -106,9 +115,12 @@ impl<'a> Printer<'a> {
             output::line("… and more; --all shows every one");
         }
         print_counts(report);
-        notes(args, report)
-            .iter()
-            .for_each(|note| output::line(note));
+        for note in notes(args, report) {
+            output::line(&note);
+        }
+        for what in not_checked(args, report, source, scope) {
+            output::line(&format!("not checked: {what}"));
+        }
         output::line(&verdict(args, report));
         Ok(())
     }
@@ -201,15 +213,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
             ));
         }
     }
-    if let Some(since_ms) = report.missing_since {
-        notes.push(format!(
-            "{} in the provider's log never arrived; `sekali reconcile {} --fill --since {}` fills them in",
-            counted(report.missing_events, "event"),
-            shell_word(&report.source),
-            time(since_ms / 1000 * 1000 - 1000)
-        ));
-        notes.push(EARLIER_HANDLER.to_owned());
-    }
+    notes.extend(report.missing_advice.iter().cloned());
     if report.was_continued {
         notes.push(format!(
             "this has continued the run of {}, and includes its counts",
@@ -243,6 +247,43 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
     notes
 }
 
+/// Lists what the verdict does not cover.
+fn not_checked(args: &ImportArgs, report: &Report, source: &Source, scope: &Scope) -> Vec<String> {
+    let mut all = report.not_checked.clone();
+
+    let only = [
+        ("objects", &scope.objects),
+        ("columns", &scope.columns),
+        ("tenants", &scope.tenants),
+    ];
+    for (what, names) in only.into_iter().filter(|(_, names)| !names.is_empty()) {
+        all.push(format!("other {what} than {}", names.join(", ")));
+    }
+    if scope.missing_only {
+        all.push("the rows that exist, because only missing ones were asked for".to_owned());
+    }
+    if args.unfinished {
+        all.push(
+            "the rows that import.unfinished.query does not select, and the provider's log"
+                .to_owned(),
+        );
+    }
+    if args.file.is_some() {
+        all.push("the objects that the file lacks, and the provider's log".to_owned());
+    }
+
+    if source.effects.iter().any(Effect::is_for_app) && !args.handlers {
+        all.push(
+            "what your handlers write; with --handlers --yes, the `latest` ones get every object"
+                .to_owned(),
+        );
+    }
+    if source.forward().is_some() {
+        all.push("what your application writes, because a forward takes no imports".to_owned());
+    }
+    all
+}
+
 fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
     Some(match kind {
         DifferenceKind::Missing | DifferenceKind::Differs | DifferenceKind::Surplus => return None,
@@ -256,7 +297,8 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
             "once it is written, the server runs all of its effects, as for the webhook"
         }
         DifferenceKind::Unhandled => {
-            "its rows stay as they are until its event has run; `sekali status` has the remedy"
+            "its event seems lost, so its ledger entries and handlers may not have run, even if its row is right; \
+             `sekali status` has the remedy"
         }
         DifferenceKind::DeletedHere => {
             "Sekali once wrote the row; --yes --include-deleted creates it again"
@@ -291,12 +333,26 @@ fn verdict(args: &ImportArgs, report: &Report) -> String {
         _ if writable == 0 => head,
         _ => format!("{head}: add --yes to write {writable}"),
     };
-    match (found, &report.incomplete) {
+    let events = counted(report.missing_events, "event");
+    let has_lost_events = report.missing_events > 0;
+
+    let of_rows = match (found, &report.incomplete) {
         (0, Some(why)) => format!("differences unknown, because {why}"),
         (_, Some(why)) => format!("{counts}; there may be more, because {why}"),
-        (0, None) if report.objects.is_empty() => "no unfinished rows".to_owned(),
-        (0, None) if report.compared == 0 => "no rows were compared".to_owned(),
-        (0, None) => "no differences".to_owned(),
+        (0, None) if report.compared > 0 && has_lost_events => "the rows are right".to_owned(),
+        (0, None) if report.compared > 0 => "no differences".to_owned(),
+        (0, None) if args.unfinished && report.objects.is_empty() => {
+            "no unfinished rows".to_owned()
+        }
+        (0, None) if report.objects.is_empty() => {
+            "no rows were compared, since no object was listed".to_owned()
+        }
+        (0, None) => "no rows were compared".to_owned(),
         (_, None) => counts,
+    };
+    if has_lost_events {
+        format!("{of_rows}; {events} never arrived")
+    } else {
+        of_rows
     }
 }

@@ -1,0 +1,222 @@
+//! Reads the provider's log for an import, and reports the events that never arrived.
+//!
+//! An import never runs an event from the log, since an earlier handler may have applied it. `reconcile` stores what it finds for
+//! `status`, and the report prints the command that fills it in.
+
+use std::collections::{HashMap, HashSet};
+
+use sekali_db::error::Result;
+use sekali_model::clock::millis;
+use sekali_model::error::chain;
+use sekali_model::event::EntityKey;
+use sekali_model::text::counted;
+use sekali_status::findings::unhandled::{ReadUnhandled, UnhandledObject};
+use sekali_status::health::read_missing_events;
+use tokio::time::{Instant, sleep_until};
+
+use super::run::Run;
+use super::{Difference, DifferenceKind, Progress};
+use crate::reconcile::{self, ListedObject};
+
+/// An object's tenant and id.
+type ObjectKey = (String, String);
+
+/// What the log has shown about objects.
+#[derive(Default)]
+pub(super) struct LogEvidence {
+    /// From when every event was read, in milliseconds UTC.
+    complete_since_ms: Option<i64>,
+    objects: HashMap<ObjectKey, ListedObject>,
+    /// The objects with a missing event that `status` reports.
+    reported: HashSet<ObjectKey>,
+    /// Those with a missing event that was another endpoint's job: it is from before the start, or an operator has dismissed it.
+    excused: HashSet<ObjectKey>,
+    /// What the log could not show, as sentences for the report.
+    gaps: Vec<String>,
+}
+
+/// What the log says about an object that differs from its events.
+pub(super) enum LogVerdict {
+    /// It has the lost event, which is a problem of its own.
+    ListsMissingEvent,
+    /// It has an event that explains the difference, and that this source did not have to run.
+    NothingToRun,
+    /// It does not explain the difference.
+    Silent,
+}
+
+impl LogEvidence {
+    /// Takes the times of the newest event that ran for the object, and of its creation, in milliseconds UTC.
+    pub(super) fn verdict(
+        &self,
+        entity: &EntityKey,
+        ran_at: Option<i64>,
+        created_at: Option<i64>,
+    ) -> LogVerdict {
+        let key = (entity.scope.clone(), entity.entity_id.clone());
+        if self.reported.contains(&key) {
+            return LogVerdict::ListsMissingEvent;
+        }
+
+        // Example: the endpoint gets only `charge.succeeded`, and the charge's description has changed since. The log has the
+        // `charge.updated`, which nothing takes, and no later event that something does.
+        let listed = self.objects.get(&key).copied().unwrap_or_default();
+        let unexplained_since = ran_at.or(created_at);
+        let is_covered =
+            self.complete_since_ms.is_some() && self.complete_since_ms <= unexplained_since;
+        let has_only_unused =
+            listed.last_unused_at >= unexplained_since && listed.last_used_at <= ran_at;
+
+        if self.excused.contains(&key) || (is_covered && has_only_unused) {
+            LogVerdict::NothingToRun
+        } else {
+            LogVerdict::Silent
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Compares the provider's log with the inbox, from the source's start on. If that fails, the objects are the only evidence.
+    pub(super) async fn read_log(&mut self) -> Result<()> {
+        let unchecked = match (&self.importer.reconciler, self.start_ms) {
+            _ if !self.leaves_something_out() => {
+                "the provider's log of events, because this source only writes rows".to_owned()
+            }
+            (None, _) => {
+                "lost events that no object shows, because Sekali knows no log of this provider"
+                    .to_owned()
+            }
+            (Some(_), None) => {
+                "lost events, because this source has not received any webhook".to_owned()
+            }
+            (Some(reconciler), Some(start_ms)) => {
+                let progress = |progress| (self.progress)(Progress::Provider(progress));
+                let run = reconciler.run_for_import(
+                    self.store,
+                    start_ms,
+                    self.turn.is_scheduled,
+                    self.options.max_time,
+                    &progress,
+                );
+                match Box::pin(run).await {
+                    Ok(log) => return self.take_log(log).await,
+                    Err(error) => {
+                        format!("the provider's log of events, because {}", chain(&error))
+                    }
+                }
+            }
+        };
+        self.log.gaps.push(unchecked);
+        Ok(())
+    }
+
+    async fn take_log(&mut self, log: reconcile::Report) -> Result<()> {
+        self.state.report.requests += log.requests;
+
+        let missing = read_missing_events(self.store, &self.source.id).await?;
+        let is_open = missing.open_keys();
+        let mut evidence = LogEvidence {
+            complete_since_ms: log.unknown.is_none().then_some(log.since),
+            objects: log.objects,
+            ..LogEvidence::default()
+        };
+        for event in log.missing.iter().filter(|event| event.is_used) {
+            let key = (event.scope.clone(), event.entity_id.clone());
+            if is_open(&event.scope, &event.stored_id) {
+                evidence.reported.insert(key);
+            } else if event.is_new_type || !event.is_open() {
+                evidence.excused.insert(key);
+            }
+        }
+        evidence.gaps.extend(
+            log.gap
+                .map(|gap| format!("a part of the log, because {gap}")),
+        );
+        evidence.gaps.extend(
+            log.unknown
+                .map(|why| format!("the whole log, because {why}")),
+        );
+        self.log = evidence;
+
+        // The webhook of an event from the last seconds may be on its way.
+        let grace = self.importer.time_on_the_way();
+        let newest_ms = missing.open().map(|event| event.listed_at).max();
+        if newest_ms > Some(log.until - millis(grace)) && !self.turn.is_scheduled {
+            self.webhooks_due_at = Instant::now() + grace;
+        }
+        Ok(())
+    }
+
+    /// Adds the lost events to the report. They are read as `status` reads them, so the two cannot disagree.
+    pub(super) async fn report_lost_events(&mut self) -> Result<()> {
+        self.state.report.not_checked.append(&mut self.log.gaps);
+        if !self.leaves_something_out() {
+            return Ok(());
+        }
+        if self.webhooks_due_at > Instant::now() {
+            (self.progress)(Progress::WaitingForWebhooks);
+            sleep_until(self.webhooks_due_at).await;
+        }
+
+        for object in self
+            .store
+            .read(ReadUnhandled(self.source.id.clone()))
+            .await?
+        {
+            let difference = self.unhandled(&object);
+            self.found(difference);
+        }
+
+        let missing = read_missing_events(self.store, &self.source.id).await?;
+        let report = &mut self.state.report;
+        report.missing_events = missing.open().count() as u64;
+        report.missing_since = missing.open().map(|event| event.listed_at).min();
+
+        let expected = missing.expected.len();
+        if expected > 0 {
+            report.missing_advice.push(format!(
+                "{} in the provider's log never arrived; {}",
+                counted(expected, "event"),
+                missing.advice_for_expected()
+            ));
+        }
+        if !missing.of_new_types.is_empty() {
+            report.missing_advice.push(format!(
+                "{} in the provider's log never arrived, before any webhook of the same type; {}",
+                counted(missing.open().count() - expected, "event"),
+                missing.advice_for_new_types()
+            ));
+        }
+        Ok(())
+    }
+
+    fn unhandled(&self, object: &UnhandledObject) -> Difference {
+        let EntityKey {
+            entity_type,
+            entity_id,
+            ..
+        } = &object.entity;
+        let kind = match &self.source.objects.objects[..] {
+            [only] => &only.name,
+            _ => self
+                .source
+                .objects
+                .object(entity_type)
+                .map_or(entity_type, |kind| &kind.name),
+        };
+
+        let awaited = object
+            .lost
+            .awaited
+            .iter()
+            .map(|event| event.types.join(" or "));
+        let mut problem = format!(
+            "no {} has run for its present state",
+            Vec::from_iter(awaited).join(" and no ")
+        );
+        if !object.lost.ignored.is_empty() {
+            problem += ", although an event was stored and ran nothing";
+        }
+        Difference::new(DifferenceKind::Unhandled, kind, entity_id).because(problem)
+    }
+}
