@@ -11,7 +11,7 @@ use sekali_db::error::Result;
 use sekali_engine::sources::objects::{EndpointsApi, FetchRules};
 use sekali_engine::sources::source::Source;
 use sekali_model::error::chain;
-use sekali_model::pattern::patterns_overlap;
+use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_verify::Environment;
@@ -273,22 +273,27 @@ impl EndpointCheck {
             }
         }
 
-        let lacking = self.unsubscribed_types(&endpoints, needed_types);
+        let subscribed = self.subscribed_types(&endpoints);
+        let lacking = self.unsubscribed_types(&subscribed, needed_types);
         if !lacking.is_empty() {
             causes.push(format!(
                 "the endpoint does not subscribe to {}; add that in {place}. {catch_up}",
                 lacking.join(", ")
             ));
         }
+
+        let endings = self.unsubscribed_endings(&subscribed, needed_types);
+        if !endings.is_empty() {
+            causes.push(format!(
+                "the endpoint does not subscribe to {}, so it never hears that such an object has ended; add that in {place}. {catch_up}",
+                endings.join(", ")
+            ));
+        }
         causes
     }
 
-    /// Lists the needed types to which no endpoint subscribes. For a pattern, one of its types is enough.
-    fn unsubscribed_types(
-        &self,
-        endpoints: &[ResponseItem<'_>],
-        needed_types: &BTreeSet<String>,
-    ) -> Vec<String> {
+    /// Lists the patterns of the types that these endpoints get, as the provider spells them.
+    fn subscribed_types(&self, endpoints: &[ResponseItem<'_>]) -> Vec<String> {
         let EndpointsApi {
             types,
             type_name,
@@ -309,8 +314,45 @@ impl EndpointCheck {
                 .map(ResponseItem::text)
                 .chain(always_sent.iter().cloned()),
         );
-        let subscribed = self.source.mapping.rules.with_actions(&subscribed);
+        self.source.mapping.rules.with_actions(&subscribed)
+    }
 
+    /// Lists the types that end or delete an object, that a needed pattern matches, and to which no endpoint subscribes.
+    ///
+    /// Example: an effect takes `customer.subscription.*`, and the endpoint gets `.created` and `.updated`. Without `.deleted`,
+    /// a cancelled subscription stays active. An object of which the endpoint gets nothing at all does not count.
+    fn unsubscribed_endings(
+        &self,
+        subscribed: &[String],
+        needed_types: &BTreeSet<String>,
+    ) -> Vec<String> {
+        let is_subscribed = |own: &str| {
+            let own = self.at_provider(own);
+            subscribed.iter().any(|name| patterns_overlap(name, &own))
+        };
+        let is_needed = |own: &str| {
+            let mut patterns = needed_types.iter();
+            !needed_types.contains(own) && patterns.any(|pattern| matches_pattern(pattern, own))
+        };
+
+        let mut lacking = Vec::new();
+        for object in &self.source.objects.objects {
+            if object.type_patterns().any(|own| is_subscribed(&own)) {
+                let endings = object
+                    .ending_types()
+                    .filter(|own| is_needed(own) && !is_subscribed(own));
+                lacking.extend(endings.map(|own| self.at_provider(own)));
+            }
+        }
+        lacking
+    }
+
+    /// Lists the needed types to which no endpoint subscribes. For a pattern, one of its types is enough here.
+    fn unsubscribed_types(
+        &self,
+        subscribed: &[String],
+        needed_types: &BTreeSet<String>,
+    ) -> Vec<String> {
         let is_implied = |pattern: &str| {
             pattern
                 .strip_suffix(".*")

@@ -385,6 +385,14 @@ impl ObjectDescription {
         paid.flat_map(|state| &state.types)
     }
 
+    /// Lists the event types that end the object for good, as a cancellation does, or delete it.
+    pub fn ending_types(&self) -> impl Iterator<Item = &String> {
+        let entered_once = self.states.iter().filter(|state| !state.since.is_empty());
+        entered_once
+            .flat_map(|state| &state.types)
+            .chain(&self.deleted_type)
+    }
+
     /// Returns whether the `list` requests return every object of this kind.
     pub fn has_whole_list(&self) -> bool {
         !self.list.is_empty() && !self.list_is_partial

@@ -1,9 +1,9 @@
-//! Reads objects from the lines of a file.
+//! Reads objects from a file. It has one on each line, or several in an array or in a saved answer of a list request.
 //!
 //! If the provider's API is not described, the source's own paths show the envelope. With `entity_id = "/data/id"`, the line
 //! `{"id": 1}` goes to `/data`, and the line `{"data": {"id": 1}}` is the whole body.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -38,7 +38,7 @@ pub struct FileInput {
     pub as_of_ms: Option<i64>,
 }
 
-/// One object of a file.
+/// One JSON value of a file.
 pub struct Line {
     /// Where it is, such as `customers.jsonl:7`.
     pub place: String,
@@ -87,25 +87,9 @@ impl Run<'_> {
         self.needs_tenant = self.tenants.len() > 1 && !self.tenants.contains(&tenant);
         let mut seen = Vec::new();
         let mut page: Vec<FetchedObject> = Vec::new();
-        while let Some(line) = file.lines.recv().await {
-            let Line { place, json } = line.map_err(refusal)?;
+        let mut waiting = VecDeque::new();
+        while let Some((place, json)) = self.next_object(&mut file, &mut waiting).await? {
             let failed = Difference::new(DifferenceKind::Failed, "file", &place);
-            let json: Arc<RawValue> = match serde_json::from_slice::<Box<RawValue>>(
-                json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&json),
-            ) {
-                Ok(json) if json.get().starts_with('{') => json.into(),
-                Ok(_) => {
-                    self.found(failed.because("it is no JSON object; for an array, `jq -c '.[]'` gives a line for each element"));
-                    continue;
-                }
-                Err(error) => {
-                    self.found(
-                        failed
-                            .because(format!("it is not JSON, from column {} on", error.column())),
-                    );
-                    continue;
-                }
-            };
             let kind = match kinds.of(ResponseItem(&json))? {
                 Ok(kind) => kind,
                 Err(problem) => {
@@ -137,6 +121,64 @@ impl Run<'_> {
         self.state.round = Round::Postponed;
         let postponed = std::mem::take(&mut self.postponed_lines);
         self.compare(postponed).await
+    }
+
+    /// Returns the file's next object with its place, and reports what is none. `waiting` has the rest of the last array.
+    async fn next_object(
+        &mut self,
+        file: &mut FileInput,
+        waiting: &mut VecDeque<(String, Arc<RawValue>)>,
+    ) -> Result<Option<(String, Arc<RawValue>)>> {
+        loop {
+            while let Some((place, json)) = waiting.pop_front() {
+                if json.get().starts_with('{') {
+                    return Ok(Some((place, json)));
+                }
+                let failed = Difference::new(DifferenceKind::Failed, "file", &place);
+                self.found(failed.because("it is no JSON object"));
+            }
+
+            let Some(line) = file.lines.recv().await else {
+                return Ok(None);
+            };
+            let Line { place, json } = line.map_err(refusal)?;
+            let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&json);
+            let value = match serde_json::from_slice(json) {
+                Ok(value) => ResponseItem(value),
+                Err(error) => {
+                    let failed = Difference::new(DifferenceKind::Failed, "file", &place);
+                    self.found(
+                        failed
+                            .because(format!("it is not JSON, from column {} on", error.column())),
+                    );
+                    continue;
+                }
+            };
+
+            let Some(elements) = value.elements().or_else(|| self.items_of_list(value)) else {
+                waiting.push_back((place, value.0.to_owned().into()));
+                continue;
+            };
+            for (element, number) in elements.iter().zip(1..) {
+                waiting.push_back((
+                    format!("{place}, element {number}"),
+                    element.0.to_owned().into(),
+                ));
+            }
+        }
+    }
+
+    /// Returns the items of a value that is a saved answer of a list request, and not an object.
+    fn items_of_list<'v>(&self, value: ResponseItem<'v>) -> Option<Vec<ResponseItem<'v>>> {
+        if value.member("id").is_some() {
+            return None;
+        }
+        match &self.source.objects.pages {
+            Some(pages) => value.at(&pages.items)?.elements(),
+            // The whole body of a webhook may have an array there too, but says nothing about further pages.
+            None if value.member("has_more").is_some() => value.member("data")?.elements(),
+            None => None,
+        }
     }
 }
 

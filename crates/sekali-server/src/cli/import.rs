@@ -33,7 +33,7 @@ pub(crate) struct ImportArgs {
     /// Write the rows that are missing or differ
     #[arg(long, short)]
     yes: bool,
-    /// Read the objects from JSON lines, and not from the API; - is standard input
+    /// Read the objects from JSON lines, a JSON array or a saved list, and not from the API; - is standard input
     #[arg(long, value_name = "PATH", conflicts_with_all = ["unfinished", "trust_key", "max_pages", "max_time"])]
     file: Option<PathBuf>,
     /// When the file was exported: a time, or an age such as 2h [default: before every event]
@@ -189,8 +189,19 @@ fn read_lines(path: &Path, as_of_ms: Option<i64>) -> anyhow::Result<FileInput> {
     let mut input = EventInput::open(path)?.by_lines();
     let (sender, lines) = tokio::sync::mpsc::channel(LINES_AHEAD);
     std::thread::spawn(move || {
+        let mut is_first = true;
         while let Some(json) = input.next(Ok).transpose() {
             let line = json
+                .and_then(|json| {
+                    let is_csv = std::mem::take(&mut is_first) && is_csv_header(&json);
+                    ensure!(
+                        !is_csv,
+                        "{} starts a CSV file. Its columns are not the fields that webhooks have, so it cannot be imported; \
+                         save the objects as JSON, or leave --file out to read them from the provider's API",
+                        input.place()
+                    );
+                    Ok(json)
+                })
                 .map(|json| Line {
                     place: input.place(),
                     json,
@@ -202,4 +213,13 @@ fn read_lines(path: &Path, as_of_ms: Option<i64>) -> anyhow::Result<FileInput> {
         }
     });
     Ok(FileInput { lines, as_of_ms })
+}
+
+/// Returns whether a line has the names of columns, and nothing of JSON's syntax.
+fn is_csv_header(line: &[u8]) -> bool {
+    let has_any = |signs: &[u8]| line.iter().any(|byte| signs.contains(byte));
+    has_any(b",;\t")
+        && !has_any(b"{}")
+        && !line.trim_ascii().starts_with(b"[")
+        && !line.ends_with(b"]")
 }
