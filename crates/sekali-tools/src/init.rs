@@ -15,6 +15,7 @@ use self::app::Framework;
 use self::sample::SamplePayload;
 
 mod add;
+mod api;
 mod app;
 mod catalogue;
 mod children;
@@ -49,6 +50,7 @@ mod trial;
 #[derive(Clone, Debug, Default, Args)]
 #[command(group = ArgGroup::new("payload").args(["preset", "sample", "add"]).multiple(true))]
 #[command(group = ArgGroup::new("target").args(["table", "app"]))]
+#[command(group = ArgGroup::new("addition").args(["table", "app", "api_key"]).multiple(true))]
 pub struct Init {
     /// File to create, or `-` for standard output [default: sekali.toml]
     path: Option<PathBuf>,
@@ -61,6 +63,9 @@ pub struct Init {
     /// Whether the provider's live or test events should run, if it marks them [default: live]
     #[arg(long, value_name = "KIND", requires = "preset")]
     environment: Option<environment::Choice>,
+    /// The provider's API key, as env:NAME or file:PATH. Adds the schedules that find lost webhooks
+    #[arg(long, value_name = "REFERENCE", requires = "payload")]
+    api_key: Option<String>,
     /// Table that events should update
     #[arg(long, requires = "payload")]
     table: Option<String>,
@@ -73,8 +78,8 @@ pub struct Init {
     /// Column that holds the provider's id, or several with commas between them [default: a column with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
-    /// Add the effects for --table or --app to an existing file, and change nothing else in it
-    #[arg(long, requires = "target", conflicts_with_all = ["docker", "systemd"])]
+    /// Add --table, --app or --api-key to an existing file, and change nothing else in it
+    #[arg(long, requires = "addition", conflicts_with_all = ["docker", "systemd"])]
     add: bool,
     /// Source to add the effects to [default: the only one, or the one with --preset]
     #[arg(long, value_name = "ID", requires = "add")]
@@ -103,6 +108,10 @@ impl Init {
                 || preset.is_none_or(|preset| environment::mark(preset).is_some()),
             "--environment: this provider does not mark its test events; give each environment a source and a secret of its own"
         );
+        self.api_key
+            .as_deref()
+            .map(api::check_reference)
+            .transpose()?;
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         self.may_ask = is_interactive && path.as_os_str() != "-" && (self.add || !path.exists());
         if self.add {

@@ -17,7 +17,7 @@ use super::edit::{self, UNUSUAL};
 use super::finder::Finder;
 use super::object::Object;
 use super::plan::InitPlan;
-use super::{Init, deploy, file, trial};
+use super::{Init, api, deploy, file, trial};
 
 /// A config file that is being extended.
 struct Draft {
@@ -36,9 +36,10 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     init.preset = init
         .preset
         .or_else(|| draft.existing_source()?.preset.clone());
-    match init.app {
-        Some(framework) => draft.add_app(&init, framework),
-        None => draft.add_table(&init).await,
+    match (init.app, &init.table) {
+        (Some(framework), _) => draft.add_app(&init, framework),
+        (None, Some(table)) => draft.add_table(&init, table).await,
+        (None, None) => draft.add_only_api_key(&init, None),
     }
 }
 
@@ -84,11 +85,37 @@ impl Draft {
         Ok(())
     }
 
-    async fn add_table(mut self, init: &Init) -> anyhow::Result<()> {
-        let table = init
-            .table
-            .as_deref()
-            .context("--add needs --table or --app")?;
+    /// Adds the tables for `--api-key`, if that is given.
+    fn add_api_key(&mut self, init: &Init, unfinished: Option<&str>) -> anyhow::Result<()> {
+        let Some(reference) = &init.api_key else {
+            return Ok(());
+        };
+        let has_tables = self.existing_source().is_some_and(|source| {
+            source.api.is_some() || source.reconcile.is_some() || source.import.is_some()
+        });
+        ensure!(
+            !has_tables,
+            "the file was not changed, because the source already has api, reconcile or import; \
+             `sekali init - --preset NAME --api-key {reference}` prints settings to copy"
+        );
+        let tables = api::tables(init.find_preset()?, reference, unfinished)?;
+        self.text = edit::add_effects(&self.text, self.index, true, &tables).context(UNUSUAL)?;
+        Ok(())
+    }
+
+    /// Saves the file with only the API key added. If none is given either, says why the file stays as it is.
+    fn add_only_api_key(mut self, init: &Init, unchanged: Option<&str>) -> anyhow::Result<()> {
+        if let (None, Some(why)) = (&init.api_key, unchanged) {
+            self.note(&format!("{why}, and was not changed"));
+            return Ok(());
+        }
+        self.add_api_key(init, None)?;
+        self.save()?;
+        self.note(&format!("was changed\n\n{}", self.next_steps(init, "")));
+        Ok(())
+    }
+
+    async fn add_table(mut self, init: &Init, table: &str) -> anyhow::Result<()> {
         let effects = self
             .existing_source()
             .map_or(&[][..], |source| &source.effect);
@@ -97,8 +124,7 @@ impl Draft {
             .filter_map(|effect| effect.table())
             .any(|own| is_same_table(own, table))
         {
-            self.note(&format!("already writes {table}, and was not changed"));
-            return Ok(());
+            return self.add_only_api_key(init, Some(&format!("already writes {table}")));
         }
         let (preset, sample) = init.payload()?;
         let finder = Finder {
@@ -124,6 +150,7 @@ impl Draft {
             .any(|other| is_same_table(other, table));
         self.text = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
             .context(UNUSUAL)?;
+        self.add_api_key(init, plan.unfinished_query.as_deref())?;
         self.save()?;
         let test = trial::next_step(init, self.config.path(), &plan).await;
         self.note(&format!(
@@ -172,10 +199,7 @@ impl Draft {
             .get(&id)
             .is_some_and(|source| source.feeds_app())
         {
-            self.note(&format!(
-                "already sends {id} to handlers, and was not changed"
-            ));
-            return Ok(());
+            return self.add_only_api_key(init, Some(&format!("already sends {id} to handlers")));
         }
         let existing = find_app(&self.config)?;
         let mut summary = app::add_effect(
@@ -199,6 +223,7 @@ impl Draft {
             }
         };
         let project = Project::new(framework, init.preset.as_deref(), &id, target)?;
+        self.add_api_key(init, None)?;
         self.save()?;
         self.note("was changed");
         let left = project.write(self.config.path());
@@ -225,10 +250,15 @@ impl Draft {
     }
 
     fn next_steps(&self, init: &Init, app_steps: &str) -> String {
+        let api_key = init.api_key.as_deref();
+        let known = init.preset.as_deref().and_then(Preset::find);
+        let app_steps = &(app_steps.to_owned() + &api::next_step(known, api_key));
         let Some(preset) = self.added else {
-            return format!("next:\n{app_steps}  sekali check --strict");
+            let about_api = api::summary(api_key.and(known), api_key);
+            return format!("{about_api}next:\n{app_steps}  sekali check --strict");
         };
         init.environment.unwrap_or_default().summary(self.added)
+            + &api::summary(self.added, api_key)
             + &file::unsigned_fields(self.added)
             + &file::next_steps(
                 preset.name,

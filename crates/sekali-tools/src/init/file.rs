@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use anyhow::Context as _;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_verify::{Preset, Revision, Scheme};
 
 use super::app::{self, Project, Target};
 use super::finder::Finder;
 use super::plan::InitPlan;
-use super::{Init, quoted};
+use super::{Init, api, edit, quoted};
 
 /// The generated files, and the notes to print after writing them.
 pub(super) struct GeneratedConfig {
@@ -95,6 +96,13 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
         (None, None) => String::new(),
     };
+    if let Some(reference) = &init.api_key {
+        let unfinished = plan
+            .as_ref()
+            .and_then(|plan| plan.unfinished_query.as_deref());
+        let tables = api::tables(preset, reference, unfinished)?;
+        config = edit::add_effects(&config, 0, true, &tables).context(edit::UNUSUAL)?;
+    }
     let target = Target::New {
         in_container: init.docker,
     };
@@ -107,11 +115,17 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         config,
         summary: summary
             + &init.environment.unwrap_or_default().summary(preset)
+            + &api::summary(preset, init.api_key.as_deref())
             + &unsigned_fields(preset),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
         project,
         plan,
-        next_steps: next_steps(id, preset, &secret, &app_steps.unwrap_or_default()),
+        next_steps: next_steps(
+            id,
+            preset,
+            &secret,
+            &(app_steps.unwrap_or_default() + &api::next_step(preset, init.api_key.as_deref())),
+        ),
     })
 }
 

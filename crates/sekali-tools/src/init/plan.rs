@@ -15,7 +15,7 @@ use super::finder::Finder;
 use super::names::holds;
 use super::new_table::NewTable;
 use super::object::Object;
-use super::{prompt, scratch};
+use super::{api, prompt, scratch};
 
 pub(super) struct InitPlan {
     pub(super) table: String,
@@ -34,6 +34,8 @@ pub(super) struct InitPlan {
     pub(super) scratch_schema: String,
     /// An existing table with a similar name, suggested if the table is missing.
     pub(super) similar: Option<String>,
+    /// The query for the rows that may still be paid, if the table shows that.
+    pub(super) unfinished_query: Option<String>,
 }
 
 impl InitPlan {
@@ -67,6 +69,7 @@ impl InitPlan {
             object,
             lists: Vec::new(),
             unwritten: Vec::new(),
+            unfinished_query: None,
         };
         if let Some(table) = table.filter(|table| !proposed.matches(table)) {
             plan.match_table(finder, config, catalogue, table, others)
@@ -81,6 +84,11 @@ impl InitPlan {
                     &mut std::io::stderr(),
                 )
             })?;
+        }
+        if let Some(map) = &plan.map {
+            let database = config.database()?;
+            plan.unfinished_query =
+                api::unfinished_query(&database, name, table, &plan.object, map);
         }
         Ok(plan)
     }
