@@ -282,6 +282,12 @@ impl Forward {
         })
     }
 
+    /// Returns whether the forward calls an application's handlers.
+    #[doc(hidden)]
+    pub fn is_for_app(&self) -> bool {
+        self.app().is_some()
+    }
+
     /// Returns the application, if the forward calls its handlers.
     pub(crate) fn app(&self) -> Option<&AppProtocol> {
         match &self.protocol {

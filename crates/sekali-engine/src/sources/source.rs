@@ -362,9 +362,7 @@ impl Source {
     /// Returns whether the source's events go to an application's handlers, as messages or through its forward.
     #[doc(hidden)]
     pub fn feeds_app(&self) -> bool {
-        self.forward
-            .as_ref()
-            .is_some_and(|forward| forward.app().is_some())
+        self.forward.as_ref().is_some_and(Forward::is_for_app)
             || self.effects.iter().any(Effect::is_for_app)
     }
 
@@ -643,10 +641,7 @@ impl Source {
 
     /// Warns if a forward sends events with payment attempts to handlers. Only a message can have `follow_states`.
     fn forward_risk(&self, payloads: &Payloads) -> Option<Warning> {
-        let is_for_app = self
-            .forward
-            .as_ref()
-            .is_some_and(|forward| forward.app().is_some());
+        let is_for_app = self.forward.as_ref().is_some_and(Forward::is_for_app);
         let has_attempts = payloads
             .objects
             .values()

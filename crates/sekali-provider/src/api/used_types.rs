@@ -34,7 +34,7 @@ impl UsedTypes {
     /// Returns whether an event of this type would run something that an import leaves out, such as a ledger or a handler.
     pub(crate) fn is_used_beyond_rows(&self, event_type: &str) -> bool {
         let is_forwarded = self.source.forward().is_some_and(|forward| {
-            forward.app().is_none() || self.has_handler(|_| true, event_type)
+            !forward.is_for_app() || self.has_handler(|_| true, event_type)
         });
         let mut left_out = self.source.left_out_effects();
         is_forwarded

@@ -79,7 +79,6 @@ pub(super) struct Run<'r> {
     pub(super) tenants: Vec<String>,
     /// Whether an object must name its tenant, since the run cannot know it.
     pub(super) needs_tenant: bool,
-    pub(super) is_for_unfinished: bool,
     pub(super) writers: Writers,
     /// The postponed objects of a file, each with its ordinal.
     pub(super) postponed_lines: Vec<(FetchedObject, i64)>,
@@ -157,7 +156,6 @@ pub(super) async fn run(
         reader: None,
         tenants: options.scope.tenants.clone(),
         needs_tenant: false,
-        is_for_unfinished: matches!(input, Input::Unfinished),
         writers: Writers::default(),
         postponed_lines: Vec::new(),
         marks: Vec::new(),
