@@ -5,22 +5,29 @@ use std::sync::Arc;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::source::Source;
+use sekali_engine::sources::source::{ReconcileSettings, Source};
 use sekali_model::handled::Registration;
-use sekali_model::pattern::patterns_overlap;
+use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_status::handlers::registrations;
 
 /// A source's effects, and the handlers that its applications have listed.
 pub(crate) struct UsedTypes {
     source: Arc<Source>,
+    /// The patterns of `reconcile.types`. A forward takes every type, but only gets those.
+    subscribed: Vec<String>,
     /// Each handler with its destination.
     handlers: Vec<(String, Registration)>,
 }
 
 impl UsedTypes {
-    pub(crate) async fn read(store: &Store, source: &Arc<Source>) -> Result<Self> {
+    pub(crate) async fn read(
+        store: &Store,
+        source: &Arc<Source>,
+        settings: &ReconcileSettings,
+    ) -> Result<Self> {
         Ok(Self {
             source: source.clone(),
+            subscribed: source.mapping.rules.with_actions(&settings.types),
             handlers: registrations(store, source).await?,
         })
     }
@@ -28,14 +35,21 @@ impl UsedTypes {
     /// Returns whether an event of this type would run anything.
     pub(crate) fn is_used(&self, event_type: &str) -> bool {
         let mut rows = self.source.importing_effects();
-        rows.any(|effect| effect.matches(event_type)) || self.is_used_beyond_rows(event_type)
+        let writes_row =
+            self.is_subscribed(event_type) && rows.any(|effect| effect.matches(event_type));
+        writes_row || self.is_used_beyond_rows(event_type)
     }
 
     /// Returns whether an event of this type would run something that an import leaves out, such as a ledger or a handler.
     pub(crate) fn is_used_beyond_rows(&self, event_type: &str) -> bool {
-        let is_forwarded = self.source.forward().is_some_and(|forward| {
-            !forward.is_for_app() || self.has_handler(|_| true, event_type)
-        });
+        if !self.is_subscribed(event_type) {
+            return false;
+        }
+
+        let is_forwarded = self
+            .source
+            .forward()
+            .is_some_and(|forward| !forward.is_for_app() || self.has_handler(|_| true, event_type));
         let mut left_out = self.source.left_out_effects();
         is_forwarded
             || left_out
@@ -50,6 +64,11 @@ impl UsedTypes {
         left_out.any(|effect| {
             effect.type_patterns().iter().any(names) && self.passes_on(effect, pattern)
         }) || handlers.any(|(_, handler)| handler.types.iter().any(names))
+    }
+
+    fn is_subscribed(&self, event_type: &str) -> bool {
+        let mut patterns = self.subscribed.iter();
+        patterns.any(|pattern| matches_pattern(pattern, event_type))
     }
 
     /// Returns false if an effect only sends these types to an application that has no handler for them.

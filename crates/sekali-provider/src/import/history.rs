@@ -99,16 +99,18 @@ impl Run<'_> {
                 .iter()
                 .zip(&events)
                 .map(|(object, own)| reader.history(object, own));
-            let lost = Vec::from_iter(histories.map(|history| lost_events(&history)));
-            (objects, events, lost)
+            let histories = Vec::from_iter(histories);
+            (objects, events, histories)
         };
-        let (objects, events, lost) = tokio::task::spawn_blocking(judge)
+        let (objects, events, histories) = tokio::task::spawn_blocking(judge)
             .await
             .map_err(|_| Error::Closed)?;
 
         let mut findings = Vec::new();
-        for (((object, entity), own), awaited) in objects.iter().zip(entities).zip(events).zip(lost)
+        for (((object, entity), own), history) in
+            objects.iter().zip(entities).zip(events).zip(histories)
         {
+            let awaited = lost_events(&history);
             if awaited.is_empty() || entity.entity_id.is_empty() {
                 continue;
             }
@@ -119,6 +121,7 @@ impl Run<'_> {
                 _ if !own.ignored.is_empty() => false,
                 LogVerdict::ListsMissingEvent => continue,
                 LogVerdict::NothingToRun => true,
+                LogVerdict::HasAllEvents => history.is_like_newest_event(),
                 LogVerdict::Silent => false,
             };
             let seqs = own

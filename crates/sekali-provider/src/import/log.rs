@@ -41,6 +41,8 @@ pub(super) enum LogVerdict {
     ListsMissingEvent,
     /// It has an event that explains the difference, and that this source did not have to run.
     NothingToRun,
+    /// It reaches back to the object's creation, and the inbox has all of its events.
+    HasAllEvents,
     /// It does not explain the difference.
     Silent,
 }
@@ -62,13 +64,15 @@ impl LogEvidence {
         // `charge.updated`, which nothing takes, and no later event that something does.
         let listed = self.objects.get(&key).copied().unwrap_or_default();
         let unexplained_since = ran_at.or(created_at);
-        let is_covered =
-            self.complete_since_ms.is_some() && self.complete_since_ms <= unexplained_since;
+        let covers =
+            |since_ms| self.complete_since_ms.is_some() && self.complete_since_ms <= since_ms;
         let has_only_unused =
             listed.last_unused_at >= unexplained_since && listed.last_used_at <= ran_at;
 
-        if self.excused.contains(&key) || (is_covered && has_only_unused) {
+        if self.excused.contains(&key) || (covers(unexplained_since) && has_only_unused) {
             LogVerdict::NothingToRun
+        } else if covers(created_at) && listed.last_used_at.is_some() {
+            LogVerdict::HasAllEvents
         } else {
             LogVerdict::Silent
         }
@@ -130,11 +134,11 @@ impl Run<'_> {
         }
         evidence.gaps.extend(
             log.gap
-                .map(|gap| format!("a part of the log, because {gap}")),
+                .map(|gap| format!("older events in the log, because {gap}")),
         );
         evidence.gaps.extend(
             log.unknown
-                .map(|why| format!("the whole log, because {why}")),
+                .map(|why| format!("all of the provider's log, because {why}")),
         );
         self.log = evidence;
 

@@ -38,6 +38,14 @@ pub(super) struct StateHistory {
     pub(super) is_unlike_newest_event: bool,
 }
 
+impl ObjectHistory {
+    /// Returns whether an event has shown it as it is now.
+    pub(super) fn is_like_newest_event(&self) -> bool {
+        let has_new_state = self.states.iter().any(|state| state.is_unlike_newest_event);
+        !self.event_types.is_empty() && !has_new_state && self.changed_values.is_empty()
+    }
+}
+
 /// Lists the events that an object must have had, and that have not run.
 pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
     let has_no_event = object.event_types.is_empty();

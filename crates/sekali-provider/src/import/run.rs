@@ -147,7 +147,9 @@ pub(super) async fn run(
         stepper: Stepper::new(store, &importer.engine).with_grants(store.write(ReadGrants).await?),
         planner: Arc::new(planner),
         received,
-        used: UsedTypes::read(store, source).await?.into(),
+        used: UsedTypes::read(store, source, &importer.reconcile)
+            .await?
+            .into(),
         start_ms: None,
         pruned_until_ms: store.read(ReadPruned(source.id.clone())).await?,
         log: LogEvidence::default(),

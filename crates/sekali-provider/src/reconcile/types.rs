@@ -54,7 +54,7 @@ impl EndpointTypes {
             compared,
             named,
             first_webhooks: first_webhooks(store, &source.id).await?,
-            used: UsedTypes::read(store, source).await?,
+            used: UsedTypes::read(store, source, settings).await?,
         })
     }
 

@@ -259,7 +259,7 @@ impl Draft {
         };
         init.environment.unwrap_or_default().summary(self.added)
             + &api::summary(self.added, api_key)
-            + &file::unsigned_fields(self.added)
+            + &file::unsigned_fields(self.added, api_key)
             + &file::next_steps(
                 preset.name,
                 self.added,

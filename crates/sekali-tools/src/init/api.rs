@@ -59,6 +59,17 @@ pub(super) fn summary(preset: Option<&'static Preset>, reference: Option<&str>) 
     }
 }
 
+/// Returns whether `--api-key` has the API confirm what the provider does not sign.
+pub(super) fn confirms_deliveries(
+    preset: Option<&'static Preset>,
+    reference: Option<&str>,
+) -> bool {
+    reference.is_some()
+        && preset
+            .and_then(ProviderChecks::of)
+            .is_some_and(|checks| checks.needs_fetch())
+}
+
 /// Returns the step that sets the key.
 pub(super) fn next_step(preset: Option<&'static Preset>, reference: Option<&str>) -> String {
     let Some((checks, reference)) = preset.and_then(ProviderChecks::of).zip(reference) else {
@@ -121,7 +132,7 @@ impl ProviderChecks {
             (Some(_), false) => format!("reads {title}'s log every 15 minutes"),
             (None, _) if self.answers_with_events() => {
                 format!(
-                    "asks {title} about each notification, and about unpaid rows every 5 minutes"
+                    "asks {title} about each notification, and about the rows that import.unfinished selects"
                 )
             }
             (None, _) => format!("compares your rows with {title}'s objects daily"),

@@ -116,7 +116,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         summary: summary
             + &init.environment.unwrap_or_default().summary(preset)
             + &api::summary(preset, init.api_key.as_deref())
-            + &unsigned_fields(preset),
+            + &unsigned_fields(preset, init.api_key.as_deref()),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
         project,
         plan,
@@ -189,8 +189,9 @@ pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
 }
 
 /// Says what the provider's signature does not protect, if anything.
-pub(super) fn unsigned_fields(preset: Option<&Preset>) -> String {
+pub(super) fn unsigned_fields(preset: Option<&'static Preset>, api_key: Option<&str>) -> String {
     match preset {
+        _ if api::confirms_deliveries(preset, api_key) => String::new(),
         Some(preset) if !preset.uncovered.is_empty() => format!(
             "not signed by {}: {}\nAnyone who has seen one delivery can send it again with other unsigned values.\n\n",
             preset.title,
