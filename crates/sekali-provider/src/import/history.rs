@@ -114,14 +114,16 @@ impl Run<'_> {
             if awaited.is_empty() || entity.entity_id.is_empty() {
                 continue;
             }
-            let verdict = self
-                .log
-                .verdict(&entity, own.newest_at_ms(), object.read.created_ms());
+            let verdict = self.log.verdict(
+                &entity,
+                &history,
+                own.newest_at_ms(),
+                object.read.created_ms(),
+            );
             let is_explained = match verdict {
                 _ if !own.ignored.is_empty() => false,
                 LogVerdict::ListsMissingEvent => continue,
                 LogVerdict::NothingToRun => true,
-                LogVerdict::HasAllEvents => history.is_like_newest_event(),
                 LogVerdict::Silent => false,
             };
             let seqs = own

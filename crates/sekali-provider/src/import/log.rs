@@ -14,6 +14,7 @@ use sekali_status::findings::unhandled::{ReadUnhandled, UnhandledObject};
 use sekali_status::health::read_missing_events;
 use tokio::time::{Instant, sleep_until};
 
+use super::lost::ObjectHistory;
 use super::run::Run;
 use super::{Difference, DifferenceKind, Progress};
 use crate::reconcile::{self, ListedObject};
@@ -39,10 +40,8 @@ pub(super) struct LogEvidence {
 pub(super) enum LogVerdict {
     /// It has the lost event, which is a problem of its own.
     ListsMissingEvent,
-    /// It has an event that explains the difference, and that this source did not have to run.
+    /// It shows that this source had nothing to run.
     NothingToRun,
-    /// It reaches back to the object's creation, and the inbox has all of its events.
-    HasAllEvents,
     /// It does not explain the difference.
     Silent,
 }
@@ -52,6 +51,7 @@ impl LogEvidence {
     pub(super) fn verdict(
         &self,
         entity: &EntityKey,
+        history: &ObjectHistory,
         ran_at: Option<i64>,
         created_at: Option<i64>,
     ) -> LogVerdict {
@@ -60,19 +60,21 @@ impl LogEvidence {
             return LogVerdict::ListsMissingEvent;
         }
 
-        // Example: the endpoint gets only `charge.succeeded`, and the charge's description has changed since. The log has the
-        // `charge.updated`, which nothing takes, and no later event that something does.
         let listed = self.objects.get(&key).copied().unwrap_or_default();
-        let unexplained_since = ran_at.or(created_at);
         let covers =
             |since_ms| self.complete_since_ms.is_some() && self.complete_since_ms <= since_ms;
-        let has_only_unused =
-            listed.last_unused_at >= unexplained_since && listed.last_used_at <= ran_at;
+        let is_explained = if history.is_like_newest_event() {
+            // Example: an invoice was open from the start. The log has its whole life, and no `invoice.finalized`.
+            covers(created_at) && listed.last_used_at.is_some()
+        } else {
+            // Example: the endpoint gets only `charge.succeeded`, and the charge's description has changed since. The log has the
+            // `charge.updated`, which nothing takes, and no later event that something does.
+            let since = ran_at.or(created_at);
+            covers(since) && listed.last_unused_at >= since && listed.last_used_at <= ran_at
+        };
 
-        if self.excused.contains(&key) || (covers(unexplained_since) && has_only_unused) {
+        if is_explained || self.excused.contains(&key) {
             LogVerdict::NothingToRun
-        } else if covers(created_at) && listed.last_used_at.is_some() {
-            LogVerdict::HasAllEvents
         } else {
             LogVerdict::Silent
         }

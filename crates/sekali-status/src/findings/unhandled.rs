@@ -1,6 +1,6 @@
 //! Tracks the objects that show a change for which no event has run. An import finds them.
 //!
-//! An object stops being a problem when the lost events arrive after all, or when an operator dismisses it. Repairing its row changes
+//! An object stops being a problem when the lost events arrive after all, the provider's log rules them out, or an operator dismisses it. Repairing its row changes
 //! nothing, and neither does an event about a later change.
 
 use std::sync::Arc;
@@ -216,18 +216,21 @@ impl Transaction for SaveUnhandled {
             let stored = conn.query_one(STORED, &key, |row| {
                 let lost = LostEvents::parse(&row.get::<String>("awaited")?);
                 Ok((
-                    lost.cover(&finding.lost),
+                    lost,
                     row.get::<i64>("found_at")?,
                     row.get::<bool>("dismissed")?,
                 ))
             });
 
-            // A dismissal holds for what was lost at that time. A problem is only ever ended by its events or by an operator.
             let found_at = match stored.await.step(STEP)? {
-                Some((true, _, true)) => continue,
-                Some((_, _, false)) if finding.is_explained => continue,
-                Some((true, found_at, false)) => found_at,
-                Some((false, ..)) | None => {
+                // A dismissal holds for what was lost at that time.
+                Some((lost, _, true)) if lost.cover(&finding.lost) => continue,
+                // The log has explained something else than this problem.
+                Some((lost, _, false)) if finding.is_explained && !finding.lost.cover(&lost) => {
+                    continue;
+                }
+                Some((lost, found_at, false)) if lost.cover(&finding.lost) => found_at,
+                Some(_) | None => {
                     has_new_problem |= !finding.is_explained;
                     now_ms + self.grace_ms
                 }

@@ -179,7 +179,7 @@ impl ProviderFacts<'_> {
         let id = shell_word(&source.id);
         let has_ignored = open.iter().any(|object| !object.lost.ignored.is_empty());
         let remedy = if has_ignored {
-            "some have an event that was stored and ran nothing, which you can replay; `sekali events list --entity ID` shows it".to_owned()
+            "some have an event that was stored and ran nothing; `sekali events list --entity ID` shows it, and `sekali events replay EVENT --force` runs it".to_owned()
         } else if source.has_log {
             format!(
                 "`sekali reconcile {id} --since 30d` names the events if the provider's log still has them, and api.key may read it"

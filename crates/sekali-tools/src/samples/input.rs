@@ -190,6 +190,7 @@ impl EventInput {
 ///
 /// Such a line ends with a bracket or a comma. A line that was merely cut short usually ends with something else.
 fn opens_indented(line: &[u8]) -> bool {
+    let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     let line = line.trim_ascii();
     matches!(
         (line.first(), line.last()),

@@ -231,7 +231,16 @@ impl ObjectApi {
                 .iter()
                 .any(|object| object.deleted_type.as_ref() == Some(pattern))
         };
-        patterns.is_empty() || !patterns.iter().all(deletes)
+        let keeps_prefix = |pattern: &str| match &self.fetch {
+            Some(FetchRules::Thin(thin)) => {
+                !thin.type_prefix.is_empty() && pattern.starts_with(&thin.type_prefix)
+            }
+            _ => false,
+        };
+        patterns.is_empty()
+            || patterns
+                .iter()
+                .any(|pattern| !deletes(pattern) && !keeps_prefix(pattern))
     }
 }
 
