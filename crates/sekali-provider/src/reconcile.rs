@@ -40,6 +40,9 @@ pub(crate) use compare::tenants;
 pub(crate) use report::ListedObject;
 pub use report::{MissingEvent, Obstacle, Progress, Recovery, Report};
 
+/// For how long providers retry a webhook.
+const RETRY_PERIOD: Duration = Duration::from_hours(72);
+
 /// How far back a source's first scheduled run looks.
 const FIRST_WINDOW: Duration = Duration::from_hours(24);
 
@@ -128,13 +131,13 @@ impl Reconciler {
         result.map(|(report, _)| report)
     }
 
-    /// Compares the log from `since_ms` on for an import. It fills nothing, and leaves a command's checkpoint alone.
+    /// Compares the log for an import, from the source's start on. It fills nothing, and leaves a command's checkpoint alone.
     ///
     /// A scheduled import leaves out the newest events, so that a webhook on its way raises no alert.
     pub(crate) async fn run_for_import(
         &self,
         store: &Store,
-        since_ms: i64,
+        start_ms: i64,
         is_scheduled: bool,
         max_time: Option<Duration>,
         progress: OnProgress<'_>,
@@ -143,8 +146,11 @@ impl Reconciler {
         let on_wait = || progress(Progress::WaitingForOtherRun);
         let leased = lease.wait_for(store, &self.provider.host, on_wait).await?;
 
+        // The first webhooks may be retries. What an earlier handler got in between explains why their objects have changed.
+        let log_start_ms = leased.now_ms - millis(self.api.keeps);
+        let before_retries_ms = (start_ms - millis(RETRY_PERIOD)).max(log_start_ms);
         let options = RunOptions {
-            since_ms,
+            since_ms: start_ms.min(before_retries_ms),
             until_ms: is_scheduled.then(|| leased.now_ms - self.margin_ms()),
             max_time,
             starter: RunStarter::Import,

@@ -30,8 +30,8 @@ pub(super) struct LogEvidence {
     objects: HashMap<ObjectKey, ListedObject>,
     /// The objects with a missing event that `status` reports.
     reported: HashSet<ObjectKey>,
-    /// Those with a missing event that was another endpoint's job: it is from before the start, or an operator has dismissed it.
-    excused: HashSet<ObjectKey>,
+    /// Each object's last missing event that was another endpoint's job: it is from before the start, or an operator has dismissed it.
+    excused_at: HashMap<ObjectKey, i64>,
     /// What the log could not show, as sentences for the report.
     gaps: Vec<String>,
 }
@@ -73,7 +73,11 @@ impl LogEvidence {
             covers(since) && listed.last_unused_at >= since && listed.last_used_at <= ran_at
         };
 
-        if is_explained || self.excused.contains(&key) {
+        let is_excused = self
+            .excused_at
+            .get(&key)
+            .is_some_and(|at| history.is_like_newest_event() || Some(*at) >= ran_at);
+        if is_explained || is_excused {
             LogVerdict::NothingToRun
         } else {
             LogVerdict::Silent
@@ -131,7 +135,8 @@ impl Run<'_> {
             if is_open(&event.scope, &event.stored_id) {
                 evidence.reported.insert(key);
             } else if event.is_new_type || !event.is_open() {
-                evidence.excused.insert(key);
+                let excused_at = evidence.excused_at.entry(key).or_default();
+                *excused_at = event.listed_at.max(*excused_at);
             }
         }
         evidence.gaps.extend(
