@@ -175,7 +175,11 @@ impl Run<'_> {
             .await?
         {
             let difference = self.unhandled(&object);
-            self.found(difference);
+            let is_of_other_run = self.source.objects.object(&difference.object).is_some()
+                && !self.state.report.objects.contains_key(&difference.object);
+            if !is_of_other_run {
+                self.found(difference);
+            }
         }
 
         let missing = read_missing_events(self.store, &self.source.id).await?;
