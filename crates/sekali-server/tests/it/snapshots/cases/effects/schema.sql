@@ -13,3 +13,4 @@ create table payments (id text primary key, status text);
 create table bills (id text primary key, status text);
 create table ledger (id text);
 create table clients (id text primary key);
+create table payouts (id text primary key);

@@ -76,11 +76,12 @@ insert into webhook_applications values ('app', '', '{
         "types": {"order.created": {"checked_at": 1767225700000, "has_matched": true, "handlers": {
             "lost_handler": {"matched_at": 1767225600000, "ran_at": 1767225600000}}}}}}}', 0);
 
--- events_missing, reconcile_failed, rows_differ, import_failed, endpoint_wrong and payment_unhandled
+-- events_missing, type_not_received, reconcile_failed, rows_differ, import_failed, endpoint_wrong and payment_unhandled
 delete from webhook_reconciliations;
 insert into webhook_reconciliations (source, api_host, compared_at, problem, findings) values
-    ('stripe', '', 1767225600000, 'the key has expired', null),
+    ('stripe', '', 1767225600000, 'the key has expired',
+        '{"missing": [[{"name": "charge.refunded", "is_new": true}, ["a196570c98c32d01"]]]}'),
     ('stripe/import', '', null, null, '{"at": 1767225600000, "causes": {"orders: missing": 2}, "failure": "the API answers 500"}'),
     ('stripe/endpoint', '', null, null, '{"at": 1767225600000, "causes": {"it is disabled": 1}}');
-insert into webhook_missing values ('stripe', '', 'evt_lost', 1767225600000);
+insert into webhook_missing values ('stripe', '', 'evt_lost', 1767225600000), ('stripe', '', 'evt_first_refund', 1767225600000);
 insert into webhook_unhandled values ('stripe', '', 'invoice', 'in_1', 0, '["invoice.paid"]', 1767225600000, 0);
