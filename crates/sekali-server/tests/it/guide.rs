@@ -135,7 +135,9 @@ impl Page {
                     let done = format!("block {number} is done");
                     let text = answered(&self.placed(&text));
                     // The generated configuration has the default ports.
-                    let moves = if text.contains("sekali init") {
+                    let is_new =
+                        text.contains("sekali init") && !text.starts_with("sekali init --add");
+                    let moves = if is_new {
                         let (known, here) = &self.places[1];
                         format!(
                             "sed -i 's/{known}/{here}/' sekali.toml; cat >> sekali.toml <<'END'\n{}END\n",
@@ -339,16 +341,16 @@ fn finding_webhooks_that_never_came() {
 
 #[test]
 fn importing_an_account() {
-    const TABLE: &str = "[source.api]\n";
+    const INIT: &str = "sekali init --add --api-key env:STRIPE_API_KEY\n";
     let text = manual("use/import");
-    assert!(text.contains(TABLE), "the page would call the real Stripe");
+    assert!(text.contains(INIT), "the page would call the real Stripe");
     let stripe = import::Stripe::with_customers(3);
     let server = Postgres::start(&[]);
     let mut page = Page::new(APPLICATION, free_port());
-    page.places.push((
-        TABLE,
-        format!("{TABLE}url = '{}'\nca_file = 'ca.pem'\n", stripe.url()),
-    ));
+    let keys = format!("url = '{}'\\nca_file = 'ca.pem'", stripe.url());
+    let redirect = format!("sed -i \"/^.source.api.$/a {keys}\" sekali.toml\n");
+    page.places
+        .push((INIT, INIT.replace('\n', &format!(" && {redirect}"))));
     page.write("ca.pem", CA);
     page.env.extend([
         ("DATABASE_URL", server.database()),

@@ -2,6 +2,7 @@
 
 use crate::support::{Server, Start};
 
+mod api_key;
 mod apps;
 mod guesses;
 mod init;
