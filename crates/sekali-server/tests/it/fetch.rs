@@ -16,6 +16,8 @@ mod midtrans;
 mod operations;
 mod outages;
 mod thin;
+mod thin_types;
+mod twins;
 
 const FETCH: &str = "fetch = true\n";
 const SECRETS: &str = "secrets = ['env:ORDERS_SECRET']\n";
@@ -176,23 +178,6 @@ impl<'s> ApiShop<'s> {
                 .replacen("127.0.0.1:0", self.server.address(), 1);
         std::fs::write(self.server.folder().join("send.toml"), config).unwrap();
         self.succeeds(&format!("send --config send.toml --source shop {file}"));
-    }
-
-    /// Returns the command in `status` that begins with these words.
-    #[track_caller]
-    fn remedy(&self, words: &str) -> String {
-        let status = self.prints("status");
-        let mut commands = status
-            .split('`')
-            .filter_map(|part| part.strip_prefix("sekali "));
-        commands
-            .find(|command| command.starts_with(words))
-            .expect(&status)
-            .to_owned()
-    }
-
-    fn wait_for_status(&self, part: &str) {
-        eventually(part, || self.prints("status").contains(part));
     }
 
     /// Checks that `status` has no problem and no note.

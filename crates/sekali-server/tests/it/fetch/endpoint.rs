@@ -91,7 +91,7 @@ fn at_stripe_with_thin_events() {
         (
             "/data/0/status",
             json!("disabled"),
-            "sekali import shop --yes",
+            "sekali reconcile shop --fill",
         ),
         ("/data/0/livemode", json!(false), "in test mode"),
         (
@@ -115,6 +115,33 @@ fn at_stripe_with_thin_events() {
         &shop,
         "/v2/core/event_destinations",
         &page(&endpoint),
+        &changes,
+    );
+}
+
+#[test]
+fn a_pattern_needs_the_types_that_end_its_object() {
+    let store = TestStore::sqlite();
+    let effects = ledger("customer.subscription.*", "event:id");
+    let shop = ApiShop::start(&store, "stripe", &format!("{SECRETS}{effects}"));
+    let types = |last: &str| {
+        json!([
+            "customer.subscription.created",
+            format!("customer.subscription.{last}")
+        ])
+    };
+    let changes = [
+        ("/data/0/enabled_events", types("deleted"), SOUND),
+        (
+            "/data/0/enabled_events",
+            types("updated"),
+            "subscribe to customer.subscription.deleted, so it never hears",
+        ),
+    ];
+    assert_findings(
+        &shop,
+        "/v1/webhook_endpoints",
+        &page(&stripe_endpoint()),
         &changes,
     );
 }

@@ -380,3 +380,20 @@ fn a_refund_does_not_hide_that_its_payment_never_came() {
     assert_eq!(shop.ledger(), "a");
     shop.succeeds("status");
 }
+
+#[test]
+fn each_open_attempt_is_asked_about_by_its_own_id() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, START);
+    let attempt = |transaction, id| with(transaction, "transaction_id", id);
+    let expired = attempt(transaction("a", "expire", "202"), "wallet");
+    notify(&shop, attempt(pending("a"), "transfer"));
+    notify(&shop, attempt(pending("a"), "wallet"));
+    notify(&shop, expired.clone());
+    set(&shop, attempt(settlement("a"), "transfer"));
+    set(&shop, expired);
+
+    set_unfinished(&shop, &["a"]);
+    shop.succeeds(IMPORT);
+    assert_eq!(shop.ledger(), "a");
+}

@@ -30,13 +30,12 @@ fn replays_and_rebuilds_use_the_stored_object() {
 }
 
 #[test]
-fn a_full_event_runs_nothing_until_fetch_is_off() {
+fn a_full_event_runs_only_if_it_is_redriven_by_its_id() {
     let store = TestStore::sqlite();
     let shop = start(&store);
     send_as_stripe(&shop.server, &full("evt_1", "Ada"));
     for command in [
         "events redrive --all",
-        "events redrive evt_1",
         "events redrive --unusable",
         "events replay evt_1 --force --because test",
         "events replay --source shop --force --because test --wait",
@@ -46,9 +45,9 @@ fn a_full_event_runs_nothing_until_fetch_is_off() {
         assert_eq!(shop.rows() + &shop.ledger(), "", "{command}");
         assert_has(&shop.fails("status"), "1 full event");
     }
-    shop.set_fetch(false);
-    shop.succeeds("events redrive evt_1");
+    shop.succeeds(&shop.remedy("events redrive").replace("ID", "evt_1"));
     assert_eq!(shop.ledger(), "evt_1");
+    shop.assert_well();
 }
 
 #[test]

@@ -57,6 +57,13 @@ pub(super) fn update(shop: &ApiShop<'_>, event_id: &str, name: &str) {
     send_as_stripe(&shop.server, &thin(event_id, "updated"));
 }
 
+/// Takes the requests since the last call, without those for twins.
+fn object_requests(shop: &ApiShop<'_>) -> Vec<String> {
+    let mut requests = shop.api.take_requests();
+    requests.retain(|request| !request.starts_with("GET /v2/core/events/"));
+    requests
+}
+
 fn a_thin_event_writes_what_a_full_one_would(store: &TestStore) {
     let shop = start(store);
     let (older, newer) = (thin("evt_1", "created"), thin("evt_2", "updated"));
@@ -68,10 +75,10 @@ fn a_thin_event_writes_what_a_full_one_would(store: &TestStore) {
             assert_eq!(shop.rows(), format!("cus_1|{name}"));
         }
     }
-    assert_eq!(shop.api.take_requests(), ["GET /v1/customers/cus_1"; 2]);
+    assert_eq!(object_requests(&shop), ["GET /v1/customers/cus_1"; 2]);
     send_as_stripe(&shop.server, &thin("evt_3", "deleted"));
     assert_eq!(shop.rows(), "");
-    assert!(shop.api.take_requests().is_empty());
+    assert!(object_requests(&shop).is_empty());
     assert_eq!(shop.events(), "evt_1 evt_2 evt_3");
     assert_eq!(shop.ledger(), "evt_2");
     shop.assert_well();
@@ -130,7 +137,13 @@ fn the_context_is_the_tenant() {
         shop.settled("select scope from webhook_inbox"),
         "acct_1 acct_1"
     );
-    assert_eq!(shop.api.take_requests(), ["GET /v1/customers/cus_1 acct_1"]);
+    assert_eq!(
+        shop.api.take_requests(),
+        [
+            "GET /v1/customers/cus_1 acct_1",
+            "GET /v2/core/events/evt_1 acct_1"
+        ]
+    );
 }
 
 #[test]
@@ -149,7 +162,7 @@ fn nothing_is_fetched_for_a_type_without_an_effect() {
         send_as_stripe(&shop.server, &event);
     }
     shop.assert_well();
-    assert_eq!(shop.api.take_requests().len(), 1);
+    assert_eq!(object_requests(&shop).len(), 1);
 }
 
 #[test]

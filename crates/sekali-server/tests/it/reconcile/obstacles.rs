@@ -7,7 +7,7 @@ use super::stand_in::{WRITE_KEY, time};
 use super::{MISSING, RECORD, STRIPE, StandIn, applied, missing, prepare, serve, set_key};
 
 #[test]
-fn events_before_the_oldest_stored_one_are_filled_on_request() {
+fn events_from_before_the_first_webhook_are_filled_on_request() {
     let api = StandIn::start(&STRIPE);
     let server = api.connect(prepare(&api.source(RECORD)));
     api.lose(1);
@@ -18,6 +18,17 @@ fn events_before_the_oldest_stored_one_are_filled_on_request() {
         "the inbox is empty"
     );
     api.deliver(2);
+    assert_eq!(
+        missing(&server, &["--fill"]),
+        "evt_1 older, evt_3 older",
+        "the webhook was a retry"
+    );
+
+    server.wait_applied();
+    server.edit(&format!(
+        "update webhook_inbox set received_at = {}",
+        api.event(2).at_ms
+    ));
     assert_eq!(
         missing(&server, &["--fill"]),
         "evt_1 older, evt_3 reconciled"

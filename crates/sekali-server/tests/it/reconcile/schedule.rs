@@ -2,8 +2,8 @@
 
 use super::senders::GITHUB;
 use super::{
-    ADMIN, ALERTS, EVERY_SECOND, FAILED, MISSING, RECORD, SCHEMA, STRIPE, StandIn, alerts, console,
-    missing, serve, with_secrets,
+    ADMIN, ALERTS, EVERY_SECOND, FAILED, MISSING, RECORD, SCHEMA, START, STRIPE, StandIn, alerts,
+    console, missing, serve, with_secrets,
 };
 use crate::support::{TestStore, assert_has, eventually, now_ms, on_each_store};
 
@@ -13,8 +13,9 @@ on_each_store! {
 
 fn the_command_and_the_schedule_fill(store: &TestStore) {
     let api = StandIn::start(&STRIPE);
-    let receiver =
-        |more: &str| with_secrets(store.receiver(&api.source(&format!("{more}{RECORD}")), SCHEMA));
+    let receiver = |more: &str| {
+        with_secrets(store.receiver(&api.source(&format!("{START}{more}{RECORD}")), SCHEMA))
+    };
     let server = api.connect(receiver(""));
     api.deliver(1);
     api.lose(2);
@@ -42,7 +43,9 @@ fn the_command_and_the_schedule_fill(store: &TestStore) {
 fn without_fill_a_missing_event_is_reported_until_it_arrives() {
     let (api, server) = serve(
         &STRIPE,
-        &format!("reconcile.every = '1s'\nreconcile.fill = false\n{ALERTS}{ADMIN}"),
+        &format!(
+            "reconcile.every = '1s'\nreconcile.fill = false\nreconcile.types = ['customer.*']\n{ALERTS}{ADMIN}"
+        ),
     );
     let within_the_margin = STRIPE.event(2, now_ms());
     api.account().record(within_the_margin);

@@ -41,7 +41,12 @@ fn gocardless_with_tenants_is_refused() {
 fn a_wrong_setting_is_named_before_any_request() {
     let api = StandIn::start(&GITHUB);
     for (right, wrong, key, advice) in [
-        ("https:", "http:", "api.url", "only sent over TLS"),
+        (
+            "https://localhost",
+            "http://api.example.com",
+            "api.url",
+            "only sent over TLS",
+        ),
         ("file:api.key", READ_KEY, "api.key", "env:NAME"),
         ("file:api.key", "env:UNSET", "api.key", "UNSET is not set"),
         ("api.settings.hook", "#", "api.settings.hook", "repos/OWNER"),

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Server, Start, TestStore, assert_has};
+use super::{Server, Start, TestStore, assert_has, eventually};
 
 /// A running receiver. Its commands are given as one line, and run beside it on the same config file.
 pub(crate) struct Shop<'s> {
@@ -49,6 +49,24 @@ impl<'s> Shop<'s> {
     pub(crate) fn json(&self, line: &str) -> Value {
         let output = self.server.run(&words(&format!("{line} --json")));
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+    }
+
+    /// Returns the command in `status` that begins with these words.
+    #[track_caller]
+    pub(crate) fn remedy(&self, words: &str) -> String {
+        let status = self.prints("status");
+        let mut commands = status
+            .split('`')
+            .filter_map(|part| part.strip_prefix("sekali "));
+        commands
+            .find(|command| command.starts_with(words))
+            .expect(&status)
+            .to_owned()
+    }
+
+    /// Waits until `status` prints a text.
+    pub(crate) fn wait_for_status(&self, part: &str) {
+        eventually(part, || self.prints("status").contains(part));
     }
 
     /// Replaces a text in the config file. The next command reads the change, and the server does after a reload.
