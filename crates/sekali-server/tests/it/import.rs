@@ -6,9 +6,12 @@ use serde_json::{Value, json};
 
 use crate::support::{CA, Shop, Start, TestStore, assert_has};
 
+mod app;
 mod files;
+mod histories;
 mod live;
-mod payments;
+mod log;
+mod lost;
 mod providers;
 mod rows;
 mod schedule;
@@ -163,6 +166,16 @@ impl<'s> StripeShop<'s> {
     /// Changes an object without a webhook.
     fn change(&self, id: &str, field: &str, value: &str) {
         self.stripe.account().object(id)[field] = json!(value);
+    }
+
+    /// Makes the key lack the right to read a kind of object.
+    fn forbid(&self, kinds: &'static str) {
+        self.stripe.intercept(move |request| {
+            request
+                .route
+                .ends_with(kinds)
+                .then(|| stripe::reply(403, &json!({})))
+        });
     }
 
     fn status(&self) -> String {

@@ -92,7 +92,7 @@ fn bad_lines_are_named_and_the_others_imported() {
     let printed = fail(&start, "import shop --file all.jsonl --yes");
     for part in [
         "all.jsonl:1: failed; it is not JSON",
-        "all.jsonl:2: failed",
+        "all.jsonl:2, element 1: failed",
         "all.jsonl:3: failed; it has no id",
         "4: failed",
         "1 written, 4 left",
@@ -153,4 +153,43 @@ fn objects_get_the_only_tenant_or_need_one() {
     assert_has(&run(&start, "import shop --file a"), "was erased");
     run(&start, "import shop --file b --yes --tenant other");
     assert_has(&fail(&start, "import shop --file a"), "several tenants");
+}
+
+#[test]
+fn arrays_and_saved_lists_are_imported_and_csv_is_named() {
+    let store = TestStore::sqlite();
+    let customer = |id: &str| json!({ "object": "customer", "id": id, "name": "A", "created": 1 });
+    let list = json!({ "object": "list", "has_more": false, "data": [customer("cus_3"), customer("cus_4")] });
+    let start = source(
+        &store,
+        "preset = 'stripe'\nsecrets = ['env:SECRET']",
+        "'customer.*'",
+        "/data/object",
+    )
+    .file(
+        "array.json",
+        format!(
+            "\u{feff}{:#}\r\n",
+            json!([customer("cus_1"), customer("cus_2")])
+        ),
+    )
+    .file("list.json", format!("{list:#}"))
+    .file("empty.json", "[]")
+    .file("export.csv", "id,Description,Email\ncus_5,,a@example.com\n");
+    for name in ["array.json", "list.json"] {
+        assert_has(
+            &run(&start, &format!("import shop --file {name} --yes")),
+            "2 written",
+        );
+    }
+    for printed in [
+        fail(&start, "import shop --file export.csv"),
+        run(&start, "import shop --file empty.json"),
+    ] {
+        assert!(
+            printed.contains("a CSV file") || printed.contains("no usable object"),
+            "{printed}"
+        );
+        assert!(!printed.contains("api.key"), "{printed}");
+    }
 }

@@ -1,84 +1,21 @@
 //! An import beside a real application, while the account changes, webhooks get lost, the API fails, and Sekali is killed.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use sekali_testkit::free_port;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::payments::paid;
+use super::app::{App, PATIENCE, settle};
+use super::lost::paid;
 use super::stripe::{reply, send};
-use super::{CUSTOMERS, INVOICES, LEDGER, SECRET, SUBSCRIPTIONS, Stripe, StripeShop};
-use crate::support::{
-    Connection, Group, Language, TestStore, asked, assert_has, eventually, now, on_each_store,
-    within,
-};
+use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, Stripe, StripeShop};
+use crate::support::{TestStore, asked, assert_has, now, on_each_store};
 
-const PATIENCE: Duration = Duration::from_mins(10);
 const CHANGES_FOR_EACH_PAGE: usize = 8;
 
 on_each_store! {
     rows_and_handlers_end_right_in_python;
-}
-
-struct App {
-    /// The effect and the destination that call it.
-    config: String,
-    _process: Group,
-    folder: TempDir,
-}
-
-impl App {
-    fn start(handlers: &str) -> Self {
-        let folder = TempDir::new().unwrap();
-        let port = free_port();
-        std::fs::write(folder.path().join("deployed"), handlers).unwrap();
-        let mut python = Language::Python.interpreter(folder.path(), "");
-        python
-            .args(["-c", include_str!("../handlers/one_handler/app.py")])
-            .env("PORT", port.to_string())
-            .env("SEKALI_APP_SECRET", SECRET);
-        let process = Group::start(python.stderr(Stdio::null()));
-        eventually("the application listens", || {
-            Connection::try_open(&format!("127.0.0.1:{port}")).is_ok()
-        });
-        let config = format!(
-            "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'\n url = 'http://127.0.0.1:{port}/'\nsecret = 'env:SECRET'\n"
-        );
-        Self {
-            config,
-            _process: process,
-            folder,
-        }
-    }
-
-    /// Lists the events that a handler has run for, sorted.
-    fn runs(&self, handler: &str) -> Vec<String> {
-        let database = rusqlite::Connection::open(self.folder.path().join("app.db")).unwrap();
-        let mut statement = database
-            .prepare("select event from runs where handler = ? order by event")
-            .unwrap();
-        statement
-            .query_map([handler], |row| row.get(0))
-            .unwrap()
-            .map(Result::unwrap)
-            .collect()
-    }
-}
-
-fn settle(shop: &StripeShop<'_>) {
-    for table in ["webhook_inbox", "webhook_outbox"] {
-        within(PATIENCE, table, || {
-            std::thread::sleep(Duration::from_millis(100));
-            shop.count(&format!(
-                "{table} where processing_status in ('received', 'processing', 'failed')"
-            )) == 0
-        });
-    }
 }
 
 /// The customers' doings, and a sender that loses 5 % of their webhooks and delays 20 %.
@@ -246,7 +183,7 @@ fn only_latest_handlers_get_objects_in_python() {
     let late = shop
         .stripe
         .change("customer.updated", "cus_1", &json!({}), 60);
-    assert_has(&shop.refusal(""), "add --handlers");
+    shop.import("", &["not checked: rows, because", "add --handlers"]);
     shop.import("--handlers", &["2 objects would"]);
     assert_eq!(shop.count("webhook_inbox"), 0);
     shop.import("--handlers --yes", &["2 objects queued"]);

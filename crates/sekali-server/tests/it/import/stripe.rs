@@ -1,4 +1,4 @@
-//! A stand-in for Stripe's objects and its log.
+//! A stand-in for Stripe's objects and its two logs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::TcpListener;
@@ -54,6 +54,23 @@ pub(super) fn send(event: &Value, address: &str) -> bool {
         .header("Stripe-Signature", signature)
         .send_to(address)
         .is_some_and(|reply| reply.status < 300)
+}
+
+/// Returns the thin twin of an event, as its webhook has it.
+pub(super) fn thin(event: &Value) -> Value {
+    let object = &event["data"]["object"];
+    let [event_id, event_type, kind, id] = [
+        &event["id"],
+        &event["type"],
+        &object["object"],
+        &object["id"],
+    ]
+    .map(|text| text.as_str().unwrap());
+    let created = jiff::Timestamp::from_second(event["created"].as_i64().unwrap()).unwrap();
+    json!({
+        "id": format!("thin_{event_id}"), "object": "v2.core.event", "type": format!("v1.{event_type}"), "livemode": true,
+        "created": created.to_string(), "related_object": { "id": id, "type": kind, "url": format!("/v1/{kind}s/{id}") },
+    })
 }
 
 impl Stripe {
@@ -170,9 +187,52 @@ impl Account {
         &mut self.lists.get_mut(kind).unwrap()[*index]
     }
 
+    fn answer_about_thin_events(&mut self, path: &str, request: &TlsRequest) -> Reply {
+        let time = |name| {
+            Some(
+                request
+                    .parameter(name)?
+                    .parse::<jiff::Timestamp>()
+                    .unwrap()
+                    .as_second(),
+            )
+        };
+        let events = self.lists.entry("event".to_owned()).or_default();
+        let body = match path {
+            _ if request.header("stripe-version").is_empty() => return reply(400, &json!({})),
+            "event_destinations" => json!({ "next_page_url": null, "data": [{
+                "webhook_endpoint": { "url": "https://example.com/hooks/shop" }, "status": "enabled", "enabled_events": ["*"], "event_payload": "thin",
+            }] }),
+            "events" => {
+                let end = request
+                    .parameter("page")
+                    .map_or(events.len(), |end| end.parse().unwrap());
+                let start = end.saturating_sub(self.page_len);
+                let window =
+                    time("created[gte]").unwrap_or(0)..=time("created[lte]").unwrap_or(i64::MAX);
+                let listed = events[start..end]
+                    .iter()
+                    .rev()
+                    .filter(|event| window.contains(&event["created"].as_i64().unwrap()));
+                let next = (start > 0).then(|| format!("/v2/core/events?page={start}"));
+                json!({ "data": Vec::from_iter(listed.map(thin)), "next_page_url": next })
+            }
+            _ => {
+                let twin = path.strip_prefix("events/thin_").unwrap();
+                let mut event = thin(self.object(twin));
+                event["snapshot_event"] = twin.into();
+                event
+            }
+        };
+        reply(200, &body)
+    }
+
     fn answer(&mut self, request: &TlsRequest) -> Reply {
         if request.header("authorization") != format!("Bearer {KEY}") {
             return reply(401, &json!({ "error": {} }));
+        }
+        if let Some(path) = request.route.strip_prefix("GET /v2/core/") {
+            return self.answer_about_thin_events(path, request);
         }
         let is_own = |object: &Value| {
             object["account"].as_str().unwrap_or_default() == request.header("stripe-account")

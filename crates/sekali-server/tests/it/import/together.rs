@@ -38,7 +38,8 @@ fn a_rebuild_uses_the_imported_objects(store: &TestStore) {
     let shop = StripeShop::start(store, 3, &[INVOICES, LEDGER]);
     shop.announce("invoice.finalized", "in_1", json!({}));
     shop.change("in_1", "status", "void");
-    shop.import("--yes", &[]);
+    shop.import("--yes", &["never handled"]);
+    shop.succeeds("sources dismiss shop payment_unhandled");
     let rows = || store.query("select id, status, last_event from invoices order by id");
     let before = rows();
     store.run("delete from invoices; delete from invoice_lines");
@@ -88,7 +89,7 @@ fn an_event_that_waits_for_an_old_customer_runs_after_the_import() {
         shop.count("webhook_inbox where status_reason is not null") == 1
     });
     shop.change("sub_1", "status", "unpaid");
-    shop.import("--yes", &["0 left"]);
+    shop.import("--yes", &["2 written"]);
     store.wait_applied();
     assert_eq!(store.query("select status from subscriptions"), "unpaid");
     assert_eq!(shop.count("ledger"), 1);

@@ -53,11 +53,11 @@ fn another_account_or_mode() {
 }
 
 #[test]
-fn an_empty_account() {
+fn an_empty_account_is_no_failure_and_no_proof() {
     let store = TestStore::sqlite();
     StripeShop::start(&store, 0, &[CUSTOMERS]).import(
         "--yes",
-        &["differences unknown, because no object was read"],
+        &["no rows were compared, since no object was listed"],
     );
 }
 

@@ -1,0 +1,191 @@
+//! Charges that are paid and refunded, and invoices that are paid, with full and with thin events.
+
+use serde_json::{Value, json};
+
+use super::{History, Setup, Story, for_each_seed, next_second};
+use crate::import::Stripe;
+use crate::import::stripe::{send, thin};
+use crate::support::{TestStore, now};
+
+const TYPES: [&str; 3] = ["charge.succeeded", "charge.refunded", MOVED_LATER];
+const MOVED_LATER: &str = "invoice.paid";
+const STEPS: usize = 60;
+
+#[test]
+fn with_full_events_in_python() {
+    for_each_seed(|story, random| play(story, random, false));
+}
+
+#[test]
+fn with_thin_events_in_python() {
+    for_each_seed(|story, random| play(story, random, true));
+}
+
+struct Business<'s> {
+    history: History<'s>,
+    stripe: Stripe,
+    is_thin: bool,
+    /// The charges that can be refunded.
+    paid: Vec<String>,
+    /// The entry of each event, by the id of its webhook.
+    entries: Vec<(String, String)>,
+}
+
+impl Business<'_> {
+    /// Makes an event of a type, `age` seconds ago. Returns its webhook, and the id of its object.
+    fn happen(&mut self, event_type: &str, age: i64) -> (Value, String) {
+        let kind = event_type.split('.').next().unwrap();
+        let (id, fields) = if event_type == "charge.refunded" {
+            (
+                self.paid.remove(0),
+                json!({ "refunded": true, "amount_refunded": 900 }),
+            )
+        } else {
+            let id = format!("{kind}_{}", self.entries.len());
+            let status = if kind == "charge" {
+                "succeeded"
+            } else {
+                "paid"
+            };
+            let object = json!({ "object": kind, "id": id, "created": now() - age, "status": status, "amount": 900, "amount_refunded": 0 });
+            self.stripe.account().add(object);
+            self.paid.extend((kind == "charge").then(|| id.clone()));
+            (id, json!({}))
+        };
+
+        let event = self.stripe.change(event_type, &id, &fields, age);
+        let webhook = if self.is_thin { thin(&event) } else { event };
+        self.history.expect(event_type, &id);
+        self.entries.push((
+            webhook["id"].as_str().unwrap().to_owned(),
+            format!("{event_type}|{id}"),
+        ));
+        (webhook, id)
+    }
+
+    fn deliver(&self, webhook: &Value) {
+        assert!(send(webhook, self.history.shop.server.address()));
+    }
+
+    /// Checks that a command in `status` lists each entry that the ledger lacks.
+    fn assert_missing_are_named(&self) {
+        let shop = &self.history.shop;
+        let status = shop.prints("status");
+        let commands = status
+            .split('`')
+            .filter_map(|part| part.strip_prefix("sekali reconcile"));
+        let listed: String = commands
+            .map(|flags| shop.succeeds(&format!("reconcile {}", flags.replace("--fill", ""))))
+            .collect();
+
+        let missing = self.history.missing(&TYPES);
+        for (event_id, entry) in self
+            .entries
+            .iter()
+            .filter(|(_, entry)| missing.contains(entry))
+        {
+            assert!(
+                listed.contains(event_id),
+                "nothing names {entry}:\n{status}\n{listed}"
+            );
+        }
+    }
+}
+
+fn play(story: Story, mut random: fastrand::Rng, is_thin: bool) {
+    let (store, stripe) = (TestStore::sqlite(), Stripe::with_customers(0));
+    stripe.account().page_len = 25;
+    let fetch = if is_thin { "fetch = true" } else { "" };
+    let setup = Setup {
+        preset: "stripe",
+        flags: "--table charges --environment live",
+        schema: "create table charges (id varchar(64) primary key, status varchar(20), amount_refunded integer);",
+        api: format!("url = '{}'\n{fetch}", stripe.url()),
+        types: &TYPES,
+        id: "/data/object/id",
+    };
+    let history = History::start(&store, &setup);
+    let mut business = Business {
+        history,
+        stripe,
+        is_thin,
+        paid: Vec::new(),
+        entries: Vec::new(),
+    };
+
+    let (first, _) = business.happen(
+        TYPES[0],
+        if story == Story::EarlierHandler {
+            600
+        } else {
+            0
+        },
+    );
+    if story == Story::EarlierHandler {
+        for event_type in TYPES.iter().chain(&TYPES) {
+            let (_, id) = business.happen(event_type, 300);
+            business.history.pay_elsewhere(event_type, &id);
+        }
+    }
+    business.deliver(&first);
+
+    let mut moved_at = None;
+    let mut has_lost_refund = false;
+    let mut retries = Vec::new();
+    for step in 0..STEPS {
+        let is_old_endpoint_on = story == Story::OneTypeAtATime && step < STEPS / 2;
+        if step == STEPS / 2 {
+            moved_at = jiff::Timestamp::from_second(next_second()).ok();
+        }
+        let event_type = match random.choice(TYPES).unwrap() {
+            "charge.refunded" if business.paid.is_empty() => TYPES[0],
+            event_type => event_type,
+        };
+        let (webhook, id) = business.happen(event_type, 0);
+
+        if is_old_endpoint_on && event_type == MOVED_LATER {
+            business.history.pay_elsewhere(event_type, &id);
+        } else if story == Story::FirstRefundLost && event_type == TYPES[1] && !has_lost_refund {
+            has_lost_refund = true;
+            next_second();
+        } else {
+            match random.u8(..10) {
+                0 => {}
+                1 => retries.push(webhook),
+                _ => business.deliver(&webhook),
+            }
+        }
+    }
+    business.history.wait_for_schedule("reconcile.finished");
+    business.assert_missing_are_named();
+
+    // Repaired rows and late webhooks change nothing about that.
+    let shop = &business.history.shop;
+    shop.succeeds("import shop --yes");
+    retries.iter().for_each(|webhook| business.deliver(webhook));
+    business.history.wait_for_schedule("reconcile.finished");
+    business.assert_missing_are_named();
+
+    // The operator follows the advice, and knows until when the old endpoint was on.
+    let status = shop.prints("status");
+    assert!(
+        story != Story::FirstRefundLost || status.contains("--type charge.refunded"),
+        "{status}"
+    );
+    for command in status
+        .split('`')
+        .filter_map(|part| part.strip_prefix("sekali "))
+    {
+        if story == Story::OneTypeAtATime && command.contains(MOVED_LATER) {
+            shop.succeeds(&format!(
+                "reconcile shop --fill --type {MOVED_LATER} --since {}",
+                moved_at.unwrap()
+            ));
+        } else if command.starts_with("reconcile") || story == Story::OneTypeAtATime {
+            shop.prints(command);
+        }
+    }
+    assert_eq!(business.history.missing(&TYPES), [].into());
+    shop.succeeds("import shop --yes");
+    shop.succeeds("status");
+}
