@@ -262,10 +262,13 @@ impl HistoryReader {
             !is_reported_now && state.types.iter().any(|own| self.used.is_used(own))
         });
         for state in &mut states {
-            state.is_used_beyond_rows = state
-                .types
-                .iter()
-                .any(|own| self.used.is_used_beyond_rows(own));
+            // Example: the ledger takes `invoice.paid`. That `invoice.payment_succeeded` has come does not make up for it.
+            let mut types = state.types.clone();
+            types.retain(|own| self.used.is_used_beyond_rows(own));
+            if !types.is_empty() {
+                state.types = types;
+                state.is_used_beyond_rows = true;
+            }
         }
 
         // The types are listed best first, so the last one is that of a new object.

@@ -240,3 +240,15 @@ fn a_problem_that_an_older_release_has_stored_ends_with_its_event() {
     shop.succeeds("prune");
     assert_eq!(shop.count("webhook_unhandled"), 0);
 }
+
+#[test]
+fn another_type_of_the_same_state_does_not_run_the_ledger() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, 0, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    shop.stripe.account().add_customer(1, now() - 90);
+    shop.announce("invoice.payment_succeeded", "in_1", paid(60));
+    shop.import(
+        "",
+        &["in_1: changed, never handled; no invoice.paid has run"],
+    );
+}
