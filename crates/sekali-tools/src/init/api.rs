@@ -7,6 +7,7 @@ use sekali_db::{ColumnType, Database, Table};
 use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_model::clock::Clock;
 use sekali_model::text::time;
+use sekali_terminal::output;
 use sekali_verify::api::Api;
 use sekali_verify::{Preset, Settings};
 
@@ -42,6 +43,11 @@ pub(super) fn tables(
     let checks = preset.and_then(ProviderChecks::of).context(
         "--api-key: Sekali knows no API of this provider; docs/reference/own-provider.md says how to describe one",
     )?;
+    if checks.answers_with_events() && unfinished.is_none() {
+        output::note(
+            "warning: lost notifications are not looked for until you write import.unfinished in the file, which has an example",
+        );
+    }
     Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(unfinished))
 }
 
