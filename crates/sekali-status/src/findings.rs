@@ -11,6 +11,7 @@ use sekali_engine::sources::source::SourceDefinition;
 use serde::{Deserialize, Serialize};
 
 pub mod missing;
+pub(crate) mod notices;
 pub mod unhandled;
 
 /// A job that calls the API of a source's provider. Each has a row in `webhook_reconciliations`.

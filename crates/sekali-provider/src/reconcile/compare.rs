@@ -497,10 +497,18 @@ impl ReconcileRun<'_> {
         for mut event in missing {
             // A later page may have had an earlier attempt.
             event.at_ms = self.first_entry(&event).at_ms;
+            let event_type = event.event_type().unwrap_or_default();
+            self.types
+                .look_up(self.store, &self.reconciler.source.id, event_type)
+                .await?;
             let found = event.as_missing(self.obstacle(&event).await?, &self.types);
 
-            let needs_person = found.is_new_type && self.options.starter != RunStarter::Command;
-            if self.options.fill && found.obstacle.is_none() && !needs_person {
+            // Only a person fills an event of a new type. After a dismissal, that takes `--type`.
+            let is_asked_for = self.options.starter == RunStarter::Command
+                && !(self.options.types.is_empty()
+                    && self.types.is_dismissed(event_type, event.at_ms));
+            if self.options.fill && found.obstacle.is_none() && (!found.is_new_type || is_asked_for)
+            {
                 events.push(event);
             } else {
                 self.report.missing.push(found);

@@ -4,7 +4,7 @@ mod compare;
 mod missing;
 
 pub(crate) use compare::{
-    AdmitListed, FindOldest, FindStatuses, InboxMatch, IsChangedSince, KeyInSource, ListTenants,
-    SourceHasTenants,
+    AdmitListed, FindFirstOfType, FindOldest, FindStatuses, InboxMatch, IsChangedSince,
+    KeyInSource, ListTenants, SourceHasTenants,
 };
 pub(crate) use missing::SaveMissing;

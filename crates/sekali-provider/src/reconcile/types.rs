@@ -13,12 +13,16 @@
 //! | `payout.paid`, Friday | ignored | nothing takes it |
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::pattern::matches_pattern;
+use sekali_status::findings::missing::MissingEvents;
+use sekali_status::health::read_missing_events;
 use sekali_status::watch::event_types::first_webhooks;
 
+use super::store::FindFirstOfType;
 use super::{Reconciler, RunOptions};
 use crate::api::used_types::UsedTypes;
 
@@ -28,8 +32,10 @@ pub(super) struct EndpointTypes {
     compared: Vec<String>,
     /// The patterns of `reconcile.types`, without the default `*`, which says nothing about the endpoint.
     named: Vec<String>,
-    /// The time of each type's first webhook, in milliseconds UTC.
-    first_webhooks: BTreeMap<String, i64>,
+    /// The time of each type's first webhook, in milliseconds UTC. It is `None` until [`Self::look_up`] if an older release counted it.
+    first_webhooks: BTreeMap<String, Option<i64>>,
+    /// What earlier runs have found.
+    earlier: MissingEvents,
     pub(super) used: UsedTypes,
 }
 
@@ -54,6 +60,7 @@ impl EndpointTypes {
             compared,
             named,
             first_webhooks: first_webhooks(store, &source.id).await?,
+            earlier: read_missing_events(store, &source.id).await?,
             used: UsedTypes::read(store, source, settings).await?,
         })
     }
@@ -63,14 +70,43 @@ impl EndpointTypes {
         matches_any(&self.compared, event_type)
     }
 
+    /// Asks the inbox for a type's first webhook, unless its time is known.
+    pub(super) async fn look_up(
+        &mut self,
+        store: &Store,
+        source: &Arc<str>,
+        event_type: &str,
+    ) -> Result<()> {
+        if self.first_webhooks.get(event_type) != Some(&None) {
+            return Ok(());
+        }
+        let find = FindFirstOfType {
+            source: source.clone(),
+            event_type: event_type.to_owned(),
+        };
+        match store.read(find).await? {
+            Some(at_ms) => self
+                .first_webhooks
+                .insert(event_type.to_owned(), Some(at_ms)),
+            None => self.first_webhooks.remove(event_type),
+        };
+        Ok(())
+    }
+
     /// Returns whether nothing shows that the endpoint was getting this type at a time.
     pub(super) fn is_new(&self, event_type: &str, at_ms: i64) -> bool {
         // Most logs have whole seconds.
-        let had_arrived = self
-            .first_webhooks
-            .get(event_type)
-            .is_some_and(|first_ms| at_ms >= first_ms / 1000 * 1000);
-        !had_arrived && !matches_any(&self.named, event_type)
+        let first_ms = self.first_webhooks.get(event_type).copied().flatten();
+        let had_arrived = first_ms.is_some_and(|first_ms| at_ms >= first_ms / 1000 * 1000);
+
+        // A type's first webhook may be a retry from the old endpoint's days. That does not clear what was in doubt before it came.
+        let was_in_doubt = self.earlier.shared_until.get(event_type) >= Some(&at_ms);
+        (!had_arrived || was_in_doubt) && !matches_any(&self.named, event_type)
+    }
+
+    /// Returns whether an operator has said that another endpoint handled this type at a time.
+    pub(super) fn is_dismissed(&self, event_type: &str, at_ms: i64) -> bool {
+        self.earlier.dismissed_until.get(event_type) >= Some(&at_ms)
     }
 }
 

@@ -174,7 +174,7 @@ impl ReconcileArgs {
         if !new_types.is_empty() {
             output::note(&format!(
                 "no webhook of these types had arrived by then, so another endpoint may have handled them: {}; \
-                 --fill stores them too, unless --type names others",
+                 --fill stores them too, unless you have dismissed them or --type names others",
                 Vec::from_iter(new_types).join(", ")
             ));
         }

@@ -127,8 +127,10 @@ pub struct MissingEvents {
     pub expected: Vec<UnarrivedEvent>,
     /// The events of new types that nobody has dismissed, by type.
     pub of_new_types: BTreeMap<String, Vec<UnarrivedEvent>>,
-    /// The types of which another endpoint may have handled an event, whether that was dismissed or not.
-    shared_types: BTreeSet<String>,
+    /// For each type, the time of the last event that another endpoint may have handled, whether that was dismissed or not.
+    pub shared_until: BTreeMap<String, i64>,
+    /// For each type, the time of the last such event that an operator has dismissed.
+    pub dismissed_until: BTreeMap<String, i64>,
 }
 
 impl MissingEvents {
@@ -142,15 +144,18 @@ impl MissingEvents {
             source,
             expected: Vec::new(),
             of_new_types: BTreeMap::new(),
-            shared_types: BTreeSet::new(),
+            shared_until: BTreeMap::new(),
+            dismissed_until: BTreeMap::new(),
         };
         for event in events {
             let Some(name) = event.new_type().map(str::to_owned) else {
                 sorted.expected.push(event);
                 continue;
             };
-            sorted.shared_types.insert(name.clone());
-            if !is_dismissed(&name, event.listed_at) {
+            sorted.shared_until.insert(name.clone(), event.listed_at);
+            if is_dismissed(&name, event.listed_at) {
+                sorted.dismissed_until.insert(name, event.listed_at);
+            } else {
                 sorted.of_new_types.entry(name).or_default().push(event);
             }
         }
@@ -185,7 +190,7 @@ impl MissingEvents {
         let (apart, together): (Vec<_>, Vec<_>) = first_missing
             .into_iter()
             .filter_map(|(name, since)| Some((name?, since)))
-            .partition(|(name, _)| self.shared_types.contains(*name));
+            .partition(|(name, _)| self.shared_until.contains_key(*name));
         let mut commands = Vec::new();
         if let Some(since) = together.iter().map(|(_, since)| *since).min() {
             let names = Vec::from_iter(together.iter().map(|(name, _)| *name));

@@ -13,6 +13,8 @@ use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use serde::{Deserialize, Serialize};
 
+use super::notices::notices_of;
+
 const STEP: &str = "look for events that were never handled";
 
 /// An object whose events were lost.
@@ -27,7 +29,7 @@ pub struct UnhandledObject {
     pub(crate) found_at: i64,
 }
 
-/// The events that an object has lost. This is stored as JSON in the column `awaited`.
+/// The events that an object has lost. They are stored in the column `awaited`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LostEvents {
     /// All of these have to arrive.
@@ -46,15 +48,23 @@ pub struct AwaitedEvent {
 }
 
 impl LostEvents {
-    fn parse(json: &str) -> Self {
-        // Older releases store only the types of one payment.
-        if let Ok(types) = serde_json::from_str(json) {
-            return Self {
-                awaited: vec![AwaitedEvent { types, digest: 0 }],
-                ignored: Vec::new(),
-            };
-        }
-        serde_json::from_str(json).unwrap_or_default()
+    /// Writes an array of the awaited types, which is all that older releases read. Its last element is the rest, as JSON.
+    fn to_column(&self) -> String {
+        let mut elements =
+            Vec::from_iter(self.awaited.iter().flat_map(|event| event.types.clone()));
+        elements.push(serde_json::json!(self).to_string());
+        serde_json::json!(elements).to_string()
+    }
+
+    fn parse(column: &str) -> Self {
+        let types: Vec<String> = serde_json::from_str(column).unwrap_or_default();
+        let whole = types
+            .last()
+            .and_then(|json| serde_json::from_str(json).ok());
+        whole.unwrap_or_else(|| Self {
+            awaited: vec![AwaitedEvent { types, digest: 0 }],
+            ignored: Vec::new(),
+        })
     }
 
     /// Returns whether `other` has no lost event that these lack.
@@ -81,9 +91,8 @@ impl UnhandledObject {
         // An event about a later change is not the lost one.
         //
         // Example: a partial refund is lost on Monday, and a second one arrives on Friday. The ledger still lacks the first.
-        let is_from_before = |event: &&SentEvent| {
-            event.is_fetched || event.occurred_at_ns <= Some(self.found_at * 1_000_000)
-        };
+        let is_from_before =
+            |event: &&SentEvent| event.occurred_at_ns <= Some(self.found_at * 1_000_000);
 
         let arrived = Vec::from_iter(events.iter().filter(has_arrived).filter(is_from_before));
         let awaited = &self.lost.awaited;
@@ -111,14 +120,14 @@ pub struct SentEvent {
     pub status: Option<Status>,
     /// Whether admission has made it a dead letter, such as a forgery or a full event at a source of thin ones.
     pub was_refused: bool,
-    /// Whether its object was read from the provider's API. Its time may then be that of the read.
-    is_fetched: bool,
+    /// Its id, if its object was read from the provider's API. Its time may then be that of the read.
+    fetched_id: Option<String>,
 }
 
 static SENT: Select = Select::new(
     "i.seq, i.event_type, i.source_version, i.occurred_at, i.processing_status, \
      case when i.attempts = 0 and i.processing_status in ('dead_letter', 'discarded') then 1 else 0 end as was_refused, \
-     case when i.origin = 'api' then 1 else 0 end as is_fetched",
+     case when i.origin = 'api' then i.event_id end as fetched_id",
     "webhook_positions p join webhook_inbox i on i.seq = p.seq",
     "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} and i.allowed_effects is null",
     &[Kind::Key, Kind::Key, Kind::Key, Kind::Key],
@@ -137,7 +146,7 @@ async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec
             version: row.get("source_version")?,
             occurred_at_ns: row.get("occurred_at")?,
             status: row.get("processing_status")?,
-            was_refused, is_fetched,
+            was_refused, fetched_id,
         });
         Ok((index, event))
     });
@@ -236,7 +245,7 @@ impl Transaction for SaveUnhandled {
                 }
             };
 
-            let awaited = serde_json::json!(finding.lost).to_string();
+            let awaited = finding.lost.to_column();
             let mut rows = ValueRows::with_capacity(8, 1);
             rows.push_both(
                 key,
@@ -303,7 +312,8 @@ async fn not_dismissed(
     let mut are_settled = Vec::new();
     for batch in objects.chunks(500) {
         let entities = Vec::from_iter(batch.iter().map(|object| &object.entity));
-        let events = sent_events(conn, &entities).await?;
+        let mut events = sent_events(conn, &entities).await?;
+        date_by_notices(conn, &entities, &mut events).await?;
         are_settled.extend(
             batch
                 .iter()
@@ -312,6 +322,29 @@ async fn not_dismissed(
         );
     }
     Ok(objects.into_iter().zip(are_settled).collect())
+}
+
+/// Gives each fetched event the time of its notice. One that is no thin event has no known time.
+async fn date_by_notices(
+    conn: &mut Conn<'_>,
+    entities: &[&EntityKey],
+    events: &mut [Vec<SentEvent>],
+) -> Result<()> {
+    let mut keys = Vec::new();
+    let mut times = Vec::new();
+    for (entity, events) in entities.iter().zip(events) {
+        for event in events {
+            if let Some(id) = &event.fetched_id {
+                keys.push([&*entity.source, &entity.scope, id]);
+                times.push(&mut event.occurred_at_ns);
+            }
+        }
+    }
+
+    for (time, notice) in times.into_iter().zip(notices_of(conn, &keys).await?) {
+        *time = notice.and_then(|notice| notice.occurred_at);
+    }
+    Ok(())
 }
 
 /// Deletes the objects whose events have arrived. Otherwise they would count as unhandled again once those events are pruned.

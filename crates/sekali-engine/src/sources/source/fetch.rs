@@ -11,6 +11,7 @@ use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::api::Api;
 use sekali_verify::{Preset, Request, ValueSources};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::{Mode, Source, SourceDefinition};
 use crate::sources::effect::Effect;
@@ -44,6 +45,11 @@ pub struct Notice {
 }
 
 impl Notice {
+    /// Returns the id `(notice)<32 hex digits>` under which a notice is stored. That of a thin event is made from the event's id.
+    pub fn stored_id(identity: impl AsRef<[u8]>) -> String {
+        format!("(notice){}", hex::encode(&Sha256::digest(identity)[..16]))
+    }
+
     /// Returns whether there is an object to fetch.
     pub fn has_object(&self) -> bool {
         !self.object.is_empty()

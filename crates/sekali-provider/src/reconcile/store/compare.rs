@@ -93,6 +93,30 @@ impl Transaction for FindStatuses {
     }
 }
 
+/// Finds the time of the first stored event of a type that came as a webhook, in milliseconds UTC.
+pub(crate) struct FindFirstOfType {
+    pub(crate) source: Arc<str>,
+    pub(crate) event_type: String,
+}
+
+impl Transaction for FindFirstOfType {
+    type Output = Option<i64>;
+    const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        Duration::from_mins(1)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
+        let first = format!(
+            "select received_at from webhook_inbox where source = ? and event_type = ? and allowed_effects is null \
+             and (origin = 'api' or {IS_WEBHOOK}) order by seq limit 1"
+        );
+        let values = [&*self.source, &self.event_type].map(Value::Text);
+        conn.query_value(&first, &values).await.step(STEP)
+    }
+}
+
 /// Finds when a source received its first webhook, in milliseconds UTC. If it received any before `since_ms`, that one's time is
 /// returned instead. That is enough for the caller, and saves reading all events of an old source.
 pub(crate) struct FindOldest {

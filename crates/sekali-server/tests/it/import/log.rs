@@ -11,6 +11,8 @@ on_each_store! {
     a_missing_event_is_reported_and_never_run;
     a_type_that_has_never_arrived_needs_a_person;
     a_lost_thin_event_is_filled_in;
+    a_filled_thin_event_is_no_webhook_of_its_type;
+    nor_is_a_filled_event_that_an_older_release_has_counted;
 }
 
 const EVERY_SECOND: &str = "reconcile.every = '1s'\nreconcile.margin = '0s'\n";
@@ -71,6 +73,8 @@ fn a_type_that_has_never_arrived_needs_a_person(store: &TestStore) {
 
     shop.succeeds(&shop.remedy("sources dismiss"));
     assert_has(&shop.succeeds("status"), "All is well");
+    // A command that does not name the type leaves dismissed events alone.
+    shop.succeeds("reconcile shop --fill");
     lose("invoice.voided", "in_1", 20);
     shop.wait_for_status("--type invoice.voided");
     assert!(!has_run(&old_payment));
@@ -249,4 +253,75 @@ fn a_tenant_that_is_a_path_goes_into_the_header_for_contexts() {
         shop.succeeds(&format!("import shop --tenant {tenant}"));
         assert_eq!(headers.try_iter().last().unwrap(), expected);
     }
+}
+
+#[test]
+fn a_first_webhook_that_is_a_retry_does_not_clear_what_the_old_endpoint_has_paid() {
+    let store = TestStore::sqlite();
+    let shop = StripeShop::start(&store, 3, &[START, EVERY_SECOND, LEDGER, ONLY_PAID]);
+    let [retry, _paid_elsewhere] = [("in_1", 90), ("in_2", 60)]
+        .map(|(id, age)| shop.stripe.change("invoice.paid", id, &paid(age), age));
+    shop.wait_for_status("is missing 2 events of a type");
+    shop.deliver(&retry);
+    shop.stripe.change("invoice.paid", "in_3", &paid(0), 0);
+    eventually("the later loss is filled in", || shop.count("ledger") >= 2);
+    assert_has(&shop.status(), "is missing 1 event of a type");
+    assert_eq!(shop.count("ledger"), 2);
+}
+
+fn a_filled_thin_event_is_no_webhook_of_its_type(store: &TestStore) {
+    let parts = [
+        "fetch = true\n",
+        START,
+        EVERY_SECOND,
+        LEDGER,
+        ONLY_PAID,
+        "accept_fetched = true\n",
+    ];
+    let shop = StripeShop::start(store, 2, &parts);
+    shop.stripe.change("invoice.paid", "in_1", &paid(60), 60);
+    shop.wait_for_status("--type invoice.paid");
+    shop.succeeds(&shop.remedy("reconcile"));
+    store.wait_applied();
+
+    shop.stripe.change("invoice.paid", "in_2", &paid(0), -1);
+    shop.wait_for_status("--type invoice.paid");
+    assert_eq!(shop.count("ledger"), 1);
+}
+
+fn nor_is_a_filled_event_that_an_older_release_has_counted(store: &TestStore) {
+    let shop = StripeShop::start(store, 1, &[START, EVERY_SECOND, LEDGER, ONLY_PAID]);
+    let counts = json!({ "types": { "invoice.paid": { "received": 1 } } });
+    store.run(&format!(
+        "insert into webhook_fields (source, event_type, states, vanished, account) values ('shop', '', '{{}}', 0, '{counts}')"
+    ));
+    shop.stripe.change("invoice.paid", "in_1", &paid(0), -1);
+    shop.wait_for_status("--type invoice.paid");
+    assert_eq!(shop.count("ledger"), 0);
+}
+
+#[test]
+fn a_later_thin_event_does_not_make_up_for_a_lost_one() {
+    let store = TestStore::sqlite();
+    let refunds = "when = ['charge.refunded']\naccept_fetched = true\n";
+    let shop = StripeShop::start(&store, 0, &["fetch = true\n", START, LEDGER, refunds]);
+    shop.forbid("events");
+    shop.stripe.account().add(
+        json!({ "object": "charge", "id": "ch_1", "status": "succeeded", "created": now() - 90 }),
+    );
+    let refund = |total: u32, age| {
+        thin(&shop.stripe.change(
+            "charge.refunded",
+            "ch_1",
+            &json!({ "amount_refunded": total }),
+            age,
+        ))
+    };
+
+    let late = refund(100, 60);
+    shop.import("", &["ch_1: changed, never handled"]);
+    shop.deliver(&refund(200, -1));
+    assert_has(&shop.status(), "payment_unhandled");
+    shop.deliver(&late);
+    assert!(!shop.status().contains("payment_unhandled"));
 }

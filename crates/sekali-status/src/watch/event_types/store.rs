@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use super::mismatches::may_run;
 use super::shifted::{MAX_SHIFTED, find_shifted};
 use super::{Dismissals, EventTypeStats};
+use crate::findings::notices::notices_of;
 use crate::reports::results::RESULTS_LEN;
 use crate::reports::{ResultKind, events_by_seq};
 use crate::watch::cursor::{WatchBatch, Watcher, follow};
@@ -53,6 +54,9 @@ struct EventToCount {
     occurred_at: Option<i64>,
     /// Whether `reconcile` has filled it in.
     is_filled: bool,
+    scope: String,
+    /// Its id, if it was fetched.
+    fetched_id: Option<String>,
     status: Option<Status>,
     has_detail: bool,
     /// Whether the event is left out of the counts. An imported key or object never arrived as a webhook, and a notice is counted
@@ -207,19 +211,35 @@ async fn has_any_acted(conn: &mut Conn<'_>, stats: &mut EventTypeStats) -> Resul
 
 async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<EventToCount>> {
     const AFTER: &str = "select seq, source, event_type, received_at, occurred_at, processing_status, status_detail, \
-        case when origin = 'reconciled' then 1 else 0 end as is_filled, \
+        case when origin = 'reconciled' then 1 else 0 end as is_filled, scope, \
+        case when origin = 'api' and allowed_effects is null then event_id end as fetched_id, \
         case when length(payload_hash) > 0 and (allowed_effects is null or origin = 'reconciled') then 0 else 1 end as is_imported \
         from webhook_inbox where seq > ? order by seq limit ?";
-    conn.query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
-        Ok(from_row!(row => EventToCount {
-            seq, source, event_type, received_at, occurred_at, is_filled,
-            status: row.get("processing_status")?,
-            has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
-            is_imported,
-        }))
-    })
-    .await
-    .step(STEP)
+    let mut events = conn
+        .query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
+            Ok(from_row!(row => EventToCount {
+                seq, source, event_type, received_at, occurred_at, is_filled, scope, fetched_id,
+                status: row.get("processing_status")?,
+                has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
+                is_imported,
+            }))
+        })
+        .await
+        .step(STEP)?;
+
+    // A thin event was filled in if its notice was.
+    let mut keys = Vec::new();
+    let mut flags = Vec::new();
+    for event in &mut events {
+        if let Some(id) = &event.fetched_id {
+            keys.push([&*event.source, &event.scope, id]);
+            flags.push(&mut event.is_filled);
+        }
+    }
+    for (is_filled, notice) in flags.into_iter().zip(notices_of(conn, &keys).await?) {
+        *is_filled = notice.is_some_and(|notice| notice.is_filled);
+    }
+    Ok(events)
 }
 
 struct ReadStats {
@@ -262,8 +282,8 @@ impl Transaction for ReadStats {
 
 /// Returns the types of which a source has received a webhook, each with the time of the first, in milliseconds UTC.
 ///
-/// The counts outlive pruning. The time is 0 if an older release has counted the first one.
-pub async fn first_webhooks(store: &Store, source: &str) -> Result<BTreeMap<String, i64>> {
+/// The counts outlive pruning. There is no time if an older release has counted the first event, which may also have been filled in.
+pub async fn first_webhooks(store: &Store, source: &str) -> Result<BTreeMap<String, Option<i64>>> {
     let mut all_stats = AllEventTypeStats::read(store, Vec::new()).await?;
     let stats = all_stats.by_source.remove(source).unwrap_or_default();
     let arrived = stats
@@ -271,7 +291,7 @@ pub async fn first_webhooks(store: &Store, source: &str) -> Result<BTreeMap<Stri
         .into_iter()
         .filter(|(_, count)| count.has_webhook());
     Ok(arrived
-        .map(|(event_type, count)| (event_type, count.first_webhook_at.unwrap_or(0)))
+        .map(|(event_type, count)| (event_type, count.first_webhook_at))
         .collect())
 }
 

@@ -9,7 +9,6 @@ use sekali_model::facts::AllowedEffects;
 use sekali_model::headers;
 use sekali_model::order::Position;
 use sekali_model::reason::{Detail, Reason, Status};
-use sha2::{Digest as _, Sha256};
 
 use crate::admit::identify::{Arrival, EventBytes, Refusal, map_event};
 use crate::sources::mapping::{FieldReader, IdGenerator};
@@ -56,27 +55,26 @@ pub(in crate::admit::identify) fn map_event_or_notice(
 const FULL_EVENT: &str = "this is a full event, but with fetch = true the source runs only thin ones, since each change comes as both; \
     send only thin events to it. If no thin twin of this one has run, redrive it by its id";
 
-/// Turns a mapped event into a notice, with the id `(notice)<32 hex digits>`.
+/// Turns a mapped event into a notice.
 fn into_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent {
     let notice = Notice {
         event_id: event.event_id.clone(),
         ..notice
     };
 
-    let digest = match source.fetch() {
+    let event_id = match source.fetch() {
         // A bare notice only names an object, so two changes may have the same body. Each needs its own fetch, and gets a random id.
         // It may be unsigned, so anyone may have named the entity and the customer, and neither is stored.
         Some(FetchRules::Bare(_)) => {
             event.entity_id.clear();
             event.customer_id = None;
-            Sha256::digest(IdGenerator::mint())
+            Notice::stored_id(IdGenerator::mint())
         }
         // The provider's log has more fields of a thin event than its webhook has, so only its id shows that the two are the same.
-        Some(FetchRules::Thin(_)) => Sha256::digest(&event.event_id),
+        Some(FetchRules::Thin(_)) => Notice::stored_id(&event.event_id),
         // The id may be forged. A retry has the same content, and a forgery does not.
-        Some(FetchRules::Confirm(_)) | None => Sha256::digest(event.fingerprint.to_bytes()),
+        Some(FetchRules::Confirm(_)) | None => Notice::stored_id(event.fingerprint.to_bytes()),
     };
-    let event_id = format!("(notice){}", hex::encode(&digest[..16]));
 
     NewEvent {
         // Without a version and with a rank that no type has, the notice is never tied with an event.
