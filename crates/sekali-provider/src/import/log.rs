@@ -9,7 +9,7 @@ use sekali_db::error::Result;
 use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
-use sekali_model::text::counted;
+use sekali_model::text::{counted, shell_word, time};
 use sekali_status::findings::unhandled::{ReadUnhandled, UnhandledObject};
 use sekali_status::health::read_missing_events;
 use tokio::time::{Instant, sleep_until};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::lost::ObjectHistory;
 use super::run::Run;
 use super::{Difference, DifferenceKind, Progress};
-use crate::reconcile::{self, ListedObject};
+use crate::reconcile::{self, ListedObject, MissingEvent, Obstacle};
 
 /// An object's tenant and id.
 type ObjectKey = (String, String);
@@ -70,7 +70,13 @@ impl LogEvidence {
             // Example: the endpoint gets only `charge.succeeded`, and the charge's description has changed since. The log has the
             // `charge.updated`, which nothing takes, and no later event that something does.
             let since = ran_at.or(created_at);
-            covers(since) && listed.last_unused_at >= since && listed.last_used_at <= ran_at
+            let has_unused_event = listed.last_unused_at >= since;
+
+            // Example: the amount of an unpaid payment intent changes. Stripe has no event for that.
+            let has_changed_silently = listed.last_used_at.is_some() && !history.has_new_state();
+            covers(since)
+                && listed.last_used_at <= ran_at
+                && (has_unused_event || has_changed_silently)
         };
 
         let is_excused = self
@@ -139,6 +145,9 @@ impl Run<'_> {
                 *excused_at = event.listed_at.max(*excused_at);
             }
         }
+        evidence
+            .gaps
+            .extend(older_events(&self.source.id, &log.missing));
         evidence.gaps.extend(
             log.gap
                 .map(|gap| format!("older events in the log, because {gap}")),
@@ -234,4 +243,18 @@ impl Run<'_> {
         }
         Difference::new(DifferenceKind::Unhandled, kind, entity_id).because(problem)
     }
+}
+
+/// Describes the missing events that an import does not count, because something else may have applied them.
+fn older_events(source: &str, missing: &[MissingEvent]) -> Option<String> {
+    let older = missing
+        .iter()
+        .filter(|event| event.is_used && event.obstacle == Some(Obstacle::Older));
+    let since_ms = older.clone().map(|event| event.listed_at).min()?;
+    Some(format!(
+        "{} that an earlier handler may have applied; `sekali reconcile {} --since {}` lists them as older",
+        counted(older.count(), "event"),
+        shell_word(source),
+        time(since_ms)
+    ))
 }

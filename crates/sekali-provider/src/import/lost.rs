@@ -41,8 +41,12 @@ pub(super) struct StateHistory {
 impl ObjectHistory {
     /// Returns whether an event has shown it as it is now.
     pub(super) fn is_like_newest_event(&self) -> bool {
-        let has_new_state = self.states.iter().any(|state| state.is_unlike_newest_event);
-        !self.event_types.is_empty() && !has_new_state && self.changed_values.is_empty()
+        !self.event_types.is_empty() && !self.has_new_state() && self.changed_values.is_empty()
+    }
+
+    /// Returns whether it is in a state that its newest event lacks.
+    pub(super) fn has_new_state(&self) -> bool {
+        self.states.iter().any(|state| state.is_unlike_newest_event)
     }
 }
 

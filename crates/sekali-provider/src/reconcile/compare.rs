@@ -10,6 +10,7 @@ use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::millis;
 use sekali_model::text::counted;
 use sekali_status::findings::missing::MissingType;
+use sekali_status::findings::unhandled::{ReadSettledByHand, UnhandledObject};
 use sekali_status::outages::SettleCompared;
 use tokio::time::Instant;
 
@@ -49,6 +50,7 @@ pub(super) struct ReconcileRun<'r> {
     pub(super) safe_from_ms: Option<i64>,
     pub(super) evidence: AccountEvidence,
     pub(super) types: EndpointTypes,
+    pub(super) settled_by_hand: Vec<UnhandledObject>,
     pub(super) seen: HashMap<KeyInSource, FirstEntry>,
     /// The missing events that are not yet reported or filled.
     collected: Vec<ListedEvent>,
@@ -113,6 +115,12 @@ pub(super) async fn run(
         safe_from_ms: safe_from(reconciler, store, since, now_ms, leased.pruned_until).await?,
         evidence: AccountEvidence::read(reconciler, store, &(since..=until), now_ms).await?,
         types: EndpointTypes::read(reconciler, store, options).await?,
+        settled_by_hand: if_granted(
+            store
+                .read(ReadSettledByHand(reconciler.source.id.clone()))
+                .await,
+        )?
+        .unwrap_or_default(),
         seen: HashMap::new(),
         collected: Vec::new(),
         collected_bytes: 0,

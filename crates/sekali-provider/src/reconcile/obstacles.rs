@@ -6,6 +6,7 @@ use sekali_engine::sources::effect::Effect;
 use sekali_model::clock::millis;
 use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_model::headers;
+use sekali_status::findings::unhandled::UnhandledObject;
 use sekali_verify::api::LogKind;
 
 use super::compare::ReconcileRun;
@@ -127,9 +128,23 @@ impl ReconcileRun<'_> {
         self.safe_from_ms.is_none_or(|safe| first_ms < safe) && !self.includes(Obstacle::Older)
     }
 
+    /// Returns whether an operator has dismissed an event's loss, and has not asked for it since.
+    ///
+    /// Example: the key may not read the log, so the shop credits a lost payment by hand. Then it gets a better key.
+    fn is_settled_by_hand(&self, event: &ListedEvent) -> bool {
+        let has_lost_it = |object: &UnhandledObject| {
+            object.entity.entity_id == event.entity_id()
+                && object.entity.scope == event.keys[0].scope
+                && event
+                    .event_type()
+                    .is_some_and(|own| object.may_have_lost(own, event.at_ms))
+        };
+        !self.includes(Obstacle::Older) && self.settled_by_hand.iter().any(has_lost_it)
+    }
+
     /// Returns why a missing event must not be filled, if there is a reason that the operator has not overridden.
     pub(super) async fn obstacle(&self, event: &ListedEvent) -> Result<Option<Obstacle>> {
-        if self.is_too_old(self.first_entry(event)) {
+        if self.is_too_old(self.first_entry(event)) || self.is_settled_by_hand(event) {
             return Ok(Some(Obstacle::Older));
         }
 

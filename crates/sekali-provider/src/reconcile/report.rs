@@ -72,7 +72,7 @@ impl std::fmt::Display for Progress {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// It is older than the source's oldest stored event, so it may have been applied already.
+    /// It may have been applied already: it is from before the source's start, or an operator has dismissed its loss.
     Older,
     /// The provider removed a value that an effect reads from its payload.
     Redacted,

@@ -213,7 +213,7 @@ fn state(event: &MissingEvent) -> (&'static str, &'static str) {
         (None, None) => ("missing", "add --fill to store it"),
         (None, Some(Obstacle::Older)) => (
             "older",
-            "it was first sent before this source's start, or its key may be pruned, so it may have been applied already; if not, add --fill --include-older",
+            "it was first sent before this source's start, its key may be pruned, or you have dismissed its loss, so it may have been applied already; if not, add --fill --include-older",
         ),
         (None, Some(Obstacle::Redacted)) => (
             "redacted",

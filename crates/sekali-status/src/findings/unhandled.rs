@@ -17,6 +17,11 @@ use super::notices::notices_of;
 
 const STEP: &str = "look for events that were never handled";
 
+/// The values of the column `dismissed`. Older releases read only the first two.
+const OPEN: i64 = 0;
+const SETTLED_BY_HAND: i64 = 1;
+const EXPLAINED_BY_LOG: i64 = 2;
+
 /// An object whose events were lost.
 pub struct UnhandledObject {
     /// Its entity.
@@ -80,6 +85,12 @@ impl LostEvents {
 }
 
 impl UnhandledObject {
+    /// Returns whether an event of its entity, with a type and a time in milliseconds UTC, may be one of those that were lost.
+    pub fn may_have_lost(&self, event_type: &str, at_ms: i64) -> bool {
+        let mut types = self.lost.awaited.iter().flat_map(|lost| &lost.types);
+        at_ms <= self.found_at && types.any(|own| own == event_type)
+    }
+
     /// Returns whether all of its lost events are among the entity's events by now.
     fn is_settled_by(&self, events: &[SentEvent]) -> bool {
         let has_arrived = |event: &&SentEvent| {
@@ -227,7 +238,7 @@ impl Transaction for SaveUnhandled {
                 Ok((
                     lost,
                     row.get::<i64>("found_at")?,
-                    row.get::<bool>("dismissed")?,
+                    row.get::<i64>("dismissed")? != OPEN,
                 ))
             });
 
@@ -245,6 +256,11 @@ impl Transaction for SaveUnhandled {
                 }
             };
 
+            let state = if finding.is_explained {
+                EXPLAINED_BY_LOG
+            } else {
+                OPEN
+            };
             let awaited = finding.lost.to_column();
             let mut rows = ValueRows::with_capacity(8, 1);
             rows.push_both(
@@ -253,7 +269,7 @@ impl Transaction for SaveUnhandled {
                     finding.after_seq.into(),
                     Value::Text(&awaited),
                     found_at.into(),
-                    i64::from(finding.is_explained).into(),
+                    state.into(),
                 ],
             );
             conn.change(BulkWrite::insert(&SAVE, rows))
@@ -285,29 +301,48 @@ impl Transaction for ReadUnhandled {
     }
 }
 
+/// Reads the objects of a source that an operator has settled by hand.
+pub struct ReadSettledByHand(pub Arc<str>);
+
+impl Transaction for ReadSettledByHand {
+    type Output = Vec<UnhandledObject>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        read_objects(conn, &self.0, SETTLED_BY_HAND).await
+    }
+}
+
+async fn read_objects(
+    conn: &mut Conn<'_>,
+    source: &Arc<str>,
+    state: i64,
+) -> Result<Vec<UnhandledObject>> {
+    const OBJECTS: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled \
+        where source = ? and dismissed = ? order by scope, entity_type, entity_id";
+
+    conn.query(OBJECTS, &[Value::Text(source), state.into()], |row| {
+        let entity = from_row!(row => EntityKey {
+            source: source.clone(),
+            scope, entity_type, entity_id,
+        });
+        Ok(UnhandledObject {
+            entity,
+            after_seq: row.get("after_seq")?,
+            lost: LostEvents::parse(&row.get::<String>("awaited")?),
+            found_at: row.get("found_at")?,
+        })
+    })
+    .await
+    .step(STEP)
+}
+
 /// Lists a source's objects that are not dismissed, each with whether its events have arrived since.
 async fn not_dismissed(
     conn: &mut Conn<'_>,
     source: &Arc<str>,
 ) -> Result<Vec<(UnhandledObject, bool)>> {
-    const OPEN: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled \
-        where source = ? and dismissed = 0 order by scope, entity_type, entity_id";
-
-    let objects = conn
-        .query(OPEN, &[Value::Text(source)], |row| {
-            let entity = from_row!(row => EntityKey {
-                source: source.clone(),
-                scope, entity_type, entity_id,
-            });
-            Ok(UnhandledObject {
-                entity,
-                after_seq: row.get("after_seq")?,
-                lost: LostEvents::parse(&row.get::<String>("awaited")?),
-                found_at: row.get("found_at")?,
-            })
-        })
-        .await
-        .step(STEP)?;
+    let objects = read_objects(conn, source, OPEN).await?;
 
     let mut are_settled = Vec::new();
     for batch in objects.chunks(500) {
@@ -368,8 +403,7 @@ impl Transaction for DismissUnhandled {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         // The operator has not seen a finding that does not count yet.
-        const DISMISS: &str =
-            "update webhook_unhandled set dismissed = 1 where source = ? and found_at <= ?";
+        const DISMISS: &str = "update webhook_unhandled set dismissed = 1 where source = ? and dismissed = 0 and found_at <= ?";
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         conn.execute(DISMISS, &[Value::Text(&self.0), now_ms.into()])
             .await

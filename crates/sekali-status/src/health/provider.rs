@@ -185,7 +185,7 @@ impl ProviderFacts<'_> {
                 "`sekali reconcile {id} --since 30d` names the events if the provider's log still has them, and api.key may read it"
             )
         } else if source.built.as_ref()?.objects.own_events.is_some() {
-            "set reconcile.start to when Sekali took over, and import again; if it is set, have the provider send the webhook again".to_owned()
+            "have the provider send the webhooks again. If the source has no reconcile.start, set that to when Sekali took over, and import again".to_owned()
         } else {
             "have the provider send the webhooks again".to_owned()
         };

@@ -11,6 +11,7 @@ on_each_store! {
     a_missing_event_is_reported_and_never_run;
     a_type_that_has_never_arrived_needs_a_person;
     a_lost_thin_event_is_filled_in;
+    a_loss_that_was_settled_by_hand_is_not_filled_in;
     a_filled_thin_event_is_no_webhook_of_its_type;
     nor_is_a_filled_event_that_an_older_release_has_counted;
 }
@@ -324,4 +325,38 @@ fn a_later_thin_event_does_not_make_up_for_a_lost_one() {
     assert_has(&shop.status(), "payment_unhandled");
     shop.deliver(&late);
     assert!(!shop.status().contains("payment_unhandled"));
+}
+
+fn a_loss_that_was_settled_by_hand_is_not_filled_in(store: &TestStore) {
+    let shop = StripeShop::start(store, 0, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    shop.forbid("events");
+    shop.stripe.account().add_customer(1, now() - 90);
+    shop.stripe.change("invoice.paid", "in_1", &paid(60), 60);
+    shop.import("--yes", &["never handled"]);
+    shop.succeeds(&shop.remedy("sources dismiss"));
+
+    shop.stripe.intercept(|_| None);
+    assert_has(
+        &shop.succeeds("reconcile shop --fill"),
+        "you have dismissed its loss",
+    );
+    shop.import(
+        "",
+        &[
+            "not checked: 1 event that an earlier handler may have applied",
+            "no differences",
+        ],
+    );
+    assert_eq!(shop.count("webhook_inbox where origin = 'reconciled'"), 0);
+    shop.succeeds("reconcile shop --fill --include-older");
+    assert_eq!(shop.settled("select count(*) from ledger"), "1");
+}
+
+#[test]
+fn a_field_that_changes_without_any_event_is_no_loss() {
+    let store = TestStore::sqlite();
+    let shop = StripeShop::start(&store, 1, &[CUSTOMERS, LEDGER]);
+    shop.announce("customer.created", "cus_1", json!({}));
+    shop.change("cus_1", "name", "Other");
+    shop.import("--yes", &["1 written, 0 left"]);
 }
