@@ -181,11 +181,19 @@ fn play(story: Story, mut random: fastrand::Rng, is_thin: bool) {
                 "reconcile shop --fill --type {MOVED_LATER} --since {}",
                 moved_at.unwrap()
             ));
-        } else if command.starts_with("reconcile") || story == Story::OneTypeAtATime {
-            shop.prints(command);
+        } else if command.starts_with("reconcile") {
+            shop.succeeds(command);
         }
     }
-    assert_eq!(business.history.missing(&TYPES), [].into());
+    if story == Story::OneTypeAtATime {
+        shop.succeeds("sources dismiss shop type_not_received");
+    }
+    assert_eq!(
+        business.history.missing(&TYPES),
+        [].into(),
+        "{status}\n{}",
+        shop.prints("reconcile shop")
+    );
     shop.succeeds("import shop --yes");
     shop.succeeds("status");
 }
