@@ -21,6 +21,7 @@ use sekali_model::pattern::matches_pattern;
 use sekali_status::findings::missing::MissingEvents;
 use sekali_status::health::read_missing_events;
 use sekali_status::watch::event_types::first_webhooks;
+use sekali_verify::api::LogKind;
 
 use super::store::FindFirstOfType;
 use super::{Reconciler, RunOptions};
@@ -30,7 +31,7 @@ use crate::api::used_types::UsedTypes;
 pub(super) struct EndpointTypes {
     /// The patterns of `--type`, or else of `reconcile.types`.
     compared: Vec<String>,
-    /// The patterns of `reconcile.types`, without the default `*`, which says nothing about the endpoint.
+    /// The patterns of `reconcile.types`. The default `*` is left out if another endpoint may have a share.
     named: Vec<String>,
     /// The time of each type's first webhook, in milliseconds UTC. It is `None` until [`Self::look_up`] if an older release counted it.
     first_webhooks: BTreeMap<String, Option<i64>>,
@@ -54,7 +55,11 @@ impl EndpointTypes {
             source.mapping.rules.with_actions(&options.types)
         };
         let mut named = settings.types.clone();
-        named.retain(|pattern| pattern != "*" && pattern != "*.*");
+        // A log of deliveries has only this endpoint's. And a source that only stores its events can apply none twice.
+        let runs_something = !source.effects.is_empty() || source.forward().is_some();
+        if reconciler.api.log.kind == LogKind::Events && runs_something {
+            named.retain(|pattern| pattern != "*" && pattern != "*.*");
+        }
 
         Ok(Self {
             compared,

@@ -16,6 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 const SENDERS: usize = 8;
 const SETTINGS: &str = "
 reconcile.overlap = '1h'
+reconcile.types = ['customer.*']
 
 [[source.effect]]
 kind = 'sql'

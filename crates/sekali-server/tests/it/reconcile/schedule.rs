@@ -43,9 +43,7 @@ fn the_command_and_the_schedule_fill(store: &TestStore) {
 fn without_fill_a_missing_event_is_reported_until_it_arrives() {
     let (api, server) = serve(
         &STRIPE,
-        &format!(
-            "reconcile.every = '1s'\nreconcile.fill = false\nreconcile.types = ['customer.*']\n{ALERTS}{ADMIN}"
-        ),
+        &format!("reconcile.every = '1s'\nreconcile.fill = false\n{ALERTS}{ADMIN}"),
     );
     let within_the_margin = STRIPE.event(2, now_ms());
     api.account().record(within_the_margin);
@@ -140,4 +138,16 @@ fn a_reconcile_of_their_time_settles_lost_deliveries() {
     );
     server.start.succeeds(&advice);
     assert_has(&server.start.succeeds(&["status"]), "All is well");
+}
+
+#[test]
+fn a_log_of_deliveries_needs_no_first_webhook() {
+    let (api, server) = serve(
+        &GITHUB,
+        &format!("{EVERY_SECOND}reconcile.resend = false\n{RECORD}"),
+    );
+    api.lose(1);
+    eventually("it is filled in", || {
+        server.count("select count(*) from webhook_inbox", &[]) == 1
+    });
 }
