@@ -86,6 +86,14 @@ pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in:\n{text}");
 }
 
+/// Returns what `status` has printed, without the lines that say whether lost events are checked.
+pub(crate) fn without_coverage(status: &str) -> String {
+    let lines = status.split_inclusive('\n');
+    lines
+        .filter(|line| !line.starts_with("lost events of source "))
+        .collect()
+}
+
 /// Checks that a server still accepts events.
 pub(crate) fn assert_lives(server: &Server, id: &str) {
     let reply = hook(id, order(id, 1, "paid")).send(server);

@@ -240,7 +240,7 @@ fn the_status_names_the_problems() {
     let token = console.token("eve", "viewer");
     assert_eq!(
         get(&console, &token, "/status"),
-        json!({ "ok": true, "problems": [], "notes": [] })
+        json!({ "ok": true, "problems": [], "notes": [], "coverage": [] })
     );
     some_events(&console.server);
     let status = get(&console, &token, "/status");

@@ -8,7 +8,9 @@ use super::{Console, form_key};
 use crate::handlers::model::{Model, Route};
 use crate::handlers::operations::{SOURCE, event};
 use crate::handlers::post;
-use crate::support::{Server, TestStore, assert_has, eventually, now, on_each_store};
+use crate::support::{
+    Server, TestStore, assert_has, eventually, now, on_each_store, without_coverage,
+};
 
 const STRIPE: &str = r#"
 [[source]]
@@ -57,7 +59,7 @@ fn send(store: &TestStore, server: &Server, event_type: &str, numbers: Range<u32
 }
 
 pub(super) fn status(server: &Server) -> String {
-    String::from_utf8(server.run(&["status"]).stdout).unwrap()
+    without_coverage(&String::from_utf8(server.run(&["status"]).stdout).unwrap())
 }
 
 /// Returns each type with its count and its results.
@@ -277,7 +279,7 @@ fn events_that_no_handler_takes_are_shown_and_dismissed_in_the_console() {
     assert_eq!(reply.header("location"), Some("/sources#source-shop"));
     assert_eq!(
         verdict(),
-        json!({ "ok": true, "problems": [], "notes": [] })
+        json!({ "ok": true, "problems": [], "notes": [], "coverage": [] })
     );
     assert_has(
         &console.page("/audit", &cookie).text(),

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::support::{
     Connection, ORDERS_SECRET, Server, Start, assert_has, eventually, hook, order, within,
+    without_coverage,
 };
 
 /// Problems are reported within 30 s. A busy machine gets more.
@@ -72,7 +73,10 @@ impl Watched {
         eventually("events arrive", || {
             watched.load.shared.acknowledged.load(Ordering::SeqCst) > 3
         });
-        assert_eq!(watched.server.start.succeeds(&["status"]), "All is well\n");
+        assert_eq!(
+            without_coverage(&watched.server.start.succeeds(&["status"])),
+            "All is well\n"
+        );
         watched
     }
 
