@@ -16,6 +16,8 @@ on_each_store! {
     nor_is_a_filled_event_that_an_older_release_has_counted;
 }
 
+/// The age of an event that no run can list if it has already begun.
+const NEXT_SECOND: i64 = -1;
 const EVERY_SECOND: &str = "reconcile.every = '1s'\nreconcile.margin = '0s'\n";
 
 fn a_missing_event_is_reported_and_never_run(store: &TestStore) {
@@ -57,17 +59,18 @@ fn a_type_that_has_never_arrived_needs_a_person(store: &TestStore) {
 
     shop.announce("customer.updated", "cus_1", json!({}));
     let [updated, old_payment, first_void, _unused] = [
-        lose("customer.updated", "cus_2", 50),
+        lose("customer.updated", "cus_2", NEXT_SECOND),
         lose("invoice.paid", "in_1", 50),
         lose("invoice.voided", "in_2", 50),
         lose("invoice.sent", "in_2", 50),
     ];
     shop.wait_for_status("is missing 2 events of a type that it handles");
-    assert!(has_run(&updated) && !has_run(&old_payment) && !has_run(&first_void));
+    eventually("the known type is filled in", || has_run(&updated));
+    assert!(!has_run(&old_payment) && !has_run(&first_void));
 
     // The type's first webhook does not make the old endpoint's payment this source's job.
     shop.deliver(&shop.stripe.change("invoice.paid", "in_3", &json!({}), 40));
-    let new_payment = lose("invoice.paid", "in_4", 30);
+    let new_payment = lose("invoice.paid", "in_4", NEXT_SECOND);
     eventually("it is filled in", || has_run(&new_payment));
     shop.succeeds(&shop.remedy("reconcile shop --fill --type invoice.voided"));
     assert!(has_run(&first_void) && !has_run(&old_payment));
@@ -264,7 +267,8 @@ fn a_first_webhook_that_is_a_retry_does_not_clear_what_the_old_endpoint_has_paid
         .map(|(id, age)| shop.stripe.change("invoice.paid", id, &paid(age), age));
     shop.wait_for_status("is missing 2 events of a type");
     shop.deliver(&retry);
-    shop.stripe.change("invoice.paid", "in_3", &paid(0), 0);
+    shop.stripe
+        .change("invoice.paid", "in_3", &paid(0), NEXT_SECOND);
     eventually("the later loss is filled in", || shop.count("ledger") >= 2);
     assert_has(&shop.status(), "is missing 1 event of a type");
     assert_eq!(shop.count("ledger"), 2);
@@ -285,7 +289,8 @@ fn a_filled_thin_event_is_no_webhook_of_its_type(store: &TestStore) {
     shop.succeeds(&shop.remedy("reconcile"));
     store.wait_applied();
 
-    shop.stripe.change("invoice.paid", "in_2", &paid(0), -1);
+    shop.stripe
+        .change("invoice.paid", "in_2", &paid(0), NEXT_SECOND);
     shop.wait_for_status("--type invoice.paid");
     assert_eq!(shop.count("ledger"), 1);
 }
@@ -296,7 +301,8 @@ fn nor_is_a_filled_event_that_an_older_release_has_counted(store: &TestStore) {
     store.run(&format!(
         "insert into webhook_fields (source, event_type, states, vanished, account) values ('shop', '', '{{}}', 0, '{counts}')"
     ));
-    shop.stripe.change("invoice.paid", "in_1", &paid(0), -1);
+    shop.stripe
+        .change("invoice.paid", "in_1", &paid(0), NEXT_SECOND);
     shop.wait_for_status("--type invoice.paid");
     assert_eq!(shop.count("ledger"), 0);
 }
@@ -321,7 +327,7 @@ fn a_later_thin_event_does_not_make_up_for_a_lost_one() {
 
     let late = refund(100, 60);
     shop.import("", &["ch_1: changed, never handled"]);
-    shop.deliver(&refund(200, -1));
+    shop.deliver(&refund(200, NEXT_SECOND));
     assert_has(&shop.status(), "payment_unhandled");
     shop.deliver(&late);
     assert!(!shop.status().contains("payment_unhandled"));

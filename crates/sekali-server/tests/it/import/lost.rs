@@ -192,7 +192,7 @@ fn a_webhook_on_its_way_is_not_lost() {
     let shop = start(&store, 0, &[START, INVOICES, LEDGER, ONLY_PAID]);
     shop.stripe.account().add_customer(1, now() - 90);
     let event = shop.stripe.change("invoice.paid", "in_1", &paid(0), 0);
-    shop.edit_config("lag = '0s'", "lag = '5s'");
+    shop.edit_config("lag = '0s'", "lag = '10s'");
 
     std::thread::scope(|scope| {
         let start = &shop.server.start;
