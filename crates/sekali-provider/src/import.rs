@@ -230,15 +230,7 @@ impl Importer {
                 .write(SaveFindings(lease.source.clone(), report.findings(job)))
                 .await?;
         }
-        store
-            .write(FinishRun {
-                lease,
-                checked_until: None,
-                sooner_by: Duration::ZERO,
-                problem: None,
-                checkpoint: turn.rest,
-            })
-            .await?;
+        store.write(FinishRun::manual(lease, turn.rest)).await?;
         result
     }
 

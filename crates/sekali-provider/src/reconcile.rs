@@ -120,13 +120,7 @@ impl Reconciler {
             .await;
 
         store
-            .write(FinishRun {
-                lease,
-                checked_until: None,
-                sooner_by: Duration::ZERO,
-                problem: None,
-                checkpoint: encode_checkpoint(&result),
-            })
+            .write(FinishRun::manual(lease, encode_checkpoint(&result)))
             .await?;
         result.map(|(report, _)| report)
     }
@@ -160,13 +154,7 @@ impl Reconciler {
         let result = lease.during(store, run).await;
 
         store
-            .write(FinishRun {
-                lease,
-                checked_until: None,
-                sooner_by: Duration::ZERO,
-                problem: None,
-                checkpoint: leased.manual_checkpoint,
-            })
+            .write(FinishRun::manual(lease, leased.manual_checkpoint))
             .await?;
         result.map(|(report, _)| report)
     }

@@ -103,6 +103,7 @@ impl Init {
     pub async fn run(mut self) -> anyhow::Result<u8> {
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
         let preset = self.preset.as_deref().and_then(Preset::find);
+
         ensure!(
             self.environment.is_none()
                 || preset.is_none_or(|preset| environment::mark(preset).is_some()),
@@ -112,6 +113,7 @@ impl Init {
             .as_deref()
             .map(api::check_reference)
             .transpose()?;
+
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         self.may_ask = is_interactive && path.as_os_str() != "-" && (self.add || !path.exists());
         if self.add {
@@ -119,6 +121,7 @@ impl Init {
                 .await
                 .map(|()| sekali_terminal::exit_code::DONE);
         }
+
         let is_bare = self.is_bare();
         if is_bare && path.exists() && (self.docker || self.systemd) {
             return self.deploy(&path);
@@ -126,6 +129,7 @@ impl Init {
         if self.may_ask {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
+
         // Named after the config file, because other config files in the folder have their own tables.
         let schema = if path.as_os_str() == "-" {
             Path::new(DEFAULT_FILE).with_extension("sql")
@@ -141,11 +145,13 @@ impl Init {
             )
             .await?
         };
+
         if self.docker {
             generated.config = deploy::in_container(&generated.config);
             generated.summary += &deploy::loopback_warning(&generated.config);
             generated.next_steps += deploy::STEPS;
         }
+
         if path.as_os_str() == "-" {
             output::lines(generated.config.trim_end());
             if !generated.summary.is_empty() {
@@ -159,6 +165,7 @@ impl Init {
             }
             return Ok(sekali_terminal::exit_code::DONE);
         }
+
         let setup = schema.file_name().filter(|_| generated.schema.is_some());
         let mut files = vec![(path.clone(), generated.config)];
         files.extend(self.deployment(&path, setup.map(Path::new))?);
@@ -167,6 +174,7 @@ impl Init {
         if let Some(project) = &generated.project {
             generated.summary += &project.write(&path);
         }
+
         let test = match &generated.plan {
             Some(plan) => trial::next_step(&self, &path, plan).await,
             None => None,

@@ -274,6 +274,19 @@ pub(crate) struct FinishRun {
     pub(crate) checkpoint: Option<String>,
 }
 
+impl FinishRun {
+    /// Ends a run that leaves the schedule as it is.
+    pub(crate) fn manual(lease: RunLease, checkpoint: Option<String>) -> Self {
+        Self {
+            lease,
+            checked_until: None,
+            sooner_by: Duration::ZERO,
+            problem: None,
+            checkpoint,
+        }
+    }
+}
+
 impl Transaction for FinishRun {
     type Output = ();
     const STEP: &'static str = STEP;

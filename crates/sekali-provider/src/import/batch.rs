@@ -101,6 +101,7 @@ impl Run<'_> {
                     .map(|(read, ordinal)| (planner.plan(&read, ordinal), read)),
             )
         };
+
         let mut objects = Vec::new();
         for (planned, read) in tokio::task::spawn_blocking(plan_all)
             .await
@@ -124,10 +125,12 @@ impl Run<'_> {
                 }
             }
         }
+
         let Some(first) = objects.first() else {
             return Ok(objects);
         };
         self.check_mode(&first.event)?;
+
         let deliveries = objects
             .iter()
             .map(|object| delivery(self.source, object.event.clone(), self.store))
@@ -170,6 +173,7 @@ impl Run<'_> {
             .store
             .read(CompareRows(self.planner.sources.clone(), candidates))
             .await?;
+
         let is_file = self.reader.is_none();
         let shared = rows
             .iter()
@@ -188,6 +192,7 @@ impl Run<'_> {
                 .concat(),
             );
         }
+
         let mut events = Vec::new();
         let mut writes = Vec::new();
         let mut deleted_customers = HashMap::new();
@@ -208,12 +213,14 @@ impl Run<'_> {
                 pass: &pass,
             };
             let mut narrowed = narrower.narrow(&rows);
+
             object.is_put_aside = object.is_put_aside || self.put_aside(object, &narrowed);
             if object.is_put_aside {
                 continue;
             } else if narrowed.is_blocked {
                 object.stop();
             }
+
             object.found.append(&mut narrowed.others);
             if self.options.write && !narrowed.changes.is_empty() {
                 events.push(NewEvent {
@@ -225,6 +232,7 @@ impl Run<'_> {
                 object.add(narrowed.changes);
             }
         }
+
         self.marks.extend(claims.new);
         for ((object, changes), unprocessed) in writes.into_iter().zip(self.apply(events).await?) {
             self.settle(object, changes, unprocessed);

@@ -71,10 +71,12 @@ impl Run<'_> {
             &options.handler_types,
         )
         .map_err(refusal)?;
+
         // Milliseconds as nanoseconds are on the first day of 1970, and still put a later file after an earlier one.
         let at = file
             .as_of_ms
             .map_or(self.turn.now_ms, |at| at.saturating_mul(1_000_000));
+
         // An object without its tenant would be another entity, which neither events nor erasures know.
         if self.tenants.is_empty() {
             self.tenants = self.store.read(ListTenants(self.source.id.clone())).await?;
@@ -85,6 +87,7 @@ impl Run<'_> {
             String::new()
         };
         self.needs_tenant = self.tenants.len() > 1 && !self.tenants.contains(&tenant);
+
         let mut seen = Vec::new();
         let mut page: Vec<FetchedObject> = Vec::new();
         let mut waiting = VecDeque::new();
@@ -101,6 +104,7 @@ impl Run<'_> {
                 seen.push(kind.clone());
                 self.writers = Writers::new(self.source, &seen);
             }
+
             let id = ResponseItem(&json)
                 .find(&format!("/{}", kind.object.id_member()))
                 .map_or(place, ResponseItem::text);
@@ -117,6 +121,7 @@ impl Run<'_> {
                 at_ns: at,
             });
         }
+
         self.take(page).await?;
         self.state.round = Round::Postponed;
         let postponed = std::mem::take(&mut self.postponed_lines);

@@ -48,17 +48,20 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
          [store]\nurl = {}\ncompression = \"zstd\"\n",
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );
+
     let (preset, sample) = init.payload()?;
     let finder = Finder {
         init,
         preset,
         sample: sample.as_ref(),
     };
+
     let mut database = Config::default();
     database.store.url.clone_from(&init.store);
     // `init` only reads. `serve` reports unsafe durability settings later.
     database.store.allow_unsafe_durability = true;
     config += &super::store_schema::line(&database).await;
+
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => return Ok(GeneratedConfig::template(&config)),
         (None, None, Some(_)) => None,
@@ -76,6 +79,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
             quoted(setup)
         );
     }
+
     let id = init.source_id();
     let secret = secret_name(id);
     config += &preset.map_or_else(
@@ -86,6 +90,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
         config += &sample.map(&plan.object);
     }
+
     config += &match (init.app, &plan) {
         (Some(framework), _) => framework.destination(init.docker),
         (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
@@ -96,6 +101,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
         (None, None) => String::new(),
     };
+
     if let Some(reference) = &init.api_key {
         let unfinished = plan
             .as_ref()
@@ -103,6 +109,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         let tables = api::tables(preset, reference, unfinished)?;
         config = edit::add_effects(&config, 0, true, &tables).context(edit::UNUSUAL)?;
     }
+
     let target = Target::New {
         in_container: init.docker,
     };
@@ -111,6 +118,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         .map(|framework| Project::new(framework, init.preset.as_deref(), id, target))
         .transpose()?;
     let app_steps = project.as_ref().map(Project::steps);
+
     Ok(GeneratedConfig {
         config,
         summary: summary

@@ -114,6 +114,7 @@ impl InitPlan {
                 .filter_map(|effect| effect.table())
                 .any(|table| is_same_table(table, name))
         };
+
         let matcher = Matcher {
             catalogue,
             database: &config.database()?,
@@ -127,6 +128,7 @@ impl InitPlan {
             object: &self.object.clone(),
             table,
         };
+
         // Of the objects that go by this name, take the one that has most of the table's columns.
         let fit = |object: &Object| {
             Matcher { object, ..matcher }
@@ -139,6 +141,7 @@ impl InitPlan {
             .unwrap_or(0);
         self.object = others.remove(best);
         self.rivals = describe_rivals(&others);
+
         let matcher = Matcher {
             object: &self.object,
             ..matcher
@@ -169,6 +172,7 @@ impl InitPlan {
                 .collect();
             self.map = Some(map);
         }
+
         let mut unwritten: Vec<String> = self
             .columns()
             .filter_map(|mapped| Some(mapped.lookup.as_ref()?.table.clone()))

@@ -196,6 +196,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
             .iter()
             .map(|(why, count)| format!("skipped {count} of {why}")),
     );
+
     for (what, names) in [
         (
             "left out, since no imported object runs them",
@@ -213,6 +214,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
             ));
         }
     }
+
     notes.extend(report.missing_advice.iter().cloned());
     if report.was_continued {
         notes.push(format!(
@@ -220,6 +222,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
             time(report.began_at / 1000 * 1000)
         ));
     }
+
     let objects = report
         .objects
         .iter()
@@ -233,6 +236,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
         report.source,
         Vec::from_iter(objects.chain(requests)).join(", ")
     ));
+
     if args.handlers {
         let state = if args.yes {
             "queued for"

@@ -272,6 +272,7 @@ async fn find_parents(
                 .any(|column| column.name == name && column.is_nullable),
         )
     };
+
     for slot in &mut *group {
         let unresolved = effect
             .names()
@@ -281,6 +282,7 @@ async fn find_parents(
             .dangling
             .extend(unresolved.map(|(name, _)| dangling(name)));
     }
+
     for foreign in &table.foreign_keys {
         let mut needed = Vec::new();
         for (index, slot) in group.iter().enumerate() {
@@ -299,6 +301,7 @@ async fn find_parents(
         if needed.is_empty() || !is_written(source, &foreign.parent) {
             continue;
         }
+
         let columns = foreign
             .columns
             .iter()
