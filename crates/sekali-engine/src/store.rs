@@ -95,7 +95,8 @@ pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptSta
 pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};
 pub use readiness::{Grants, PendingSources, Ping, ReadGrants};
 pub use redrive::{
-    FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt, read_state,
+    ChooseReplayed, FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt,
+    read_state,
 };
 pub use rejected::KeepRejected;
 pub use replays::{ChangeReplay, ListReplays, ReplayRow};

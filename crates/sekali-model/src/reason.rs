@@ -269,6 +269,9 @@ codes! {
         NoState = "no_state", "The event does not match its effect: it lacks the state of its payment.";
         NoTime = "no_time", "The event does not match its effect: it has no time for a column that needs one.";
         UnknownForm = "unknown_form", "The event does not match any effect: it has no type, or has it in an unusual place.";
+        LiveIgnored = "live_ignored", "The event is live, and ran nothing because its source was set to test.";
+        EarlierStateMissing = "earlier_state_missing", "A transition was ignored, because the event for an earlier state did not come in time.";
+        ClosedByOther = "closed_by_other", "A transition was ignored, because its row is in a state that no event gave it.";
     }
 }
 

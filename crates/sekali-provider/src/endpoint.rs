@@ -14,6 +14,7 @@ use sekali_model::error::chain;
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
+use sekali_status::health::set_to_test;
 use sekali_verify::Environment;
 use serde_json::value::RawValue;
 
@@ -239,12 +240,17 @@ impl EndpointCheck {
             } else {
                 Environment::Test
             };
-            if let Some(wanted) = received.environment_unlike(mode) {
-                causes.push(format!(
+            let Some(wanted) = received.environment_unlike(mode) else {
+                continue;
+            };
+            causes.push(if received.ignores_live_events {
+                set_to_test(&self.source.id)
+            } else {
+                format!(
                     "the endpoint is in {mode} mode, but this source has {wanted} events; \
                      use a {wanted} key, and add the endpoint in that mode"
-                ));
-            }
+                )
+            });
         }
 
         let versions = values(&self.described.api_version);

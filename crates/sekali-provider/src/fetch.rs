@@ -22,6 +22,7 @@ use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Notice, Source, Sources};
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::reason::Outcome;
+use sekali_verify::Environment;
 use tokio::time::{Instant, timeout};
 
 use crate::api::ProviderApi;
@@ -158,9 +159,11 @@ impl ObjectFetch<'_> {
             source.only_environment().zip(source.environment_of(event))
             && only != environment
         {
-            return Ok(Some(FetchResult::Done(
-                source.explain_exclusion(environment),
-            )));
+            let why = source.explain_exclusion(environment);
+            return Ok(Some(match environment {
+                Environment::Live => FetchResult::LiveIgnored(why),
+                _ => FetchResult::Ignored(why),
+            }));
         }
         let is_stored = notice.is_stored(source, &event.scope);
         match fetch {
@@ -279,5 +282,5 @@ fn admitted(types: &[String]) -> FetchResult {
 }
 
 fn erased() -> FetchResult {
-    FetchResult::Done("its object belongs to something that was erased".to_owned())
+    FetchResult::Ignored("its object belongs to something that was erased".to_owned())
 }

@@ -38,6 +38,7 @@ mod receiver;
 mod rules;
 mod single_events;
 mod sources;
+mod undone;
 
 pub use cause::FailureCause;
 pub use facts::HealthFacts;
@@ -47,6 +48,7 @@ pub use order::{LostOrder, WatchedOrder};
 use problem::DetectedProblem;
 pub use problem::{HealthProblem, Verdict};
 pub use rules::unreachable_since;
+pub use undone::set_to_test;
 
 /// The id of the built-in source whose events are alerts.
 pub const ALERTS: &str = "sekali";

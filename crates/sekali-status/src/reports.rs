@@ -52,6 +52,6 @@ pub use replay_preview::ReplayPreview;
 pub use results::{EventResult, ResultKind};
 pub use row_order::row_order_warnings;
 
-pub use environments::recent_environments;
 pub(crate) use environments::{AllExcluded, FindAllExcluded};
+pub use environments::{GetsLiveEvents, recent_environments};
 pub(crate) use history::CountRepeats;

@@ -23,6 +23,10 @@ static SAVE: Update = Update::new(
     &[Kind::Int, Kind::Key],
 );
 
+/// How the `error_message` of an event with [`Detail::LiveIgnored`] begins. Old nodes and roles with old grants store only this, so
+/// it must not change.
+pub const LIVE_IGNORED_MESSAGE: &str = "a live event runs nothing";
+
 /// Returns whether the database role may write details. The grants of 0.1.2 lack that privilege.
 pub(super) async fn is_granted(conn: &mut Conn<'_>) -> Result<bool> {
     for column in ["status_detail", "status_detail_at"] {
@@ -52,6 +56,14 @@ pub(super) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)])
         .map(drop)
 }
 
+/// The columns of `webhook_inbox` that [`of_event`] reads.
+#[macro_export]
+macro_rules! detail_columns {
+    () => {
+        "processing_status, status_reason, processed_at, next_attempt_at, status_detail, status_detail_at, error_message"
+    };
+}
+
 /// Reads the detail of a row of `webhook_inbox`, unless it explains an earlier state.
 pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
     let state_at_ms: Option<i64> = match (row.get("processing_status")?, row.get("status_reason")?)
@@ -61,12 +73,24 @@ pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
             let stored = detail_of_state(row, row.get("next_attempt_at")?)?;
             return Ok(stored.or(Some(Detail::WaitingForTable)));
         }
+        // Operators must learn of these two even if no detail was stored.
+        (Some(Status::IgnoredTransition), Some(Reason::TransitionTimedOut)) => {
+            return Ok(Some(Detail::EarlierStateMissing));
+        }
+        (Some(Status::IgnoredUnmatched), _) if says_live_ignored(row)? => {
+            return Ok(Some(Detail::LiveIgnored));
+        }
         // A discarded or erased event keeps the time of its previous state, so an outdated detail would still match.
         (Some(Status::Discarded | Status::Erased) | None, _) => return Ok(None),
         (Some(status), _) if status.is_pending() => row.get("next_attempt_at")?,
         (Some(_), _) => row.get("processed_at")?,
     };
     detail_of_state(row, state_at_ms)
+}
+
+fn says_live_ignored(row: &NamedRow<'_>) -> Result<bool, DbError> {
+    let message: Option<String> = row.get("error_message")?;
+    Ok(message.is_some_and(|message| message.starts_with(LIVE_IGNORED_MESSAGE)))
 }
 
 /// Returns the stored detail if it was written for the state with this time.

@@ -4,10 +4,13 @@ use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::{Detail, Reason, Status};
 
 use super::attempts::{Attempt, insert_attempts};
+use super::details;
 use super::markers::IS_OVERTAKEN;
+use super::scan::EventFilter;
+use crate::detail_columns;
 
 /// Retries events now: dead letters, events that wait for a retry, and events that an application refused.
 #[derive(Clone, Debug)]
@@ -214,6 +217,75 @@ impl Transaction for WithoutOvertaken {
         let overtaken: Vec<i64> = conn.query_column(&sql, &values).await.step(Self::STEP)?;
         seqs.retain(|seq| !overtaken.contains(seq));
         Ok(seqs)
+    }
+}
+
+/// Chooses the events that a replay applies again, among those that match its filter.
+///
+/// | the replay                                | chooses                                                     |
+/// | ----------------------------------------- | ----------------------------------------------------------- |
+/// | is forced                                 | all                                                         |
+/// | asks for the status `ignored_unmatched`   | the live events that were ignored by a source set to `test` |
+/// | is any other                              | all that are not overtaken, of which only failed ones run   |
+///
+/// Example: a source has no effects for a week, while an old handler still credits the payments. Then it gets its effects, and by
+/// mistake `environment = "test"`. The events of both times are `ignored_unmatched`, but only the later ones are unpaid.
+#[derive(Clone, Debug)]
+pub struct ChooseReplayed {
+    seqs: Vec<i64>,
+    force: bool,
+    is_for_ignored: bool,
+}
+
+impl ChooseReplayed {
+    /// Creates the query for some of the events that match a replay's filter.
+    pub fn new(seqs: &[i64], filter: &EventFilter, force: bool) -> Self {
+        Self {
+            seqs: seqs.to_vec(),
+            force,
+            is_for_ignored: filter.status == Some(Status::IgnoredUnmatched),
+        }
+    }
+}
+
+static DETAILS: Select = Select::new(
+    detail_columns!(),
+    "webhook_inbox",
+    "seq = {0}",
+    &[Kind::Int],
+);
+
+impl Transaction for ChooseReplayed {
+    /// The redrive of the chosen events, without a note.
+    type Output = Redrive;
+    const STEP: &'static str = "choose the events to replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Redrive> {
+        let mut seqs = self.seqs.clone();
+        let redrive = |seqs, force| Redrive {
+            seqs,
+            force,
+            note: None,
+        };
+        if self.force || seqs.is_empty() {
+            return Ok(redrive(seqs, self.force));
+        }
+        if !self.is_for_ignored {
+            return Ok(redrive(WithoutOvertaken(seqs).run(conn).await?, false));
+        }
+
+        let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
+        let found = conn.select_all(&DETAILS, &rows, |index, row| {
+            Ok((self.seqs[index], details::of_event(row)?))
+        });
+        seqs.clear();
+        for (seq, detail) in found.await.step(Self::STEP)? {
+            if detail == Some(Detail::LiveIgnored) {
+                seqs.push(seq);
+            }
+        }
+        seqs.sort_unstable();
+        Ok(redrive(seqs, true))
     }
 }
 

@@ -11,6 +11,7 @@ use sekali_engine::sources::objects::ObjectDescription;
 use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_engine::store::{ReadPast, erased_at};
 use sekali_model::event::{ClaimedEvent, Delivery};
+use sekali_status::reports::GetsLiveEvents;
 use sekali_verify::Environment;
 
 use super::item::ResponseItem;
@@ -22,6 +23,8 @@ pub(crate) struct SourceSample {
     pub(crate) events: Vec<ClaimedEvent>,
     environments: BTreeSet<Environment>,
     pub(crate) api_version: Option<String>,
+    /// Whether the source gets live events although it is set to `test`. A live key is then right, and the setting is wrong.
+    pub(crate) ignores_live_events: bool,
 }
 
 impl SourceSample {
@@ -67,6 +70,7 @@ impl Transaction for ReadReceived {
         let only = source.only_environment();
         let mut received = SourceSample {
             environments: only.into_iter().collect(),
+            ignores_live_events: GetsLiveEvents(source.clone()).run(conn).await?,
             ..SourceSample::default()
         };
         for past in (ReadPast { seqs }).run(conn).await?.0 {

@@ -73,7 +73,7 @@ impl ObjectFetch<'_> {
         }
 
         if self.source.effects_for(&notice.event_type).next().is_none() {
-            return Ok(Some(FetchResult::Done(format!(
+            return Ok(Some(FetchResult::Ignored(format!(
                 "no effect matches {}, so nothing was fetched",
                 notice.event_type
             ))));
@@ -104,7 +104,7 @@ impl ObjectFetch<'_> {
                 return Ok(outcomes);
             }
             ObjectAnswer::Unknown if self.is_deleted(first).await? => {
-                FetchResult::Done("its object has been deleted since".to_owned())
+                FetchResult::Ignored("its object has been deleted since".to_owned())
             }
             ObjectAnswer::Unknown => FetchResult::Unconfirmed(
                 "the API does not know its object; api.key may be of another mode or account"

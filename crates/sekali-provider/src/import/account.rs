@@ -7,6 +7,7 @@ use sekali_db::error::Result;
 use sekali_engine::sources::objects::FetchRules;
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::pattern::matches_pattern;
+use sekali_status::health::set_to_test;
 
 use super::kinds::{self, IdColumn};
 use super::run::{Run, refusal};
@@ -30,6 +31,9 @@ impl Run<'_> {
             && let Some(wanted) = self.received.environment_unlike(own)
         {
             let id = &self.source.id;
+            if self.received.ignores_live_events {
+                return Err(refusal(set_to_test(id)));
+            }
             return Err(refusal(format!(
                 "the objects are of the {own} mode, but source {id} has {wanted} events; use a key of the {wanted} mode, or set environment"
             )));

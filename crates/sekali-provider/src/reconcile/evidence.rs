@@ -10,7 +10,8 @@ use sekali_engine::sources::source::{NOTICE_TYPE, Notice};
 use sekali_engine::store::{EventFilter, ReadPast};
 use sekali_model::facts::EventOrigin;
 use sekali_model::text::counted;
-use sekali_status::reports::{EventRow, ListEvents};
+use sekali_status::health::set_to_test;
+use sekali_status::reports::{EventRow, GetsLiveEvents, ListEvents};
 use sekali_verify::Environment;
 use sekali_verify::api::LogKind;
 
@@ -36,6 +37,8 @@ pub(super) struct AccountEvidence {
     /// How many events of the sample were received in the window, and so must be in the log.
     awaited: usize,
     environments: BTreeSet<Environment>,
+    /// Whether the source gets live events although it is set to `test`.
+    ignores_live_events: bool,
     /// The API versions of received events.
     pub(super) versions: BTreeSet<String>,
     /// The tenants of received events.
@@ -81,6 +84,7 @@ impl AccountEvidence {
         let mut evidence = Self {
             awaited: if is_in_window { sample.len() } else { 0 },
             environments: only.into_iter().collect(),
+            ignores_live_events: store.read(GetsLiveEvents(source.clone())).await?,
             tenants: sample.iter().map(|event| event.scope.clone()).collect(),
             ..Self::default()
         };
@@ -143,6 +147,10 @@ impl AccountEvidence {
             .zip(self.listed_environments.first())
             && self.environments.is_disjoint(&self.listed_environments)
         {
+            if self.ignores_live_events {
+                let cause = set_to_test(&reconciler.source.id);
+                return Some(format!("lists live events: {cause}"));
+            }
             return Some(format!(
                 "lists {listed} events, but this source has {received} ones; api.key must be a {received} key"
             ));

@@ -1,11 +1,9 @@
 //! The facts that several detectors need, or that pages and commands show beside the problems.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::{PausedDestinations, PausedRow, Stall, read_stalls};
 
 use super::HealthSettings;
@@ -13,8 +11,7 @@ use crate::handlers::{ApplicationId, ApplicationRecord, HandlerOverview, ReadApp
 use crate::nodes::{NodeState, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
 use crate::reports::{
-    AlertConditions, AllExcluded, Completeness, Depth, FindAllExcluded, ReadAlertConditions,
-    ReadDepth, read_completeness,
+    AlertConditions, Completeness, Depth, ReadAlertConditions, ReadDepth, read_completeness,
 };
 use crate::watch::traffic::Traffic;
 
@@ -41,8 +38,6 @@ pub struct HealthFacts {
     pub(super) records: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
     /// The messages that keep failing, and the variants that await a review.
     pub(super) conditions: AlertConditions,
-    /// The sources that ignore all of their events, because they are test events for a live source or the other way round.
-    pub(super) excluded: Vec<(Arc<Source>, AllExcluded)>,
 }
 
 impl HealthFacts {
@@ -75,7 +70,6 @@ impl HealthFacts {
                 .map_or_else(Vec::new, |records| overviews(records, settings, now_ms)),
             records,
             conditions: store.read(ReadAlertConditions).await?,
-            excluded: read_excluded(store, settings).await?,
         })
     }
 
@@ -121,19 +115,4 @@ fn overviews(
             )
         })
         .collect()
-}
-
-async fn read_excluded(
-    store: &Store,
-    settings: &HealthSettings,
-) -> Result<Vec<(Arc<Source>, AllExcluded)>> {
-    let mut excluded = Vec::new();
-    for source in settings.built_sources() {
-        if source.only_environment().is_some()
-            && let Some(found) = store.read(FindAllExcluded(source.clone())).await?
-        {
-            excluded.push((source.clone(), found));
-        }
-    }
-    Ok(excluded)
 }

@@ -5,6 +5,8 @@
 //! - If no event has ever done anything, that is a problem with a likely cause, and a note without one.
 //! - If all of the newest events have a likely cause to do nothing, that is a problem even if the source used to work.
 //! - A typo in an effect's `when` is a problem, whatever else the events do.
+//!
+//! The same statistics list single events that need an operator. `single_events` and `undone` report those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +19,10 @@ use sekali_model::pattern::matches_pattern;
 use sekali_model::text::{counted, shell_word};
 
 use super::single_events::{self, SingleEvents};
+use super::undone::{self, UndoneEvents};
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
-use crate::reports::ResultKind;
 use crate::reports::results::ReadResults;
+use crate::reports::{AllExcluded, FindAllExcluded, ResultKind};
 use crate::watch::event_types::{
     AllEventTypeStats, Dismissal, Dismissals, EventTypeStats, IdleCause, TypeCount,
 };
@@ -50,6 +53,9 @@ pub(super) struct EventFacts {
     /// Whether each of the newest events has a cause to do nothing, and none has done anything.
     are_newest_idle: bool,
     single: SingleEvents,
+    undone: UndoneEvents,
+    /// Set if all of the source's events are of the other environment.
+    all_excluded: Option<AllExcluded>,
 }
 
 pub(super) async fn read(
@@ -57,34 +63,32 @@ pub(super) async fn read(
     facts: &HealthFacts,
     settings: &HealthSettings,
 ) -> Result<Vec<EventFacts>> {
-    // `wrong_environment` already says why such a source does nothing.
-    let is_excluded = |source: &Source| {
-        facts
-            .excluded
-            .iter()
-            .any(|(other, _)| other.id == source.id)
-    };
-    let acting: Vec<_> = settings
+    let watched: Vec<_> = settings
         .built_sources()
-        .filter(|source| !source.effects.is_empty() || source.forward.is_some())
-        .filter(|source| !is_excluded(source))
+        .filter(|source| has_work(source) || source.only_environment().is_some())
         .cloned()
         .collect();
-    if acting.is_empty() {
+    if watched.is_empty() {
         return Ok(Vec::new());
     }
 
-    let mut all_stats = AllEventTypeStats::read(store, acting.clone()).await?;
+    let mut all_stats = AllEventTypeStats::read(store, watched.clone()).await?;
     let mut all = Vec::new();
-    for source in acting {
+    for source in watched {
         let Some(stats) = all_stats.by_source.remove(&*source.id) else {
             continue;
         };
         let dismissed = all_stats.dismissed.remove(&*source.id).unwrap_or_default();
         let wanted = facts.wanted(&source, &stats);
+        let all_excluded = match source.only_environment() {
+            Some(_) => store.read(FindAllExcluded(source.clone())).await?,
+            None => None,
+        };
         all.push(EventFacts {
             are_newest_idle: are_newest_idle(store, &stats, &wanted).await?,
             single: single_events::read(store, &stats, &dismissed).await?,
+            undone: undone::read(store, &stats).await?,
+            all_excluded,
             is_complete: all_stats.is_complete,
             source,
             stats,
@@ -93,6 +97,11 @@ pub(super) async fn read(
         });
     }
     Ok(all)
+}
+
+/// Returns whether a source is meant to do more than store its events.
+fn has_work(source: &Source) -> bool {
+    !source.effects.is_empty() || source.forward.is_some()
 }
 
 async fn are_newest_idle(
@@ -118,6 +127,17 @@ async fn are_newest_idle(
 pub(super) fn detect(all: &[EventFacts]) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     for facts in all {
+        findings.extend(undone::detect(
+            &facts.source,
+            &facts.undone,
+            facts.all_excluded.as_ref(),
+            &facts.dismissed,
+        ));
+        // If all events are of the other environment, that already says why the source does nothing.
+        if facts.all_excluded.is_some() || !has_work(&facts.source) {
+            continue;
+        }
+
         let ignored = facts.ignored();
         let untyped = Dismissal::Idle(IdleCause::Untyped);
         let lacks_types = matches!(&ignored, Some(DetectedProblem::Problem(problem)) if problem.to_dismiss.contains(&untyped));

@@ -223,10 +223,22 @@ problems! {
         link: "/events?source={subject}",
     }
     WrongEnvironment {
-        means: "all of a source's events are [of the other environment](sources.md#test-and-live-events), so none has run",
-        reported_after: "at once",
+        means: "a source has ignored live events because it was [set to `test`](sources.md#test-and-live-events), or all of its \
+            events are of the other environment",
+        reported_after: "one event",
         subject: Source,
-        link: "/events?source={subject}",
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+    }
+    TransitionIgnored {
+        means: "[a transition](effects.md#ignored-transitions) has timed out, or its row is closed in a state that no event gave it",
+        reported_after: "one event",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+        error_lists_items: true,
     }
     EventsIgnored {
         means: "a source's events [do nothing](#events-that-do-nothing) and a likely cause is known, or an effect's `when` has a \

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::{
     ReadRefusedSources, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
@@ -14,7 +13,7 @@ use sekali_model::text::{counted, duration};
 use super::{
     DetectedProblem, HealthFacts, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules,
 };
-use crate::reports::{AlertCondition, AllExcluded, Completeness, CountRepeats, ReadContradicted};
+use crate::reports::{AlertCondition, Completeness, CountRepeats, ReadContradicted};
 use crate::watch::fields::{FieldProblems, ReadFieldProblems};
 use crate::watch::traffic::{HOUR_MS, Series};
 
@@ -56,9 +55,6 @@ pub(super) fn detect(
     is_alerted: IsAlerted<'_>,
 ) -> Vec<DetectedProblem> {
     let mut problems = Vec::new();
-    for (source, found) in &facts.excluded {
-        problems.push(all_excluded(source, found));
-    }
     for (id, events) in &senders.contradicted {
         problems.push(contradicted(id, *events));
     }
@@ -238,24 +234,6 @@ fn failed_comparison(id: &str, state: &Completeness) -> Option<HealthProblem> {
     let at = state.compared_at.unwrap_or_default();
     let text = format!("source {id} could not be fully compared with its provider's log");
     Some(HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text).with_detail(cause))
-}
-
-fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProblem {
-    let id = &source.id;
-    let environment = found.environment;
-    let text = format!("source {id} has received only {environment} events, and ignores them");
-    let detail = format!(
-        "{}; to run them, set environment = \"{environment}\", then run `sekali events replay --source {id} --status ignored_unmatched --force`",
-        source.explain_exclusion(environment)
-    );
-    HealthProblem::new(
-        ProblemKind::WrongEnvironment,
-        id,
-        found.count as i64,
-        found.latest_at,
-        text,
-    )
-    .with_detail(detail)
 }
 
 fn contradicted(id: &str, events: AlertCondition) -> HealthProblem {

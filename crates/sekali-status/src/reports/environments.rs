@@ -28,7 +28,7 @@ pub async fn recent_environments(
         return Ok(counts);
     }
     for seqs in store
-        .read(ReadRecent(source.id.clone()))
+        .read(ReadRecent(source.id.clone(), MAX_RECENT))
         .await?
         .chunks(CHUNK)
     {
@@ -42,7 +42,28 @@ pub async fn recent_environments(
     Ok(counts)
 }
 
-struct ReadRecent(Arc<str>);
+/// Checks whether a source is set to `test`, and has a live event among its newest.
+pub struct GetsLiveEvents(pub Arc<Source>);
+
+impl Transaction for GetsLiveEvents {
+    type Output = bool;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        let Self(source) = self;
+        if source.only_environment() != Some(Environment::Test) {
+            return Ok(false);
+        }
+
+        let newest = ReadRecent(source.id.clone(), CHUNK as i64);
+        let seqs = newest.run(conn).await?;
+        let marks = ReadEnvironmentMarks(source.clone(), seqs).run(conn).await?;
+        Ok(marks.contains(&Environment::Live))
+    }
+}
+
+/// Reads the `seq` of a source's newest events, up to a limit.
+struct ReadRecent(Arc<str>, i64);
 
 impl Transaction for ReadRecent {
     type Output = Vec<i64>;
@@ -51,7 +72,7 @@ impl Transaction for ReadRecent {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         const RECENT: &str =
             "select seq from webhook_inbox where source = ? order by seq desc limit ?";
-        conn.query_column(RECENT, &[Value::Text(&self.0), MAX_RECENT.into()])
+        conn.query_column(RECENT, &[Value::Text(&self.0), self.1.into()])
             .await
             .step(STEP)
     }

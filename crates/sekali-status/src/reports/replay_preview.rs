@@ -7,7 +7,7 @@ use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::stored::would_deliver;
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{
-    EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast, WithoutOvertaken,
+    ChooseReplayed, EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast,
 };
 
 /// Counting stops after this time.
@@ -64,10 +64,11 @@ impl ReplayPreview {
 
             let (replayed, read_len) = match destination {
                 None => {
-                    let mut chosen = store.read(FindRedrivable::new(&seqs, force)).await?;
-                    if !force {
-                        chosen = store.read(WithoutOvertaken(chosen)).await?;
-                    }
+                    let redrive = store
+                        .read(ChooseReplayed::new(&seqs, filter, force))
+                        .await?;
+                    let eligible = FindRedrivable::new(&redrive.seqs, redrive.force);
+                    let chosen = store.read(eligible).await?;
                     (chosen.len(), seqs.len())
                 }
                 Some(to) => {

@@ -1,6 +1,6 @@
 //! Each source's statistics about its event types: how many events arrived, and whether any event has ever done something.
 //!
-//! Workers count nothing, and only mark an event that does not match its effects. A background task counts the inbox
+//! Workers count nothing, and only mark an event that needs an operator. A background task counts the inbox
 //! ([`count_event_types`]), and a reader adds the newest events itself. An event's result changes with a retry or a replay, so results
 //! are not summed up. Instead, the statistics keep the sequence numbers of each type's newest events, and a reader looks up their results.
 
@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-mod mismatches;
+mod marks;
 mod report;
 mod shifted;
 mod store;
 
-pub(crate) use mismatches::Mismatch;
+pub(crate) use marks::{MAX_MARKED, Mismatch, UndoneEvent};
 pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
 pub use store::count_event_types;
 pub use store::{AllEventTypeStats, DismissCauses, ReadDismissed, first_webhooks};
@@ -38,11 +38,14 @@ pub(crate) struct EventTypeStats {
     unfinished: Vec<i64>,
     /// The events that lose against an older event, which was stored with another `time_offset`. Oldest first.
     pub(crate) shifted: Vec<i64>,
-    /// The candidates for `mismatches`: events that are marked as not matching their effects, or that a worker may still mark.
+    /// The candidates for `mismatches` and `undone`: events that are marked, or that a worker may still mark.
     suspects: Vec<i64>,
-    /// The marked events among `suspects`, by `seq`. `detect_mismatches` fills it.
+    /// The events among `suspects` that do not match their effects, by `seq`. `find_marked` fills it.
     #[serde(skip)]
     pub(crate) mismatches: BTreeMap<i64, Mismatch>,
+    /// The events among `suspects` that have left work undone, by `seq`. `find_marked` fills it.
+    #[serde(skip)]
+    pub(crate) undone: BTreeMap<i64, UndoneEvent>,
 }
 
 /// The events of one type.

@@ -7,6 +7,7 @@ use sekali_model::event::StoredAnswer;
 use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use sekali_model::request_error::RequestError;
 use sekali_order::{self as order, Comparison, EffectDecision};
+use sekali_verify::Environment;
 
 use super::mismatch::mismatch;
 use crate::apply::prepare::{Exclusion, MatchedEvent};
@@ -23,7 +24,7 @@ pub(crate) fn status_update(
     comparison: &Comparison,
 ) -> StatusUpdate {
     let mut update = StatusUpdate {
-        detail: forward_detail(matched).or_else(|| mismatch(matched)),
+        detail: detail(matched, effects),
         ..processed(matched)
     };
 
@@ -46,6 +47,17 @@ pub(crate) fn status_update(
         None => notes(matched, effects),
     };
     update
+}
+
+/// Returns the detail code of an event whose effects have run. There is room for one, so work that was left undone comes first.
+fn detail(matched: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<Detail> {
+    if let Some(Exclusion::Environment(Environment::Live)) = matched.excluded {
+        return Some(Detail::LiveIgnored);
+    }
+    let missed_transition = effects.iter().find_map(|effect| effect.missed_transition);
+    missed_transition
+        .or_else(|| forward_detail(matched))
+        .or_else(|| mismatch(matched))
 }
 
 /// Joins the notes of an event's handlers, its exclusion and its effects into one message. Returns `None` if there is no note.

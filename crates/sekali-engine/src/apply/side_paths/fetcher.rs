@@ -29,8 +29,12 @@ pub trait Fetcher: Send + Sync {
 /// What became of a notice. Each text goes into the notice's history, and quotes no value from a payload.
 #[derive(Clone, Debug)]
 pub enum FetchResult {
-    /// The events that the notice announces are stored, if there are any.
+    /// What the notice announces is stored, now or earlier.
     Done(String),
+    /// The notice results in no event, for example because no effect wants it.
+    Ignored(String),
+    /// The notice is a live one, and its source is set to `test`.
+    LiveIgnored(String),
     /// The notice only names an object, and the provider has no such object.
     Unknown,
     /// The provider's API does not confirm the notice yet, so it is retried.

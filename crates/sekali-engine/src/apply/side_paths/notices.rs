@@ -191,7 +191,7 @@ impl Worker {
         let finished = |detail| NextState {
             status: Status::IgnoredUnmatched,
             reason: Reason::NoEffect,
-            detail: Some(detail),
+            detail,
             next_attempt_in: None,
             refunds_attempt: false,
         };
@@ -210,10 +210,12 @@ impl Worker {
         };
 
         let (message, next) = match outcome {
-            Ok(FetchResult::Done(message)) => (message, finished(Detail::Fetched)),
+            Ok(FetchResult::Done(message)) => (message, finished(Some(Detail::Fetched))),
+            Ok(FetchResult::Ignored(message)) => (message, finished(None)),
+            Ok(FetchResult::LiveIgnored(message)) => (message, finished(Some(Detail::LiveIgnored))),
             Ok(FetchResult::Unknown) => (
                 Detail::ObjectUnknown.sentence().to_owned(),
-                finished(Detail::ObjectUnknown),
+                finished(Some(Detail::ObjectUnknown)),
             ),
             Ok(FetchResult::Unconfirmed(message)) => (message, failed(false)),
             Ok(FetchResult::Refused(message)) => (message, failed(true)),

@@ -23,8 +23,8 @@ use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
-    ChangeReplay, ListReplays, NextEvents, ReadPast, Redrive, ReplayProgress, ReplayRow,
-    UnleasedEvent, WithoutOvertaken, advance_replay, count_replayed, deliver_again,
+    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, ReadPast, Redrive,
+    ReplayProgress, ReplayRow, UnleasedEvent, advance_replay, count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -173,6 +173,7 @@ impl Worker {
             progress: progress.clone(),
             action,
             skipped,
+            filter: replay.filter.clone(),
             force: replay.force,
             note: replay.note(),
             sources: self.sources.clone(),
@@ -187,11 +188,11 @@ impl Worker {
         self.delivery_wakes.iter().for_each(WakeSignal::announce);
         if progress.is_end {
             tracing::info!(
-                            target: "sekali::worker::replay",
-                            event = "replay.finished",
-            replay = progress.id,
-                            "replay finished"
-                        );
+                target: "sekali::worker::replay",
+                event = "replay.finished",
+                replay = progress.id,
+                "replay finished"
+            );
         }
         Ok(Duration::from_millis(pause_ms.try_into().unwrap_or(0)))
     }
@@ -392,6 +393,7 @@ struct ReplayBatch {
     action: ReplayAction,
     /// How many events were skipped during selection.
     skipped: usize,
+    filter: EventFilter,
     force: bool,
     note: String,
     sources: Sources,
@@ -434,16 +436,10 @@ impl Transaction for ReplayBatch {
 impl ReplayBatch {
     /// Queues events to be applied again. Returns how many were queued and how many were refused.
     async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
-        // An overtaken dead letter would overwrite the values of a later event, so only a forced replay includes it.
-        let mut chosen = seqs.to_vec();
-        if !self.force {
-            chosen = WithoutOvertaken(chosen).run(conn).await?;
-        }
-
+        let choose = ChooseReplayed::new(seqs, &self.filter, self.force);
         let redrive = Redrive {
-            seqs: chosen,
-            force: self.force,
             note: Some(self.note.clone()),
+            ..choose.run(conn).await?
         };
         let queued = match redrive.run(conn).await {
             Err(Error::Conflict { .. }) => 0,

@@ -150,7 +150,8 @@ impl Source {
         })
     }
 
-    /// Formats the reason why an event of another environment runs nothing.
+    /// Formats the reason why an event of another environment runs nothing. It is stored, and
+    /// [recognized](crate::store::details::LIVE_IGNORED_MESSAGE) by its first words.
     #[doc(hidden)]
     pub fn explain_exclusion(&self, environment: Environment) -> String {
         let only = self.only_environment().unwrap_or(environment);

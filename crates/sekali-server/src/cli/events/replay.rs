@@ -6,7 +6,9 @@ use anyhow::bail;
 use clap::Args;
 use sekali_db::Store;
 use sekali_db::error::Error;
-use sekali_engine::store::WithoutOvertaken;
+use sekali_engine::store::{ChooseReplayed, EventFilter, WithoutOvertaken};
+use sekali_model::reason::Status;
+use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
@@ -98,11 +100,17 @@ impl ReplayArgs {
             check_destination(&config, to)?;
         }
 
-        let seqs = self.chosen.scan(&store).await?.seqs().await?;
-        let count = seqs.len();
+        let filter = self.chosen.filter.to_filter()?;
+        let mut seqs = self.chosen.scan(&store).await?.seqs().await?;
         if !self.force && self.to.is_none() {
-            note_overtaken(&store, &seqs).await?;
+            if filter.status == Some(Status::IgnoredUnmatched) {
+                seqs = ignored_live_events(&store, &filter, &seqs).await?;
+            } else {
+                note_overtaken(&store, &seqs).await?;
+            }
         }
+
+        let count = seqs.len();
         if self.dry_run {
             output::line(&format!("{count} events match"));
             return Ok(DONE);
@@ -112,7 +120,7 @@ impl ReplayArgs {
         }
 
         let replay = StartReplay {
-            filter: self.chosen.filter.to_filter()?,
+            filter,
             payload_filter: self.chosen.payload.clone(),
             destination: self.to.clone(),
             force: self.force,
@@ -145,6 +153,27 @@ impl ReplayArgs {
         subject["filtered_by_body"] = self.chosen.payload.is_some().into();
         Ok(subject)
     }
+}
+
+/// Returns the ignored events that a replay applies without `--force`, and prints how many others there are.
+async fn ignored_live_events(
+    store: &Store,
+    filter: &EventFilter,
+    seqs: &[i64],
+) -> anyhow::Result<Vec<i64>> {
+    let mut live = Vec::new();
+    for batch in seqs.chunks(bulk::BATCH_LEN) {
+        let choose = ChooseReplayed::new(batch, filter, false);
+        live.extend(store.read(choose).await?.seqs);
+    }
+
+    if live.len() < seqs.len() {
+        output::note(&format!(
+            "note: this replays only live events that a source set to test has ignored, and leaves out {}",
+            counted(seqs.len() - live.len(), "other ignored event")
+        ));
+    }
+    Ok(live)
 }
 
 /// Prints how many of these events a replay skips because newer events have overtaken them.

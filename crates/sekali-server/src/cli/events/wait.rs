@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use sekali_db::Store;
-use sekali_engine::store::ListReplays;
+use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::{Reason, ReplayStatus, Status};
 use sekali_status::reports::{EventRow, ReadReplayOutcome, ShowEvent};
 use sekali_terminal::exit_code::{DONE, FAILED};
@@ -36,7 +36,9 @@ pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow:
             }
             Some(ReplayStatus::Done) | None if outcome.is_finished() => {
                 progress.finish(&outcome.to_string());
-                if let Some(skipped @ 1..) = replay.map(|replay| replay.passed_over) {
+                // A replay of ignored live events also passes over other events, which are not in the total.
+                let skipped = |row: &ReplayRow| row.passed_over.min(total as i64 - row.replayed);
+                if let Some(skipped @ 1..) = replay.map(skipped) {
                     output::note(&format!("{skipped} of the {total} events were skipped"));
                 }
                 return Ok(if outcome.failed == 0 { DONE } else { FAILED });

@@ -7,12 +7,14 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value, from_row};
+use sekali_engine::detail_columns;
 use sekali_engine::sources::source::{Source, Sources};
+use sekali_engine::store::details;
 use sekali_model::clock::millis;
-use sekali_model::reason::{Detail, Status};
+use sekali_model::reason::Status;
 use serde::de::DeserializeOwned;
 
-use super::mismatches::may_run;
+use super::marks::may_run;
 use super::shifted::{MAX_SHIFTED, find_shifted};
 use super::{Dismissals, EventTypeStats};
 use crate::findings::notices::notices_of;
@@ -73,7 +75,7 @@ fn parse<T: DeserializeOwned + Default>(json: Option<String>) -> T {
 impl AllEventTypeStats {
     /// Reads the statistics. If the database role may not read the stored ones, they cover only the newest events.
     ///
-    /// Only the sources in `to_check` are checked for shifted and mismatched events, and for whether any event has done something.
+    /// Only the sources in `to_check` are checked for shifted and marked events, and for whether any event has done something.
     pub(crate) async fn read(store: &Store, to_check: Vec<Arc<Source>>) -> Result<Self> {
         let read = |with_stored| {
             store.read(ReadStats {
@@ -110,15 +112,20 @@ impl AllEventTypeStats {
         Ok(stored)
     }
 
-    /// Adds events to the counts. Then checks each source in `to_check` for shifted and mismatched events, and updates `has_acted`.
+    /// Adds events to the counts. Then checks each source in `to_check` for shifted and marked events, and updates `has_acted`.
     async fn count(
         &mut self,
         conn: &mut Conn<'_>,
         events: &[EventToCount],
         to_check: &[Arc<Source>],
     ) -> Result<()> {
-        for event in events.iter().filter(|event| !event.is_imported) {
+        for event in events {
+            // A notice is not counted, but may be marked. So its source needs statistics too.
             let stats = self.by_source.entry(event.source.clone()).or_default();
+            if event.is_imported {
+                continue;
+            }
+
             let own_ms = event
                 .occurred_at
                 .map_or(i64::MAX, |at_ns| at_ns / 1_000_000);
@@ -159,9 +166,8 @@ impl AllEventTypeStats {
                 .iter()
                 .filter(|event| event.has_detail || may_run(event.status));
             stats.suspects.extend(candidates.map(|event| event.seq));
-            stats
-                .detect_mismatches(conn, self.dismissed.get(source))
-                .await?;
+            let dismissed = self.dismissed.get(source).cloned().unwrap_or_default();
+            stats.find_marked(conn, &dismissed).await?;
 
             if !stats.has_acted {
                 stats.has_acted = (follows_gap
@@ -210,17 +216,20 @@ async fn has_any_acted(conn: &mut Conn<'_>, stats: &mut EventTypeStats) -> Resul
 }
 
 async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<EventToCount>> {
-    const AFTER: &str = "select seq, source, event_type, received_at, occurred_at, processing_status, status_detail, \
-        case when origin = 'reconciled' then 1 else 0 end as is_filled, scope, \
+    const AFTER: &str = concat!(
+        "select seq, source, event_type, received_at, occurred_at, ",
+        detail_columns!(),
+        ", case when origin = 'reconciled' then 1 else 0 end as is_filled, scope, \
         case when origin = 'api' and allowed_effects is null then event_id end as fetched_id, \
         case when length(payload_hash) > 0 and (allowed_effects is null or origin = 'reconciled') then 0 else 1 end as is_imported \
-        from webhook_inbox where seq > ? order by seq limit ?";
+        from webhook_inbox where seq > ? order by seq limit ?"
+    );
     let mut events = conn
         .query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
             Ok(from_row!(row => EventToCount {
                 seq, source, event_type, received_at, occurred_at, is_filled, scope, fetched_id,
                 status: row.get("processing_status")?,
-                has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
+                has_detail: details::of_event(row)?.is_some(),
                 is_imported,
             }))
         })
