@@ -27,6 +27,10 @@ use super::search::{
 use super::{quoted_list, shell_quote};
 use crate::cli::audit;
 
+/// An erasure keeps out only the events that happened before it. The deletion events are newer, and may have the whole object.
+const DELETE_AT_PROVIDER_FIRST: &str = "note: if you also delete this data at the provider, do that first. The provider's deletion events \
+    may contain it, and would be stored. If they come after this erasure, erase again";
+
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").args(["ids", "customer", "tenant", "matching"]).required(true).multiple(true))]
 #[command(override_usage = "sekali entities erase <SOURCE> <ID>... [OPTIONS]
@@ -163,6 +167,9 @@ impl EraseEntityArgs {
             }
         } else if is_empty || !self.yes {
             print_json(plan_json(&plan))?;
+        }
+        if !is_empty {
+            output::note(DELETE_AT_PROVIDER_FIRST);
         }
 
         if is_empty {
