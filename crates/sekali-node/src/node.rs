@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_db::Store;
@@ -30,6 +30,7 @@ use sekali_status::outages::{Outage, OutageKind, REPORT_TIMEOUT, RecordOutage};
 use tokio::sync::watch;
 
 use crate::role::Role;
+use crate::tls::Tls;
 
 /// How often the node checks whether it has something new to report.
 const TICK: Duration = Duration::from_secs(1);
@@ -52,6 +53,8 @@ pub(crate) struct LocalNode {
     active_at: Mutex<Instant>,
     unrecorded: Mutex<UnrecordedOutages>,
     handlers: HandlerLog,
+    /// The certificate that the node serves, if it terminates TLS.
+    tls: Option<Arc<Tls>>,
 }
 
 /// The outages that are still going on, or that are not recorded in the database yet.
@@ -106,7 +109,7 @@ impl UnrecordedOutages {
 
 impl LocalNode {
     /// Creates the node. Its name consists of the host name and `port`.
-    pub(crate) fn new(role: Role, port: u16) -> Self {
+    pub(crate) fn new(role: Role, port: u16, tls: Option<Arc<Tls>>) -> Self {
         let report = NodeReport {
             id: format!("{:016x}", fastrand::u64(..)),
             name: format!(
@@ -117,6 +120,7 @@ impl LocalNode {
             receives: role.receives(),
             applies: role.applies(),
             started_at: Clock::System.now_ms(),
+            certificate_expires_at: tls.as_deref().and_then(Tls::expires_at_ms),
             ..NodeReport::default()
         };
         Self {
@@ -127,6 +131,7 @@ impl LocalNode {
             active_at: Mutex::new(Instant::now()),
             unrecorded: Mutex::default(),
             handlers: HandlerLog::default(),
+            tls,
         }
     }
 
@@ -206,6 +211,10 @@ impl LocalNode {
         loop {
             tokio::time::sleep(TICK).await;
             self.publish_failure();
+            let is_heartbeat_due = sent_at.elapsed() + TICK / 2 >= timings::HEARTBEAT.get();
+            if is_heartbeat_due {
+                self.publish_certificate();
+            }
 
             let report = self.report.borrow().clone();
             if self.has_traffic.swap(false, Ordering::Relaxed) || report != sent {
@@ -216,10 +225,7 @@ impl LocalNode {
             let is_wanted = self.is_heartbeat_wanted.swap(false, Ordering::Relaxed)
                 || report.store_failure.is_some();
             let mut written = Ok(());
-            if is_wanted
-                || report != sent
-                || sent_at.elapsed() + TICK / 2 >= timings::HEARTBEAT.get()
-            {
+            if is_wanted || is_heartbeat_due || report != sent {
                 sent = report;
                 sent_at = Instant::now();
                 written = if_granted(self.try_heartbeat(store).await).map(drop);
@@ -286,6 +292,13 @@ impl LocalNode {
         });
         self.report
             .send_modify(|report| report.store_failure = failure);
+    }
+
+    /// Copies the expiry of the certificate into the report. That also loads a renewed certificate if no sender connects.
+    fn publish_certificate(&self) {
+        let expires_at = self.tls.as_deref().and_then(Tls::expires_at_ms);
+        self.report
+            .send_modify(|report| report.certificate_expires_at = expires_at);
     }
 
     /// Records the lost deliveries. Also records the outage of the database, once it is over or the node stops.

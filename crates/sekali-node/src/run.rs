@@ -203,7 +203,10 @@ pub async fn run(
     signals: Signals<impl Future<Output = ()>>,
 ) -> anyhow::Result<()> {
     let tls = config.tls()?.map(Arc::new);
-    let process = ProcessState::new(&config, role, store, LocalNode::new(role, listeners.port()))?;
+    let serves_tls = listeners.public.is_some() || listeners.admin.is_some();
+    let served_tls = if serves_tls { tls.clone() } else { None };
+    let node = LocalNode::new(role, listeners.port(), served_tls);
+    let process = ProcessState::new(&config, role, store, node)?;
     let [public, internal, admin] = process.routes.clone();
     let mut serving = RunningServices::start(&process, &config, config.sources()?).await?;
     let Signals { stop, reload } = signals;

@@ -1,18 +1,21 @@
 //! TLS termination, for deployments without a proxy.
 //!
-//! New connections trigger a check of the certificate files, so a renewal needs no restart. If the new files are
-//! unusable, that is logged and the previous certificate stays.
+//! New connections and the node's heartbeat trigger a check of the certificate files, so a renewal needs no restart. If the new files
+//! are unusable, that is logged and the previous certificate stays.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
+use sekali_model::clock::millis;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_cert::Certificate;
+use x509_cert::der::Decode as _;
 
 use crate::files;
 
@@ -27,10 +30,16 @@ pub struct Tls {
 }
 
 struct CurrentCertificate {
-    acceptor: TlsAcceptor,
+    loaded: LoadedCertificate,
     /// The files' modification times.
     modified: [Option<SystemTime>; 2],
     checked_at: Instant,
+}
+
+struct LoadedCertificate {
+    acceptor: TlsAcceptor,
+    /// When the certificate expires, in milliseconds UTC. `None` if that cannot be read.
+    expires_at_ms: Option<i64>,
 }
 
 impl Tls {
@@ -38,7 +47,7 @@ impl Tls {
     pub(crate) fn open(certificate: PathBuf, key: PathBuf) -> anyhow::Result<Self> {
         let current = CurrentCertificate {
             modified: [modified_at(&certificate), modified_at(&key)],
-            acceptor: read(&certificate, &key)?,
+            loaded: read(&certificate, &key)?,
             checked_at: Instant::now(),
         };
         Ok(Self {
@@ -48,8 +57,18 @@ impl Tls {
         })
     }
 
-    /// Returns the acceptor for the next connection, reloading the files if they have changed.
+    /// Returns the acceptor for the next connection.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        self.current().loaded.acceptor.clone()
+    }
+
+    /// Returns when the certificate for the next connection expires, in milliseconds UTC.
+    pub(crate) fn expires_at_ms(&self) -> Option<i64> {
+        self.current().loaded.expires_at_ms
+    }
+
+    /// Returns the current certificate, reloading the files if they have changed.
+    fn current(&self) -> MutexGuard<'_, CurrentCertificate> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.checked_at.elapsed() >= CHECK_INTERVAL {
             current.checked_at = Instant::now();
@@ -58,8 +77,8 @@ impl Tls {
             let has_pipe = files::is_pipe(&self.certificate) || files::is_pipe(&self.key);
             if modified != current.modified && !has_pipe {
                 match read(&self.certificate, &self.key) {
-                    Ok(acceptor) => {
-                        current.acceptor = acceptor;
+                    Ok(loaded) => {
+                        current.loaded = loaded;
                         current.modified = modified;
                         tracing::info!(target: "sekali::http::tls", event = "tls.reloaded", "TLS certificate reloaded");
                     }
@@ -72,7 +91,7 @@ impl Tls {
                 }
             }
         }
-        current.acceptor.clone()
+        current
     }
 }
 
@@ -80,7 +99,7 @@ fn modified_at(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).ok()?.modified().ok()
 }
 
-fn read(certificate: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
+fn read(certificate: &Path, key: &Path) -> anyhow::Result<LoadedCertificate> {
     let chain: Vec<_> = files::read(certificate)
         .map_err(pem::Error::Io)
         .and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect())
@@ -89,11 +108,23 @@ fn read(certificate: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
         .map_err(pem::Error::Io)
         .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
         .with_context(|| format!("tls.key: {}", key.display()))?;
+    let expires_at_ms = chain.first().and_then(expires_at_ms);
+
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key_der)
         .context("tls: the certificate and the key do not match")?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
+    Ok(LoadedCertificate {
+        acceptor: TlsAcceptor::from(Arc::new(config)),
+        expires_at_ms,
+    })
+}
+
+/// Reads when the server's own certificate expires. The rest of its chain does not count, because a client may know another path.
+fn expires_at_ms(certificate: &CertificateDer<'_>) -> Option<i64> {
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let not_after = certificate.tbs_certificate().validity().not_after;
+    Some(millis(not_after.to_unix_duration()))
 }

@@ -24,6 +24,7 @@ use crate::handlers::ConfiguredApplication;
 use crate::nodes::NodeReport;
 
 mod cause;
+mod certificate;
 mod clock;
 mod facts;
 mod handlers;

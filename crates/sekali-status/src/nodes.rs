@@ -50,6 +50,9 @@ pub struct NodeReport {
     /// For each source, how far off the last delivery was that it refused for its signed time.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub clock_offsets: BTreeMap<String, ClockOffset>,
+    /// When the TLS certificate that it serves expires, in milliseconds UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_expires_at: Option<i64>,
 }
 
 /// The difference between a node's clock and the signed time of a delivery.

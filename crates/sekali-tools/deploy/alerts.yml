@@ -114,7 +114,7 @@ groups:
           summary: "{{ $labels.subject }} no longer sends a mapped field. `sekali status` has the details."
 
       - alert: SekaliHasAProblem
-        expr: max by (kind, subject) (sekali_problem{kind=~"no_server|store_unavailable|config_not_loaded|wrong_signatures|signature_contradicted|wrong_environment|handler_.*|deliveries_.*|.*_failing"}) > 0
+        expr: max by (kind, subject) (sekali_problem{kind=~"no_server|store_unavailable|config_not_loaded|wrong_signatures|signature_contradicted|wrong_environment|transition_ignored|certificate_expiring|handler_.*|deliveries_.*|.*_failing"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -163,6 +163,12 @@ problems! {
             stall without a database error",
         time_advances: true,
     }
+    CertificateExpiring {
+        means: "the certificate of `[tls]` that a node serves expires within 3 days, or has expired. From 14 days before, it is a note",
+        reported_after: "at once",
+        subject: Receiver,
+        link: "/#nodes",
+    }
     SecretEnded {
         means: "all of a source's secrets have expired",
         reported_after: "at once",

@@ -8,7 +8,9 @@ use sekali_engine::store::Ping;
 use sekali_model::error::chain;
 use sekali_model::text::{counted, duration, time};
 
-use super::{ALERTS, DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
+use super::{
+    ALERTS, DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, certificate,
+};
 use crate::nodes::{Node, NodeState, PROBE_BYTES};
 use crate::outages::{Outage, OutageKind, RECENT_MS};
 
@@ -86,6 +88,10 @@ pub(super) fn detect(
             .as_ref()
             .map(|absence| facts.explain_absence(absence)),
     );
+    findings.extend(certificate::detect(
+        facts.nodes.running(),
+        facts.traffic.now_ms,
+    ));
     findings.extend(facts.unloaded_configs());
     findings.extend(facts.losses(settings));
     findings

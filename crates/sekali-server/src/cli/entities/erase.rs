@@ -168,13 +168,11 @@ impl EraseEntityArgs {
         } else if is_empty || !self.yes {
             print_json(plan_json(&plan))?;
         }
-        if !is_empty {
-            output::note(DELETE_AT_PROVIDER_FIRST);
-        }
 
         if is_empty {
             bail!("nothing was erased; give the whole address or id, or add --partial");
         }
+        output::note(DELETE_AT_PROVIDER_FIRST);
         if !self.yes {
             bail!("nothing was erased; erasing cannot be undone, so repeat the command with --yes");
         }
