@@ -25,6 +25,8 @@ pub const UNREACHABLE_AFTER: Timing = Timing::seconds(20);
 pub const CALM_AFTER: Timing = Timing::seconds(5);
 /// The shortest outage of the store that is recorded although no delivery was refused.
 pub const MIN_OUTAGE: Timing = Timing::seconds(10);
+/// After an outage of the store has lasted this long, a node alerts without the queue. It is also the time between its tries.
+pub const ALERT_DIRECTLY_AFTER: Timing = Timing::seconds(30);
 /// The shortest time between two requests that ask one application for its handlers.
 pub const LIST_HANDLERS: Timing = Timing::seconds(5);
 /// The time between two writes of what a node has learned about handlers.

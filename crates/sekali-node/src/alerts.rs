@@ -5,6 +5,7 @@
 //! alerts are duplicates and only one is stored, and no node has to keep any state.
 //!
 //! An alert is then handled like any event: it is stored, applied by the effects in `[[alerts.effect]]`, and delivered with retries.
+//! The one alert that cannot wait for the database is in [`direct`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::engine::AlertEmitter;
-use sekali_model::clock::millis;
+use sekali_engine::sources::outbox::Destination;
+use sekali_model::clock::{Clock, millis};
 use sekali_model::error::chain;
 use sekali_model::reason::Outcome;
 use sekali_model::timings;
@@ -25,6 +27,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::AlertsConfig;
 use crate::node::LocalNode;
+
+mod direct;
+
+use direct::DirectAlertState;
 
 /// The change in a condition that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,14 +76,24 @@ struct Alert {
     data: AlertData,
 }
 
+impl Alert {
+    fn body(&self) -> Bytes {
+        // Serializing an alert cannot fail.
+        Bytes::from(serde_json::to_vec(self).unwrap_or_default())
+    }
+}
+
 /// The minimum time before a resolved condition is raised again, unless `alerts.again` is shorter.
 const RAISE_COOLDOWN: Duration = Duration::from_secs(300);
 
+/// The kind and the subject of a condition.
+type ConditionKey = (ProblemKind, String);
+
 /// The active conditions, by kind and subject.
-type ActiveConditions = BTreeMap<(ProblemKind, String), HealthProblem>;
+type ActiveConditions = BTreeMap<ConditionKey, HealthProblem>;
 
 /// The number and content of the latest alert, by kind and subject.
-type SentAlerts = BTreeMap<(ProblemKind, String), (i64, Option<Alert>)>;
+type SentAlerts = BTreeMap<ConditionKey, (i64, Option<Alert>)>;
 
 /// The pause after a check is at least this many times as long as the check took, up to `alerts.every`. Counting a long queue is
 /// expensive.
@@ -91,11 +107,19 @@ pub(crate) struct Alerts {
     pub(crate) emitter: AlertEmitter,
     pub(crate) health: HealthSettings,
     pub(crate) settings: AlertsConfig,
+    /// The destinations that can get an alert while the database is down.
+    pub(crate) http_destinations: Vec<Destination>,
 }
 
 impl Alerts {
-    /// Checks the conditions periodically and emits alerts, until the future is dropped.
+    /// Emits alerts until the future is dropped.
     pub(crate) async fn watch(self) {
+        // A check may hang while the database is down, so the two run side by side.
+        let direct = DirectAlertState::default();
+        tokio::join!(self.keep_checking(&direct), self.watch_outages(&direct));
+    }
+
+    async fn keep_checking(&self, direct: &DirectAlertState) {
         let every = self.settings.every.0;
         let mut checked_at = Instant::now();
         let mut took = Duration::ZERO;
@@ -114,7 +138,7 @@ impl Alerts {
             }
 
             checked_at = Instant::now();
-            took = match self.check().await {
+            took = match self.check(direct).await {
                 Ok(()) => checked_at.elapsed(),
                 Err(error) => {
                     tracing::warn!(
@@ -129,9 +153,20 @@ impl Alerts {
         }
     }
 
-    async fn check(&self) -> Result<()> {
+    async fn check(&self, direct: &DirectAlertState) -> Result<()> {
         let source = ALERTS.to_owned();
         let sent = parse_sent(self.store.read(ReadLatest { source }).await?);
+
+        // An alert that was sent directly is stored first. The next check can then resolve it.
+        if let Some((alert, is_complete)) = direct.to_store(&sent, Clock::System.now_ms()) {
+            if is_complete {
+                self.emitter.record_sent(&alert.body()).await?;
+            } else {
+                self.emitter.emit(&alert.body()).await?;
+            }
+            return Ok(());
+        }
+
         let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
         let health = Health::read(&self.store, &self.health, &is_alerted).await?;
 
@@ -155,10 +190,8 @@ impl Alerts {
                 continue;
             }
 
-            // Serializing an alert cannot fail.
-            let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
             // If another node has emitted the same alert first, this one is a duplicate and is not logged.
-            if self.emitter.emit(&body).await?.outcome == Outcome::Accepted {
+            if self.emitter.emit(&alert.body()).await?.outcome == Outcome::Accepted {
                 tracing::info!(
                     target: "sekali::alerts",
                     event = "alert.sent",
@@ -227,7 +260,7 @@ fn parse_sent(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
 }
 
 /// Returns whether the latest alert reported the condition as active.
-fn is_active(sent: &SentAlerts, key: &(ProblemKind, String)) -> bool {
+fn is_active(sent: &SentAlerts, key: &ConditionKey) -> bool {
     let alert = sent.get(key).and_then(|(_, alert)| alert.as_ref());
     alert.is_some_and(|alert| alert.data.state != AlertState::Resolved)
 }
@@ -236,8 +269,7 @@ fn is_active(sent: &SentAlerts, key: &(ProblemKind, String)) -> bool {
 fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64) -> Vec<Alert> {
     let mut alerts = Vec::new();
     // Resolutions go first. When a secret expires, "the warning is resolved" must come before "the secret has expired".
-    let is_resolved =
-        |key: &&(ProblemKind, String)| is_active(sent, key) && !active.contains_key(key);
+    let is_resolved = |key: &&ConditionKey| is_active(sent, key) && !active.contains_key(key);
     for key in sent.keys().filter(is_resolved) {
         let nothing = HealthProblem::new(key.0, &key.1, 0, now_ms, String::new());
         alerts.push(alert(key, AlertState::Resolved, &nothing, sent, now_ms));
@@ -270,7 +302,7 @@ fn has_grown(kind: ProblemKind, current: &HealthProblem, alerted: &AlertData) ->
 
 /// Builds the next alert for a condition.
 fn alert(
-    key: &(ProblemKind, String),
+    key: &ConditionKey,
     state: AlertState,
     condition: &HealthProblem,
     sent: &SentAlerts,

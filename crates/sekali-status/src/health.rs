@@ -48,6 +48,7 @@ pub use missing::read_missing_events;
 pub use order::{LostOrder, WatchedOrder};
 use problem::DetectedProblem;
 pub use problem::{HealthProblem, Verdict};
+pub use receiver::store_failure;
 pub use rules::unreachable_since;
 pub use undone::set_to_test;
 

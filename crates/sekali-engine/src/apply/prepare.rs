@@ -259,7 +259,7 @@ pub(crate) async fn prepare_stored(
 }
 
 /// Checks an event and plans the wanted effects. `source` is `None` if the event's source is no longer configured.
-fn prepare_for(
+pub(super) fn prepare_for(
     source: Option<&Arc<Source>>,
     mut event: ClaimedEvent,
     is_answered: bool,

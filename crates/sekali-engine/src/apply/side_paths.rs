@@ -7,6 +7,7 @@
 //! | `replay`, [`resend`] | stored events that an operator wants applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
+//! | `unstored` | the alert that is sent while the database is down |
 
 pub mod fetcher;
 pub(super) mod forward;
@@ -16,3 +17,4 @@ pub(super) mod replay;
 pub mod resend;
 pub mod stored;
 pub(super) mod synchronous;
+pub(crate) mod unstored;

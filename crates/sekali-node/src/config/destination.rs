@@ -89,6 +89,11 @@ impl DestinationConfig {
         Ok(())
     }
 
+    /// Returns whether its `kind` is `http`.
+    pub(crate) fn is_http(&self) -> bool {
+        matches!(self.kind, DestinationKind::Http)
+    }
+
     /// Returns whether this is an HTTP destination without `header_encoding`.
     pub(super) fn lacks_header_encoding(&self) -> bool {
         matches!(self.target(), Ok(DestinationTarget::Http(http)) if http.header_encoding.is_none())

@@ -180,7 +180,8 @@ impl RunningServices {
                 )
             });
 
-        let background_tasks = spawn_background_tasks(process, config, &engine, health, schedules);
+        let background_tasks =
+            spawn_background_tasks(process, config, &engine, &destinations, health, schedules);
 
         let routers = [http::public(app.clone()), http::internal(app), admin];
         for (routes, router) in process.routes.iter().zip(routers) {
@@ -287,13 +288,19 @@ fn spawn_background_tasks(
     process: &ProcessState,
     config: &Config,
     engine: &Engine,
+    destinations: &[Destination],
     health: HealthSettings,
     schedules: Vec<ProviderSchedule>,
 ) -> Vec<JoinHandle<()>> {
     let mut tasks = Vec::new();
     let supervisor = process.store.supervisor();
     if let Some((settings, emitter)) = config.alerts.clone().zip(engine.emitter(ALERTS)) {
+        let is_http = |destination: &&Destination| {
+            let mut configured = config.destination.iter();
+            configured.any(|table| table.id == *destination.id && table.is_http())
+        };
         let alerts = Alerts {
+            http_destinations: destinations.iter().filter(is_http).cloned().collect(),
             store: process.store.clone(),
             node: process.node.clone(),
             emitter,

@@ -11,7 +11,7 @@ use sekali_model::text::{counted, duration, time};
 use super::{
     ALERTS, DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, certificate,
 };
-use crate::nodes::{Node, NodeState, PROBE_BYTES};
+use crate::nodes::{Node, NodeReport, NodeState, PROBE_BYTES};
 use crate::outages::{Outage, OutageKind, RECENT_MS};
 
 const STORE_ADVICE: &str = "deliveries are answered 503 until the database accepts writes again";
@@ -36,7 +36,11 @@ pub(super) async fn read(store: &Store, facts: &HealthFacts) -> ReceiverFacts {
     let is_disk_full = free_bytes.is_some_and(|free| free < PROBE_BYTES as u64);
     let is_absent = facts.may_read_nodes && !facts.nodes.running().any(|node| node.receives);
     let absence = if is_absent {
-        read_absence(store, is_disk_full || facts.store_failure().is_some()).await
+        read_absence(
+            store,
+            is_disk_full || store_failure(facts.nodes.running()).is_some(),
+        )
+        .await
     } else {
         None
     };
@@ -67,7 +71,7 @@ pub(super) fn detect(
     settings: &HealthSettings,
 ) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
-    if let Some(failure) = facts.store_failure() {
+    if let Some(failure) = store_failure(facts.nodes.running()) {
         findings.push(failure.into());
     } else if receiver.is_disk_full {
         findings.push(
@@ -97,29 +101,30 @@ pub(super) fn detect(
     findings
 }
 
-impl HealthFacts {
-    fn store_failure(&self) -> Option<HealthProblem> {
-        let failing = self
-            .nodes
-            .running()
-            .filter_map(|node| Some((node, node.store_failure.as_ref()?)));
-        let refused = failing.clone().map(|(_, failure)| failure.refused).sum();
-        let (node, failure) = failing.min_by_key(|(_, failure)| failure.since)?;
-        let text = format!(
-            "node {} cannot store deliveries{}",
-            node.name,
-            refusals(refused)
-        );
-        let problem = HealthProblem::new(
-            ProblemKind::StoreUnavailable,
-            ALERTS,
-            refused,
-            failure.since,
-            text,
-        );
-        Some(problem.with_detail(format!("{}; {STORE_ADVICE}", failure.cause)))
-    }
+/// Returns the problem of those nodes that cannot store deliveries, if there are any. It needs no database.
+pub fn store_failure<'n>(
+    nodes: impl Iterator<Item = &'n NodeReport> + Clone,
+) -> Option<HealthProblem> {
+    let failing = nodes.filter_map(|node| Some((node, node.store_failure.as_ref()?)));
+    let refused = failing.clone().map(|(_, failure)| failure.refused).sum();
+    let (node, failure) = failing.min_by_key(|(_, failure)| failure.since)?;
 
+    let text = format!(
+        "node {} cannot store deliveries{}",
+        node.name,
+        refusals(refused)
+    );
+    let problem = HealthProblem::new(
+        ProblemKind::StoreUnavailable,
+        ALERTS,
+        refused,
+        failure.since,
+        text,
+    );
+    Some(problem.with_detail(format!("{}; {STORE_ADVICE}", failure.cause)))
+}
+
+impl HealthFacts {
     fn cannot_store(&self, text: &str, cause: &str) -> HealthProblem {
         HealthProblem::new(
             ProblemKind::StoreUnavailable,
