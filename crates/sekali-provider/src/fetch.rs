@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use http::StatusCode;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{FetchResult, Fetcher};
@@ -20,6 +21,7 @@ use sekali_engine::apply::side_paths::import::Candidate;
 use sekali_engine::sources::effect::ImportWriteMask;
 use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Notice, Source, Sources};
+use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::reason::Outcome;
 use sekali_verify::Environment;
@@ -97,6 +99,7 @@ impl NoticeFetcher {
 
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
+        client.deadline = Some(Instant::now() + FETCH_TIMEOUT);
         client.tenant.clone_from(&first.scope);
         if let FetchRules::Thin(thin) = fetch {
             client.tenant_header = thin.tenant_header.as_deref().or(client.tenant_header);
@@ -142,7 +145,7 @@ impl Fetcher for NoticeFetcher {
     ) -> BoxFuture<'a, Result<Vec<FetchResult>>> {
         Box::pin(async move {
             let fetched = timeout(FETCH_TIMEOUT, self.fetch_all(store, notices)).await;
-            fetched.unwrap_or_else(|_| Err(self.api.error("is slow, or has asked for a pause")))
+            fetched.unwrap_or_else(|_| Err(self.api.error("did not answer in time")))
         })
     }
 }
@@ -279,6 +282,18 @@ fn admitted(types: &[String]) -> FetchResult {
         [] => "its event is stored already".to_owned(),
         _ => format!("fetched its object, and stored {}", types.join(" and ")),
     })
+}
+
+/// Returns the result of a notice whose object the API refuses to show.
+///
+/// A 403 says nothing against the notice, so it waits until the key has its permission. It is no `Err`, which would also hold back the
+/// other notices, because the key may lack only one kind of object or one tenant.
+fn not_read(status: StatusCode, error: &Error) -> FetchResult {
+    if status == StatusCode::FORBIDDEN {
+        FetchResult::Waits(chain(error))
+    } else {
+        FetchResult::Unconfirmed(chain(error))
+    }
 }
 
 fn erased() -> FetchResult {

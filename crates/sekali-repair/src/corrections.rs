@@ -114,7 +114,8 @@ pub(crate) async fn overwrite_deleted(conn: &mut Conn<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Gives up on a dead letter, and on the dead letters among its messages.
+/// Gives up on a dead letter, and on the dead letters among its messages. Also gives up on a notice that waits for the provider's API,
+/// because that wait never ends if a tenant has withdrawn its access.
 ///
 /// The event keeps its body and its error, and a forced replay still applies it.
 #[derive(Clone, Debug)]
@@ -132,10 +133,15 @@ impl Transaction for DismissEvent {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const DISMISS: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
             next_attempt_at = null where seq = ? and processing_status = 'dead_letter'";
+        // Waiting counts no attempt, but an event without any is taken for one that was unusable when it arrived.
+        const DISMISS_NOTICE: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
+            next_attempt_at = null, attempts = attempts + 1 \
+            where seq = ? and processing_status = 'received' and status_reason = 'effect_failed' and allowed_effects = 'none'";
         const DEAD_MESSAGES: &str = "select seq from webhook_outbox where inbox_seq = ? and processing_status = 'dead_letter'";
         let event_id = read_state(conn, self.seq).await?.event_id;
         let seq = [self.seq.into()];
-        let was_dead = conn.execute(DISMISS, &seq).await.step(Self::STEP)? == 1;
+        let was_dead = conn.execute(DISMISS, &seq).await.step(Self::STEP)? == 1
+            || conn.execute(DISMISS_NOTICE, &seq).await.step(Self::STEP)? == 1;
 
         let messages = ChangeMessages {
             seqs: conn

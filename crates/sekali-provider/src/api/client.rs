@@ -13,8 +13,10 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_http::client::FetchError;
 use sekali_model::backoff::Backoff;
+use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::retry_after::{self, Syntax};
+use sekali_model::text::time;
 use sekali_verify::api::{Auth, RateHeaders};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -63,6 +65,8 @@ pub(crate) struct Client<'r> {
     credential: Option<AuthHeader>,
     /// How often a request is repeated after a server error or a lost connection.
     pub(crate) max_retries: u32,
+    /// When the caller gives up. A pause that would last longer is an error at once.
+    pub(crate) deadline: Option<Instant>,
     /// The headers of each request.
     pub(crate) headers: BTreeMap<String, String>,
     /// The header that names the tenant.
@@ -82,6 +86,7 @@ impl<'r> Client<'r> {
             credential: None,
             requests: None,
             max_retries: 4,
+            deadline: None,
             headers: api.access.headers.clone(),
             tenant_header: api.access.tenant_header.as_deref(),
             tenant: String::new(),
@@ -279,6 +284,14 @@ impl<'r> Client<'r> {
             if pause.is_zero() {
                 break;
             }
+            if self.deadline.is_some_and(|at| Instant::now() + pause >= at) {
+                let until_ms = self.store.clock().now_ms() + millis(pause);
+                let until = time((until_ms + 999) / 1000 * 1000);
+                return Err(self
+                    .api
+                    .error(format!("has asked for a pause until {until}")));
+            }
+
             (self.on_wait)(ApiWait::RateLimit(pause));
             sleep(pause).await;
         }

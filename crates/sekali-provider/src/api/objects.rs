@@ -37,8 +37,8 @@ pub(crate) enum ObjectAnswer {
     Found(Vec<FetchedObject>),
     /// The provider does not know it. That is no deletion, since a wrong key gets the same answer.
     Unknown,
-    /// The provider refuses this request, but may accept others.
-    Refused(Error),
+    /// The provider refuses this request with this status, but may accept others.
+    Refused(StatusCode, Error),
 }
 
 fn nanos(span: Duration) -> i64 {
@@ -203,7 +203,7 @@ impl<'r> ObjectReader<'r> {
             status @ (StatusCode::BAD_REQUEST
             | StatusCode::FORBIDDEN
             | StatusCode::UNPROCESSABLE_ENTITY) => {
-                Ok(ObjectAnswer::Refused(self.client.failure(status)))
+                Ok(ObjectAnswer::Refused(status, self.client.failure(status)))
             }
             status if status.is_success() => Err(self
                 .client

@@ -11,13 +11,12 @@ use sekali_engine::admit::identify::{ObjectEvent, ObjectPurpose};
 use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::BareNotices;
 use sekali_engine::store::IsStored;
-use sekali_model::error::chain;
 use sekali_model::event::NewEvent;
 use sekali_status::findings::unhandled::ReadSent;
 use sekali_verify::Settings;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ClaimedNotices, ObjectFetch, admitted, erased};
+use super::{ClaimedNotices, ObjectFetch, admitted, erased, not_read};
 use crate::api::envelope::{FetchedObject, delivery};
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
@@ -40,7 +39,7 @@ impl ObjectFetch<'_> {
         let outcome = match self.reader.one(&self.kind, id).await? {
             ObjectAnswer::Found(reads) => self.admit_facts(&reads[0]).await?,
             ObjectAnswer::Unknown => FetchResult::Unknown,
-            ObjectAnswer::Refused(error) => FetchResult::Unconfirmed(chain(&error)),
+            ObjectAnswer::Refused(status, error) => not_read(status, &error),
         };
 
         let attempts = ATTEMPTS_IF_SIGNED.min(self.source.retry.max_attempts.into());

@@ -5,13 +5,12 @@ use sekali_db::error::Result;
 use sekali_engine::admit::identify::announced_event;
 use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::Confirmation;
-use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::Settings;
 use serde_json::Value;
 
-use super::{ClaimedNotices, ObjectFetch, admitted};
+use super::{ClaimedNotices, ObjectFetch, admitted, not_read};
 use crate::api::envelope::FetchedObject;
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
@@ -23,7 +22,7 @@ impl ObjectFetch<'_> {
         rules: &Confirmation,
         notices: &ClaimedNotices<'_>,
     ) -> Result<Vec<FetchResult>> {
-        let problem = match self.reader.one(&self.kind, &notices[0].1.id).await? {
+        let outcome = match self.reader.one(&self.kind, &notices[0].1.id).await? {
             ObjectAnswer::Found(reads) => {
                 let mut outcomes = Vec::new();
                 for (notice, _) in notices {
@@ -31,13 +30,13 @@ impl ObjectFetch<'_> {
                 }
                 return Ok(outcomes);
             }
-            ObjectAnswer::Unknown => {
+            ObjectAnswer::Unknown => FetchResult::Unconfirmed(
                 "the API does not know it; it may be forged, or api.url may be that of another mode"
-                    .to_owned()
-            }
-            ObjectAnswer::Refused(error) => chain(&error),
+                    .to_owned(),
+            ),
+            ObjectAnswer::Refused(status, error) => not_read(status, &error),
         };
-        Ok(vec![FetchResult::Unconfirmed(problem); notices.len()])
+        Ok(vec![outcome; notices.len()])
     }
 
     /// Compares one notice with the object that the API shows, and admits what the API confirms.

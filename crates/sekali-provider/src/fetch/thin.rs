@@ -7,12 +7,11 @@ use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::ThinEvents;
 use sekali_engine::sources::source::Notice;
 use sekali_engine::store::history;
-use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 
-use super::{ClaimedNotices, ObjectFetch, admitted, erased};
+use super::{ClaimedNotices, ObjectFetch, admitted, erased, not_read};
 use crate::api::envelope::FetchedObject;
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
@@ -110,7 +109,7 @@ impl ObjectFetch<'_> {
                 "the API does not know its object; api.key may be of another mode or account"
                     .to_owned(),
             ),
-            ObjectAnswer::Refused(error) => FetchResult::Unconfirmed(chain(&error)),
+            ObjectAnswer::Refused(status, error) => not_read(status, &error),
         };
         Ok(vec![outcome; notices.len()])
     }

@@ -109,7 +109,7 @@ impl Run<'_> {
             match self.ask(kind, id, tenant).await? {
                 ObjectAnswer::Found(_) => return Ok(()),
                 ObjectAnswer::Unknown => unknown += 1,
-                ObjectAnswer::Refused(_) => {}
+                ObjectAnswer::Refused(..) => {}
             }
         }
         if unknown < enough || self.lists_any(&sample[0].0, &seen).await? {

@@ -69,7 +69,7 @@ impl Run<'_> {
         let mut reads = match self.ask(kind, id, tenant).await? {
             ObjectAnswer::Found(reads) => reads,
             ObjectAnswer::Unknown => Vec::new(),
-            refused @ ObjectAnswer::Refused(_) => return Ok(refused),
+            refused @ ObjectAnswer::Refused(..) => return Ok(refused),
         };
 
         for attempt in self.open_attempts(kind, id, tenant).await? {
@@ -82,7 +82,7 @@ impl Run<'_> {
             match self.ask(kind, &attempt, tenant).await? {
                 ObjectAnswer::Found(others) => reads.extend(others),
                 ObjectAnswer::Unknown => {}
-                refused @ ObjectAnswer::Refused(_) => return Ok(refused),
+                refused @ ObjectAnswer::Refused(..) => return Ok(refused),
             }
         }
         Ok(if reads.is_empty() {
@@ -235,7 +235,7 @@ impl Run<'_> {
             match self.ask_with_attempts(kind, id, &tenant).await? {
                 ObjectAnswer::Found(reads) => return Ok(reads),
                 ObjectAnswer::Unknown => {}
-                ObjectAnswer::Refused(error) => {
+                ObjectAnswer::Refused(_, error) => {
                     unknown = Difference {
                         kind: DifferenceKind::Failed,
                         ..unknown.because(chain(&error))
@@ -362,7 +362,7 @@ impl Run<'_> {
                 ObjectAnswer::Unknown => {
                     self.found(Difference::new(DifferenceKind::NotAtProvider, &object, &id))
                 }
-                ObjectAnswer::Refused(error) => self.found(
+                ObjectAnswer::Refused(_, error) => self.found(
                     Difference::new(DifferenceKind::Failed, &object, &id).because(chain(&error)),
                 ),
             }

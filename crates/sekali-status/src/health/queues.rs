@@ -26,6 +26,10 @@ use crate::watch::traffic::Series;
 /// are not enough, because a busy destination always has a few retries waiting.
 const RECENT_ANSWER_MS: i64 = 5_000;
 
+/// What to check if the provider's API does not confirm a notification. Its reason code would blame a mapped field.
+const UNCONFIRMED_ADVICE: &str =
+    "it may be forged, or api.key and api.url may be those of another mode or account.";
+
 /// A source's events, or a destination's messages.
 #[derive(Clone, Copy)]
 enum WatchedQueue<'q> {
@@ -242,6 +246,18 @@ impl HealthFacts {
             WatchedQueue::Messages(_) => format!("sekali messages redrive --all --to {id}"),
         };
 
+        let at = depth.last_dead_at.unwrap_or_default();
+        if failure.is_unconfirmed {
+            let text = format!("{text}: the provider's API has not confirmed a notification");
+            let detail = format!(
+                "{UNCONFIRMED_ADVICE} `sekali events list {filter}` lists them, and `{retry}` asks the API again"
+            );
+            return Some(HealthProblem {
+                error: failure.error.clone(),
+                ..HealthProblem::new(kind, id, depth.dead_letters, at, text).with_detail(detail)
+            });
+        }
+
         let cause = self.cause(queue, failure);
         let detail = match &cause {
             Some(cause) => format!(
@@ -254,7 +270,6 @@ impl HealthFacts {
             ),
         };
 
-        let at = depth.last_dead_at.unwrap_or_default();
         Some(HealthProblem {
             error: cause.and(failure.error.clone()),
             ..HealthProblem::new(kind, id, depth.dead_letters, at, text).with_detail(detail)
@@ -400,6 +415,10 @@ impl HealthFacts {
             (Some(cause), WatchedQueue::Messages(_)) => {
                 (format!("{text}: {cause}"), format!("{}.", cause.advice()))
             }
+            (None, _) if last.is_unconfirmed => (
+                format!("{text}: the provider's API does not confirm a notification"),
+                UNCONFIRMED_ADVICE.to_owned(),
+            ),
             (None, _) => (text, last.reason.map_or("", Reason::sentence).to_owned()),
         };
 
@@ -446,9 +465,12 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
                 counted(stall.events, "event")
             ),
         ),
-        _ if stall.waits_for_provider => (
-            text,
-            format!("{stall}; they go on by themselves once the provider answers"),
+        Some(cause) if stall.waits_for_provider => (
+            format!("{text}: {cause}"),
+            format!(
+                "{} waiting, without using up attempts; they go on by themselves once the provider answers",
+                counted(stall.events, "event")
+            ),
         ),
         _ if stall.waits_for_table => (
             text,

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value, from_row};
+use sekali_engine::detail_columns;
+use sekali_engine::store::details;
 use sekali_model::limits::NEVER_MS;
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Detail, Reason};
 use sekali_model::timings;
 
 use super::destination::ReadDestinationAttempts;
@@ -38,6 +40,8 @@ pub(crate) struct LastFailure {
     pub(crate) error: Option<String>,
     /// The source and the type of the failed event. If several wait with the same error, this describes the oldest.
     pub(crate) event: Option<(String, String)>,
+    /// Whether the event is a notice that the provider's API does not confirm.
+    pub(crate) is_unconfirmed: bool,
 }
 
 /// Reads the failing events, and then the failing messages.
@@ -237,17 +241,27 @@ impl QueueNames {
         Ok(LastFailure {
             reason,
             error,
-            event: read_event(conn, event_seq).await?,
+            ..read_event(conn, event_seq).await?
         })
     }
 }
 
-async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(String, String)>, DbError> {
-    const EVENT: &str = "select source, event_type from webhook_inbox where seq = ?";
-    conn.query_one(EVENT, &[seq.into()], |row| {
-        Ok((row.get("source")?, row.get("event_type")?))
-    })
-    .await
+/// Reads what a failure's event says about it, which leaves out the reason and the error.
+async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<LastFailure, DbError> {
+    const EVENT: &str = concat!(
+        "select source, event_type, ",
+        detail_columns!(),
+        " from webhook_inbox where seq = ?"
+    );
+    let values = [seq.into()];
+    let found = conn.query_one(EVENT, &values, |row| {
+        Ok(LastFailure {
+            event: Some((row.get("source")?, row.get("event_type")?)),
+            is_unconfirmed: details::of_event(row)? == Some(Detail::NotConfirmed),
+            ..LastFailure::default()
+        })
+    });
+    Ok(found.await?.unwrap_or_default())
 }
 
 /// Reads whether an event or a message that is old enough to count as failing has yet to succeed.
@@ -319,7 +333,7 @@ impl Transaction for ReadLastFailures {
             let last = LastFailure {
                 reason: attempts.reason,
                 error: attempts.error,
-                event: event.step(Self::STEP)?,
+                ..event.step(Self::STEP)?
             };
             let last = MESSAGES.blame_oldest(conn, id, last).await;
             all.outages.insert(id.clone(), last.step(Self::STEP)?);

@@ -37,6 +37,8 @@ pub enum FetchResult {
     LiveIgnored(String),
     /// The notice only names an object, and the provider has no such object.
     Unknown,
+    /// The API key may not read this object, so the notice waits without using up an attempt.
+    Waits(String),
     /// The provider's API does not confirm the notice yet, so it is retried.
     Unconfirmed(String),
     /// The notice can never be confirmed, so it becomes a dead letter.

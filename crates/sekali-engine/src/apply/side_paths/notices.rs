@@ -208,6 +208,16 @@ impl Worker {
                 ..retry_or_give_up(notice, &failure, retry.unwrap_or_default(), now_ms)
             }
         };
+        let held = |cause: &str| {
+            let next = NextState {
+                status: Status::Received,
+                reason: Reason::EffectFailed,
+                detail: Some(Detail::WaitingForProvider),
+                next_attempt_in: Some((age(notice, now_ms) / 4).clamp(MIN_PAUSE, MAX_PAUSE)),
+                refunds_attempt: true,
+            };
+            (StallMessage::Provider(cause).to_string(), next)
+        };
 
         let (message, next) = match outcome {
             Ok(FetchResult::Done(message)) => (message, finished(Some(Detail::Fetched))),
@@ -219,16 +229,8 @@ impl Worker {
             ),
             Ok(FetchResult::Unconfirmed(message)) => (message, failed(false)),
             Ok(FetchResult::Refused(message)) => (message, failed(true)),
-            Err(cause) => {
-                let held = NextState {
-                    status: Status::Received,
-                    reason: Reason::EffectFailed,
-                    detail: Some(Detail::WaitingForProvider),
-                    next_attempt_in: Some((age(notice, now_ms) / 4).clamp(MIN_PAUSE, MAX_PAUSE)),
-                    refunds_attempt: true,
-                };
-                (StallMessage::Provider(cause).to_string(), held)
-            }
+            Ok(FetchResult::Waits(cause)) => held(&cause),
+            Err(cause) => held(cause),
         };
         self.record_next_state(notice, leases, &message, next).await;
     }
