@@ -139,6 +139,9 @@ pub(super) struct EventQuery {
     /// Whether to leave out the events of the built-in source of alerts.
     #[serde(skip)]
     pub(super) hides_alerts: bool,
+    /// Whether to leave out the notices whose events are stored.
+    #[serde(skip)]
+    pub(super) hides_fetched_notices: bool,
 }
 
 impl EventQuery {
@@ -220,6 +223,7 @@ impl EventQuery {
             row_key: self.key.clone(),
             results: self.results()?,
             except_source: self.hides_alerts.then_some(ALERTS),
+            hides_fetched_notices: self.hides_fetched_notices,
         })
     }
 }

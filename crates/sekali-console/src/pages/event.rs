@@ -124,6 +124,7 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>) -> Markup {
         ("Source", text(&event.source)),
         ("Tenant", text(&event.scope)),
         ("Type", name(&event.event_type)),
+        ("Announces", text(history.announced().unwrap_or_default())),
         ("Entity", entity),
         (
             "Customer",
@@ -150,7 +151,8 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>) -> Markup {
 }
 
 fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
-    let rows = history.deliveries.iter().map(|delivery| {
+    let requests = history.deliveries.iter().filter(|row| row.is_request());
+    let rows = requests.map(|delivery| {
         vec![
             status(&delivery.outcome),
             at(delivery.received_at),

@@ -7,6 +7,7 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_engine::sources::source::NOTICE_TYPE;
 use sekali_model::reason::Status;
 use sekali_status::health::ALERTS;
 use sekali_status::reports::ResultKind;
@@ -35,6 +36,10 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
         .iter()
         .any(|filter| filter.is_some());
     which.hides_alerts = !names_events && console.sources.get(ALERTS).is_some();
+
+    // Each change would be listed twice, as its notice and as its event. A user who asks for notices still gets them all.
+    which.hides_fetched_notices =
+        which.id.is_none() && which.event_type.as_deref() != Some(NOTICE_TYPE);
 
     let top = html! { h1 { "Events" } (filters(console, &which)) };
     let page = match console.events(&visitor.actor(), &which).await {

@@ -46,6 +46,15 @@ pub fn origin(
     }
 }
 
+/// The SQL for whether a row of `webhook_deliveries` records a request. An imported object or a filled-in event has such a row too, and
+/// that table has no column for the origin.
+#[macro_export]
+macro_rules! is_request {
+    () => {
+        "(inbox_seq is null or coalesce(signature_valid, 1) <> 0)"
+    };
+}
+
 /// Returns the effects that an event may run.
 pub(crate) fn allowed_effects(column: Option<AllowedEffects>, headers: &str) -> AllowedEffects {
     match column {

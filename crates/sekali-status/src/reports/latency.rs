@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
+use sekali_engine::is_request;
 use serde::Serialize;
 
 /// Response times of a source's newest deliveries.
@@ -27,8 +28,11 @@ pub struct AnswerLatency {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLatency;
 
-const NEWEST: &str =
-    "select source, outcome, duration_us from webhook_deliveries order by id desc limit 5000";
+const NEWEST: &str = concat!(
+    "select source, outcome, duration_us from \
+     (select source, outcome, duration_us, inbox_seq, signature_valid from webhook_deliveries order by id desc limit 5000) newest where ",
+    is_request!()
+);
 
 impl Transaction for ReadLatency {
     type Output = BTreeMap<String, AnswerLatency>;

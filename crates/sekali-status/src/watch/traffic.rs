@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::is_request;
 
 mod record;
 
@@ -214,9 +215,12 @@ struct AuditTable {
 static AUDIT_TABLES: [AuditTable; 2] = [
     AuditTable {
         name: "webhook_deliveries",
-        rows: "select case when inbox_seq is null then 'refused' \
+        rows: concat!(
+            "select case when inbox_seq is null then 'refused' \
             when outcome in ('duplicate', 'in_progress', 'rejected_inconsistent_duplicate', 'rejected_replay') then 'duplicate' \
-            else 'new' end as series, source as subject, received_at as at_ms from webhook_deliveries where id > ? and id <= ?",
+            else 'new' end as series, source as subject, received_at as at_ms from webhook_deliveries where id > ? and id <= ? and ",
+            is_request!()
+        ),
     },
     AuditTable {
         name: "webhook_outbox_attempts",

@@ -22,7 +22,7 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
         ol.timeline {
             li.good {
                 p { strong { "Received" } (origin_mark(event)) " " (at(event.received_at)) }
-                @if let Some(first) = history.deliveries.first() {
+                @if let Some(first) = history.deliveries.first().filter(|row| row.is_request()) {
                     p.about { "Answered " (first.http_status) " in " (micros(first.duration_us)) }
                 }
             }

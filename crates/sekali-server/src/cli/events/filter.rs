@@ -93,6 +93,7 @@ impl ListFilterArgs {
             row_key: self.key.clone(),
             results: self.results.kinds.clone(),
             except_source: None,
+            hides_fetched_notices: false,
         })
     }
 }

@@ -119,6 +119,7 @@ fn print_details(history: &EventHistory) {
             format!("{}: {}", event.result.kind, event.result.text()),
         ),
         ("type", event.event_type.clone()),
+        ("announces", history.announced().unwrap_or_default()),
         (
             "entity",
             format!("{} {}", event.entity_type, event.entity_id),

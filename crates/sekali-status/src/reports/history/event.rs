@@ -2,12 +2,15 @@
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
+use sekali_engine::sources::source::{NOTICE_TYPE, Notice};
 use sekali_engine::store::VariantRow;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
+use sekali_model::reason::Status;
 use serde::Serialize;
 
+use super::notices::{self, IdMatch};
 use super::{EntityHistory, EventRow, ShowEntity, event_columns, event_row};
 use crate::reports::messages::{MessageRow, SendRow, of_event, sends_of_event};
 use crate::reports::results::fill_results;
@@ -32,6 +35,14 @@ pub struct DeliveryRow {
     pub remote_address: Option<String>,
     /// How long it took, in microseconds.
     pub duration_us: i64,
+}
+
+impl DeliveryRow {
+    /// Returns whether a sender made this request. If not, Sekali has read the event from the provider or from a file.
+    #[doc(hidden)]
+    pub fn is_request(&self) -> bool {
+        self.signature_valid != Some(false)
+    }
 }
 
 /// An attempt to apply an event, or an operator action.
@@ -81,9 +92,23 @@ pub struct EventHistory {
     pub sends: Vec<SendRow>,
     /// Its entity, with that entity's latest events.
     pub entity: Option<EntityHistory>,
+    /// What it announces, if it is a notice.
+    #[serde(skip)]
+    pub notice: Option<Notice>,
 }
 
 impl EventHistory {
+    /// Describes what a notice announces, in the provider's words.
+    pub fn announced(&self) -> Option<String> {
+        let notice = self.notice.as_ref()?;
+        let event = format!("{} {}", notice.event_type, notice.event_id);
+        Some(if notice.has_object() {
+            format!("{event}, about the {} {}", notice.object, notice.id)
+        } else {
+            event
+        })
+    }
+
     /// Returns its body, if that is still stored. Fails if it is damaged.
     pub fn checked_body(&self) -> Result<Option<&[u8]>> {
         if self.body_damaged {
@@ -168,7 +193,14 @@ impl Transaction for ShowEvent {
             Err(error) => return Err(error),
         };
 
+        let notice = if event.event_type == NOTICE_TYPE {
+            notices::announced(conn, event.seq).await?
+        } else {
+            None
+        };
+
         Ok(EventHistory {
+            notice,
             event,
             headers,
             body_damaged: body.as_ref().is_some_and(StoredBody::is_damaged),
@@ -193,6 +225,10 @@ impl ShowEvent {
             Some(seq) => self.by_seqs(conn, &[seq]).await?,
             None => self.by_id(conn).await?,
         };
+        if found.is_empty() && seq.is_none() {
+            found = self.notices(conn).await?;
+        }
+
         if found.len() > 1 {
             let matches: Vec<_> = found
                 .iter()
@@ -211,6 +247,19 @@ impl ShowEvent {
             what: "event",
             name: self.id.clone(),
         })
+    }
+
+    /// Finds the notices that announce an event which is not stored.
+    async fn notices(&self, conn: &mut Conn<'_>) -> Result<Vec<EventRow>> {
+        let source = self.source.as_deref();
+        let mut seqs = notices::of_thin_event(conn, source, &self.id).await?;
+        if seqs.is_empty() {
+            seqs = notices::find_unfinished(conn, source, IdMatch::Whole(&self.id)).await?;
+        }
+
+        let mut found = self.by_seqs(conn, &seqs).await?;
+        found.retain(|notice| notice.status != Status::Erased.code());
+        Ok(found)
     }
 
     async fn by_seqs(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventRow>> {

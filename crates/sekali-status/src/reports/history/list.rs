@@ -4,12 +4,15 @@
 //! none does, the scan continues backwards up to a limit, and the page reports where it stopped so that the caller can
 //! continue. Even a filter that matches nothing therefore has a limited cost.
 
+use std::cmp::Reverse;
+
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::store::scan::candidates::{self, Candidates};
 use sekali_engine::store::scan::{ids, times};
 use sekali_engine::store::{EventFilter, WhereClause};
 
+use super::notices::{self, IdMatch};
 use super::{EventRow, event_columns, event_row};
 use crate::reports::results::{ResultKind, fill_results, unfinished};
 
@@ -24,6 +27,10 @@ const CANDIDATES_PER_QUERY: usize = 200;
 const MAX_PASSED_OVER: usize = 1_000;
 
 const EVENTS: &str = concat!("select ", event_columns!(), " from webhook_inbox");
+
+/// A notice that is replayed keeps its detail until it has run again, so the status counts too.
+const NOT_A_FETCHED_NOTICE: &str =
+    " and (coalesce(status_detail, '') <> 'fetched' or processing_status <> 'ignored_unmatched')";
 
 const LOWEST: &str =
     "select seq from webhook_inbox where seq < ? order by seq desc limit 1 offset ?";
@@ -72,6 +79,8 @@ pub struct FindEvents {
     pub results: Vec<ResultKind>,
     /// Leaves out the events of this source.
     pub except_source: Option<&'static str>,
+    /// Whether to leave out the notices whose events are stored.
+    pub hides_fetched_notices: bool,
 }
 
 impl From<ListEvents> for FindEvents {
@@ -82,6 +91,7 @@ impl From<ListEvents> for FindEvents {
             row_key: None,
             results: Vec::new(),
             except_source: None,
+            hides_fetched_notices: false,
         }
     }
 }
@@ -91,6 +101,37 @@ impl Transaction for FindEvents {
     const STEP: &'static str = ListEvents::STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EventPage> {
+        let mut page = self.search(conn, None).await?;
+        let Some(prefix) = &self.list.filter.id_prefix else {
+            return Ok(page);
+        };
+
+        // An unfinished notice is found by the provider's id too. Add those that fall within this page.
+        let source = self.list.filter.source.as_deref();
+        let mut seqs = notices::find_unfinished(conn, source, IdMatch::Prefix(prefix)).await?;
+        seqs.retain(|seq| *seq >= page.next.unwrap_or(0));
+        if seqs.is_empty() {
+            return Ok(page);
+        }
+        let mut any_id = self.clone();
+        any_id.list.filter.id_prefix = None;
+        page.events
+            .extend(any_id.search(conn, Some(seqs)).await?.events);
+        page.events.sort_by_key(|event| Reverse(event.seq));
+        page.events.dedup_by_key(|event| event.seq);
+
+        let limit = usize::try_from(self.list.limit).unwrap_or(0);
+        if page.events.len() >= limit {
+            page.events.truncate(limit);
+            page.next = page.events.last().map(|event| event.seq);
+        }
+        Ok(page)
+    }
+}
+
+impl FindEvents {
+    /// Reads one page. With `among`, which is in descending order, only those events can be on it.
+    async fn search(&self, conn: &mut Conn<'_>, among: Option<Vec<i64>>) -> Result<EventPage> {
         let (filter, tenant) = (&self.list.filter, self.tenant.as_deref());
         let last_id = filter.id_prefix.as_deref().map(ids::prefix_upper_bound);
         let mut search = PageSearch {
@@ -111,11 +152,18 @@ impl Transaction for FindEvents {
         }
         search.narrow(" and coalesce(scope, '') = ?", tenant);
         search.narrow(" and coalesce(source, '') <> ?", self.except_source);
+        if self.hides_fetched_notices {
+            search.condition.sql.push_str(NOT_A_FETCHED_NOTICE);
+        }
 
         // A row key or an unfinished result limits the list to known candidates, so nothing else needs to be scanned.
-        let only = match &self.row_key {
-            Some(key) => Some(candidates::by_row_key(conn, key, search.below).await?),
-            None => unfinished::candidates(conn, &self.results, search.below).await?,
+        let only = match (among, &self.row_key) {
+            (Some(seqs), _) => Some(Candidates {
+                seqs,
+                is_cut: false,
+            }),
+            (None, Some(key)) => Some(candidates::by_row_key(conn, key, search.below).await?),
+            (None, None) => unfinished::candidates(conn, &self.results, search.below).await?,
         };
         if let Some(candidates) = only {
             search.read(conn, &candidates).await?;

@@ -10,6 +10,7 @@ use sekali_model::event::EntityKey;
 
 use super::EventRow;
 use super::entity_page::events_by_seq;
+use super::notices::{self, IdMatch};
 use crate::reports::messages::{FindMessages, MessageRow};
 
 /// The most matches of each kind.
@@ -57,11 +58,16 @@ impl Transaction for SearchIds {
         let mut entities = self.entities(conn).await.step(Self::STEP)?;
         let (by_prefix, skipped_tenants) =
             ids::first_with_prefix(conn, &self.text, MAX_MATCHES + 1).await?;
+        let mut notices = notices::find_unfinished(conn, None, IdMatch::Prefix(&self.text)).await?;
+        if by_prefix.is_empty() {
+            notices.extend(notices::of_thin_event(conn, None, &self.text).await?);
+        }
         let (recent_seqs, recent_entities) = self.recent(conn).await.step(Self::STEP)?;
 
         // Matches of a prefix come before those of any other part, and an event with this very number comes first.
         let mut seqs = Vec::new();
         add_new(&mut seqs, by_prefix);
+        add_new(&mut seqs, notices);
         add_new(&mut seqs, recent_seqs);
         add_new(&mut entities, recent_entities);
         if let Some(number) = number {
