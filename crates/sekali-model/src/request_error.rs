@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use crate::limits::MAX_MESSAGE_BYTES;
 use crate::reason::Reason;
 
 /// What an error calls a handler whose name is unknown.
@@ -24,6 +25,26 @@ const CLOCK: &str = "; the application's clock is ";
 
 /// Follows a handler's error if other handlers have committed. Their names come next.
 pub const ALREADY_RAN: &str = "; already ran";
+
+/// Adds the names of the handlers that have committed to an error. If the result is too long to store, the error is cut, and not the
+/// names. Support needs those to know that a payment was credited.
+pub fn with_committed(mut error: String, handlers: &[String]) -> String {
+    /// Hiding a short private value makes a text longer.
+    const SPARE_BYTES: usize = 50;
+    if handlers.is_empty() {
+        return error;
+    }
+
+    let committed = format!("{ALREADY_RAN} {}", handlers.join(", "));
+    let room = MAX_MESSAGE_BYTES.saturating_sub(committed.len() + SPARE_BYTES);
+    error.truncate(error.floor_char_boundary(room.max(MAX_MESSAGE_BYTES / 4)));
+    error + &committed
+}
+
+/// Returns the names that [`with_committed`] has added to an error, separated by commas.
+pub fn committed_in(error: &str) -> Option<&str> {
+    Some(error.rsplit_once(ALREADY_RAN)?.1.trim())
+}
 
 /// Why an application did not accept a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

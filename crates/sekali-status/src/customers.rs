@@ -18,11 +18,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::source::{Source, Sources};
+use sekali_engine::sources::source::{Payment, PaymentReader, Source, Sources};
 use sekali_model::event::CustomerKey;
 use sekali_verify::Pointer;
 
 use crate::display::body::without_private;
+use crate::reports::EventHistory;
 
 pub mod bodies;
 mod index;
@@ -57,6 +58,18 @@ impl Viewer {
             self.may_see_id(source, &customer.id, &event.headers, &body)
                 .then_some(customer)
         }))
+    }
+
+    /// Reads the payment that an event reports, without its private values. It is empty if the source or the body is gone.
+    pub fn payment_of(&self, history: &EventHistory) -> Payment {
+        let event = &history.event;
+        let Some((source, body)) = self.sources.get(&event.source).zip(history.body.as_ref())
+        else {
+            return Payment::default();
+        };
+        let headers = history.headers.as_deref().unwrap_or_default();
+        let body = self.shown_body(&event.source, body);
+        PaymentReader::new(source).read(&event.event_type, &event.entity_id, headers, &body)
     }
 
     /// Returns a body without its secrets and private values.

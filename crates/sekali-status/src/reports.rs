@@ -55,3 +55,4 @@ pub use row_order::row_order_warnings;
 pub(crate) use environments::{AllExcluded, FindAllExcluded};
 pub use environments::{GetsLiveEvents, recent_environments};
 pub(crate) use history::CountRepeats;
+pub(crate) use history::CountUnfetched;

@@ -6,7 +6,9 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_engine::sources::source::NOTICE_TYPE;
 use sekali_model::event::CustomerKey;
+use sekali_model::text::counted;
 use sekali_status::customers::{CustomerEvent, LookedBack, Matches, Timeline};
 use sekali_status::display::format::origin_mark;
 
@@ -44,6 +46,7 @@ async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visi
     Ok(html! {
         h1 { "Customer " (name(&timeline.customer_id)) }
         p.about { (owner(&timeline)) }
+        (waiting_notices(&timeline))
         (events("Events, latest first", &timeline))
         @if let Some(next) = timeline.next {
             p { a.button rel="next" href=(page(&timeline, &[("before", &next.to_string())])) { "Older events" } }
@@ -75,6 +78,7 @@ pub(super) async fn matches(
     Ok(html! {
         @for timeline in &matches.customers {
             h2 { "Customer " a.id href=(page(timeline, &[])) { (timeline.customer_id) } " " span.about { (owner(timeline)) } }
+            (waiting_notices(timeline))
             (events(&format!("Latest events of {}", timeline.customer_id), timeline))
             @if timeline.next.is_some() { p { a href=(page(timeline, &[])) { "All events of this customer" } } }
         }
@@ -110,6 +114,31 @@ fn look_further(why: &str, stop: LookedBack, further: &str) -> Markup {
         p.about { (why) " This page looked back to event #" (stop.seq) ", received " (at(stop.received_at)) "." }
         p { a.button href=(further) { "Look further" } }
     }
+}
+
+/// Warns that the customer's newest events may be missing, because their objects are not fetched yet.
+fn waiting_notices(timeline: &Timeline) -> Markup {
+    let notices = [
+        ("source", &*timeline.source),
+        ("tenant", &timeline.scope),
+        ("type", NOTICE_TYPE),
+        ("result", "waiting,retrying,failed"),
+    ];
+    html! {
+        @if timeline.waiting_notices > 0 {
+            p.card {
+                strong { "This list may be incomplete. " }
+                "Sekali is still waiting for the provider's API to explain "
+                a href=(url("/events", notices)) { (counted(timeline.waiting_notices, "notice")) }
+                ". Until then, it does not know whose they are."
+            }
+        }
+    }
+}
+
+/// Renders an amount with its currency.
+pub(super) fn money(amount: Option<&str>, currency: Option<&str>) -> Markup {
+    html! { @if let Some(amount) = amount { span.nowrap { (amount) " " (currency.unwrap_or_default()) } } }
 }
 
 fn damaged(seqs: &[i64]) -> Markup {
@@ -161,7 +190,7 @@ fn row(
     vec![
         html! { (result_badge(event.result.kind)) (origin_mark(event)) },
         type_and_id(event),
-        html! { @if let Some(amount) = amount { span.nowrap { (amount) " " (currency.as_deref().unwrap_or_default()) } } },
+        money(amount.as_deref(), currency.as_deref()),
         html! { @if let Some(state) = state { (name(state)) } },
         what_happened(&event.result),
         at(event.received_at),

@@ -6,6 +6,7 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_engine::sources::source::Payment;
 use sekali_engine::store::VariantRow;
 use sekali_model::event::CustomerKey;
 use sekali_model::reason::Status;
@@ -81,10 +82,9 @@ async fn render_event(
     }
 
     let event = &history.event;
-    let customer = console
-        .viewer()
-        .customer_of(&console.store, event.seq)
-        .await?;
+    let viewer = console.viewer();
+    let customer = viewer.customer_of(&console.store, event.seq).await?;
+    let payment = viewer.payment_of(&history);
     let is_changing = event.result.kind.is_pending();
     Ok(html! {
         // Each refresh of an open body would add to the audit log.
@@ -95,7 +95,7 @@ async fn render_event(
             @if visitor.is_operator() { div #retry .actions { (retry_form(visitor, event)) } }
             div.columns {
                 section.card { h2 { "Timeline" } (timeline(&history)) }
-                section.card { h2 { "Details" } (details(&history, customer.as_ref())) }
+                section.card { h2 { "Details" } (details(&history, customer.as_ref(), &payment)) }
             }
             (variants(console, visitor, &history, is_open))
             section #body .card { (body_section(console, &history, is_open)) }
@@ -104,7 +104,7 @@ async fn render_event(
     })
 }
 
-fn details(history: &EventHistory, customer: Option<&CustomerKey>) -> Markup {
+fn details(history: &EventHistory, customer: Option<&CustomerKey>, payment: &Payment) -> Markup {
     let event = &history.event;
     let page = entity_page(
         &event.source,
@@ -129,6 +129,10 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>) -> Markup {
         (
             "Customer",
             customer.map(super::customer::link).unwrap_or_default(),
+        ),
+        (
+            "Amount",
+            super::customer::money(payment.amount.as_deref(), payment.currency.as_deref()),
         ),
         ("Version", text(or_dash(event.source_version))),
         (

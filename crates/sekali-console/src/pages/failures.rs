@@ -18,7 +18,7 @@ use sekali_status::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 
 use super::chart::{Chart, ChartPeriod};
-use super::components::{at, table, url};
+use super::components::{advice, at, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge};
 use super::handler::{PageResult, query, render_with_health};
 use super::retry::form_for_listed;
@@ -214,7 +214,7 @@ fn card(
     html! {
         section.card {
             div.heading {
-                span { strong { (part(group)) ", " a href=(group_page(group, which, "")) { (counted(count, "event")) } " of " (group.source) } ": " (cause(group, result)) }
+                span { strong { (part(group)) ", " a href=(group_page(group, which, "")) { (counted(count, "event")) } " of " (group.source) } ": " (advice(&cause(group, result))) }
                 span.about.nowrap { (chart.small(&format!("Failures in the {label}"))) (label) }
             }
             @if let Some(sample) = &group.sample { pre { (sample) } }

@@ -5,6 +5,7 @@ use sekali_model::clock::Clock;
 use sekali_model::text::time;
 use sekali_status::health::Health;
 
+use super::components::advice;
 use super::remedies::RemedyLink;
 use crate::auth::Visitor;
 
@@ -110,7 +111,7 @@ fn verdict(health: Option<&Health>) -> Markup {
                 @if let Some((verdict, health)) = verdict.as_ref().zip(health) {
                     strong { (verdict.headline()) }
                     @for (index, problem) in verdict.problems.iter().take(MAX_NAMED).enumerate() {
-                        (if index == 0 { ": " } else { "; " }) a href=(RemedyLink::of(problem, health).page) { (problem.text) }
+                        (if index == 0 { ": " } else { "; " }) a href=(RemedyLink::of(problem, health).page) { (advice(&problem.text)) }
                     }
                     @if verdict.problems.len() > MAX_NAMED {
                         "; " a href="/#problems" { (verdict.problems.len() - MAX_NAMED) " more" }

@@ -103,7 +103,7 @@ fn problems(visitor: &Visitor, health: &Health) -> Markup {
                     @for problem in &verdict.problems {
                         li {
                             @let remedy = RemedyLink::of(problem, health);
-                            a href=(remedy.page) { (problem.text) }
+                            a href=(remedy.page) { (advice(&problem.text)) }
                             @if let Some(detail) = &problem.detail { span.about { " – " (advice(detail)) } }
                             @if let (Some(button), true) = (remedy.button, visitor.is_operator()) {
                                 " " a.button.small href=(remedy.page) { (button) " …" }

@@ -83,7 +83,7 @@ fn lost(visitor: &Visitor, health: &Health) -> Markup {
     html! {
         @for problem in health.problems.iter().filter(|problem| problem.kind == ProblemKind::DeliveriesLost) {
             section.card {
-                h2.problem { (problem.text) }
+                h2.problem { (advice(&problem.text)) }
                 @if let Some(detail) = &problem.detail { p { (advice(detail)) } }
                 @if visitor.is_operator() {
                     form.inline method="post" action="/refusals/settle" {

@@ -57,6 +57,7 @@ async fn render_search(console: &ConsoleState, request: &Parts, visitor: &Visito
     let by_key = EventQuery {
         key: Some(wanted.to_owned()),
         limit: Some(MAX_BY_KEY),
+        hides_fetched_notices: true,
         ..EventQuery::default()
     };
     let is_customer_field = |(name, _): &&(String, String)| name == "q" || name == "look_from";

@@ -103,7 +103,7 @@ fn problems(visitor: &Visitor, health: &Health, id: &str) -> Markup {
         @for which in ProblemKind::dismissable() {
             @if let Some(problem) = health.find(which, id) {
                 section.card {
-                    h2.problem { (problem.text) }
+                    h2.problem { (advice(&problem.text)) }
                     @if let Some(detail) = &problem.detail { p { (advice(detail)) } }
                     (dismiss_form(visitor, id, which))
                 }

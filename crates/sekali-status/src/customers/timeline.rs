@@ -12,7 +12,7 @@ use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};
 use super::index::NewestEvents;
 use super::{Viewer, customers_of};
 use crate::display::redact::redact_rows;
-use crate::reports::{EventRow, ReadEvents};
+use crate::reports::{CountUnfetched, EventRow, ReadEvents};
 
 /// Pages are short because the body of each event is read.
 const PAGE_LEN: usize = 50;
@@ -50,6 +50,8 @@ pub struct Timeline {
     pub found: Vec<i64>,
     /// The events that may be missing, because their bodies are damaged.
     pub damaged: Vec<i64>,
+    /// How many notices of the source and tenant are not fetched yet. A notice names no customer, so any of them may be this one's.
+    pub waiting_notices: i64,
 }
 
 /// An event of a customer. Its payment is null if the preset does not describe it, or the body was pruned.
@@ -136,6 +138,17 @@ impl Viewer {
         let last = if has_more { seqs.last().copied() } else { None };
         let events = self.events(store, &customer, seqs).await?;
 
+        let source = self.sources.get(&customer.source);
+        let waiting_notices = if source.is_some_and(|source| source.fetch().is_some()) {
+            let count = CountUnfetched {
+                source: customer.source.clone(),
+                scope: customer.scope.clone(),
+            };
+            store.read(count).await?
+        } else {
+            0
+        };
+
         // If the id is a private value, `events` is empty. Then `next` and `found` must be empty too, because a sequence number
         // would confirm that the id exists.
         let shown = events.iter().map(|shown| shown.event.seq);
@@ -147,6 +160,7 @@ impl Viewer {
             looked_back: None,
             found: shown.filter(|seq| found.contains(seq)).collect(),
             damaged: Vec::new(),
+            waiting_notices,
             events,
         })
     }

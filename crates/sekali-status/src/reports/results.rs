@@ -15,6 +15,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, from_row};
 use sekali_model::reason::Status;
+use sekali_model::request_error::committed_in;
 use serde::Serialize;
 
 use super::{EventRow, events_by_seq};
@@ -156,6 +157,20 @@ static MESSAGES: Select = Select::new(
     &[Kind::Int],
 );
 
+/// The errors that name handlers which had committed. A later error, such as that of an outage, need not name them again.
+static ERRORS_OF_MESSAGE: Select = Select::new(
+    "message",
+    "webhook_outbox_attempts",
+    "message_seq = {0} and message like '%; already ran %'",
+    &[Kind::Int],
+);
+static ERRORS_OF_FORWARD: Select = Select::new(
+    "message",
+    "webhook_attempts",
+    "inbox_seq = {0} and message like '%; already ran %'",
+    &[Kind::Int],
+);
+
 /// Reads events with their results, and without their bodies. Those that are no longer stored are left out.
 #[derive(Clone, Debug)]
 pub struct ReadResults(pub Vec<i64>);
@@ -173,7 +188,7 @@ impl Transaction for ReadResults {
     }
 }
 
-/// Sets the result of each event, in two statements for all of them. Every query that returns events calls this.
+/// Sets the result of each event, usually in two statements for all of them. Every query that returns events calls this.
 pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Result<()> {
     if events.is_empty() {
         return Ok(());
@@ -208,8 +223,51 @@ pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Resul
         evidence[index].messages.push(message);
     }
 
+    read_committed_handlers(conn, events, &mut evidence).await?;
+
     for (event, evidence) in events.iter_mut().zip(&evidence) {
         event.result = parts::result(event, evidence);
+    }
+    Ok(())
+}
+
+/// Adds the handlers that have committed for the forwards and messages that were tried, and have not succeeded. The summary of one
+/// that has succeeded names its handlers itself.
+async fn read_committed_handlers(
+    conn: &mut Conn<'_>,
+    events: &[EventRow],
+    evidence: &mut [ResultEvidence],
+) -> Result<()> {
+    // Each entry has the index of an event, and the `seq` of its forward or message.
+    let mut forwards = Vec::new();
+    let mut messages = Vec::new();
+    for (index, (event, evidence)) in events.iter().zip(&*evidence).enumerate() {
+        let status = Status::from_code(&event.status);
+        if event.reason.is_some() && !status.is_some_and(Status::is_applied) {
+            forwards.push((index, event.seq));
+        }
+        let unsent = evidence.messages.iter().filter(|message| {
+            let was_tried = message.reason.is_some();
+            message.is_for_handlers && was_tried && message.status != Status::Processed
+        });
+        messages.extend(unsent.map(|message| (index, message.seq)));
+    }
+
+    for (select, tried) in [
+        (&ERRORS_OF_FORWARD, forwards),
+        (&ERRORS_OF_MESSAGE, messages),
+    ] {
+        if tried.is_empty() {
+            continue;
+        }
+        let seqs: ValueRows<'_> = tried.iter().map(|(_, seq)| *seq).collect();
+        let errors = conn.select_all(select, &seqs, |position, row| {
+            Ok((tried[position].0, row.get::<String>("message")?))
+        });
+        for (index, error) in errors.await.step(STEP)? {
+            let names = committed_in(&error).map(str::to_owned);
+            evidence[index].committed_handlers.extend(names);
+        }
     }
     Ok(())
 }

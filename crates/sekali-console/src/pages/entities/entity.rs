@@ -7,6 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::event::EntityKey;
+use sekali_model::reason::Detail;
 use sekali_model::text::or_dash;
 use sekali_status::reports::{
     ColumnChange, CurrentEntity, CurrentRow, CurrentValue, EntityHistory, EntityPage,
@@ -64,6 +65,9 @@ async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visito
         .store
         .read(ReadEntityPage::new(key.clone(), before))
         .await?;
+    // The event that was fetched for a notice is on this page too.
+    let events_shown = &mut page.history.events;
+    events_shown.retain(|event| event.status_detail != Some(Detail::Fetched));
 
     let mut current = CurrentEntity::default();
     let mut changes = Vec::new();

@@ -5,11 +5,11 @@ use sekali_model::error::Failure;
 use sekali_model::event::StoredAnswer;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::Reason;
-use sekali_model::request_error::{ALREADY_RAN, RequestError};
+use sekali_model::request_error::{RequestError, with_committed};
 use serde::Deserialize;
 
 use super::PROTOCOL;
-use super::summary::{names, summarize};
+use super::summary::summarize;
 use crate::sources::forward::{clock_offset, header, retry_after};
 use crate::sources::objects::ObjectApi;
 
@@ -256,10 +256,9 @@ impl AnswerJson {
             ),
         };
 
-        let committed = names(ALREADY_RAN, &self.report.ran).unwrap_or_default();
         Err(Failure {
             is_permanent: self.result == ResultJson::Reject,
-            ..failure(reason, problem + &committed)
+            ..failure(reason, with_committed(problem, &self.report.ran))
         })
     }
 

@@ -120,7 +120,7 @@ pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&
 }
 
 /// Formats `words` followed by the names of the handlers. Returns `None` if there are no handlers.
-pub(super) fn names(words: &str, handlers: &[String]) -> Option<String> {
+fn names(words: &str, handlers: &[String]) -> Option<String> {
     (!handlers.is_empty()).then(|| format!("{words} {}", handlers.join(", ")))
 }
 

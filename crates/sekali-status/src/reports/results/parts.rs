@@ -2,6 +2,8 @@
 //!
 //! The part that most needs attention decides. For example, if an event's row is written and its handler fails, the result is
 //! `retrying`. If its row is written and no handler matches it, the result is `done`.
+//!
+//! The summary begins with what was done, whatever the result is. Otherwise support would read "failed", and grant the credits again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -15,7 +17,7 @@ use serde::de::IgnoredAny;
 use super::{EventResult, ResultKind};
 use crate::reports::EventRow;
 
-/// The most parts that a summary names.
+/// The most parts that a summary names, apart from those that are done. Those are never left out.
 const MAX_NAMED: usize = 6;
 
 /// What is stored about an event in addition to its inbox row.
@@ -25,6 +27,8 @@ pub(super) struct ResultEvidence {
     pub(super) attempts: Vec<Vec<AttemptDecision>>,
     /// Its messages, oldest first.
     pub(super) messages: Vec<MessageSummary>,
+    /// The handlers that had committed when a request to their application failed, for example in a task. Each entry may list several.
+    pub(super) committed_handlers: BTreeSet<String>,
 }
 
 /// What an attempt recorded about one effect.
@@ -107,18 +111,9 @@ pub(super) fn result(event: &EventRow, evidence: &ResultEvidence) -> EventResult
             .iter()
             .flat_map(|message| message_parts(message, messages)),
     );
+    let committed = evidence.committed_handlers.iter();
+    parts.extend(committed.map(|names| ResultPart::new(PartState::Done, format!("ran {names}"))));
     parts.sort_by_key(|part| Reverse(part.state));
-
-    let mut named: Vec<&str> = Vec::new();
-    for part in &parts {
-        if !named.contains(&part.words.as_str()) {
-            named.push(&part.words);
-        }
-    }
-    if named.len() > MAX_NAMED {
-        named.truncate(MAX_NAMED);
-        named.push("and more");
-    }
 
     let deciding = parts.first();
     EventResult {
@@ -130,9 +125,31 @@ pub(super) fn result(event: &EventRow, evidence: &ResultEvidence) -> EventResult
             PartState::Retrying => ResultKind::Retrying,
             PartState::Failed => ResultKind::Failed,
         },
-        summary: named.join("; "),
+        summary: summary(&parts),
         error: deciding.and_then(|part| part.error.clone()),
     }
+}
+
+/// Joins the words of the parts: first those that are done, and then the others in their order.
+fn summary(parts: &[ResultPart]) -> String {
+    let mut done = Vec::new();
+    let mut others = Vec::new();
+    for part in parts {
+        let group = if part.state == PartState::Done {
+            &mut done
+        } else {
+            &mut others
+        };
+        if !group.contains(&part.words.as_str()) {
+            group.push(part.words.as_str());
+        }
+    }
+
+    if others.len() > MAX_NAMED {
+        others.truncate(MAX_NAMED);
+        others.push("and more");
+    }
+    [done, others].concat().join("; ")
 }
 
 /// Returns the state of an event or a message that is neither finished nor given up.

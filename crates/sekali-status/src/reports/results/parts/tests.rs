@@ -49,6 +49,7 @@ fn to_app(status: Status, reason: Option<Reason>, text: &str) -> MessageSummary 
 
 fn evidence(attempts: Value, messages: &[MessageSummary]) -> ResultEvidence {
     ResultEvidence {
+        committed_handlers: BTreeSet::new(),
         attempts: serde_json::from_value(attempts).unwrap(),
         messages: messages.to_vec(),
     }
