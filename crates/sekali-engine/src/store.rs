@@ -58,6 +58,7 @@ mod scheduled;
 mod settle;
 mod signatures;
 mod stalls;
+pub(crate) mod steps;
 mod summaries;
 pub mod undecodable;
 mod variants;

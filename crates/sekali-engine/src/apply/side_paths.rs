@@ -7,8 +7,10 @@
 //! | `replay`, [`resend`] | stored events that an operator wants applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
+//! | `closed` | telling a late transition from one that another program has made impossible |
 //! | `unstored` | the alert that is sent while the database is down |
 
+pub(super) mod closed;
 pub mod fetcher;
 pub(super) mod forward;
 pub mod import;

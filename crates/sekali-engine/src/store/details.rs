@@ -41,7 +41,7 @@ pub(super) async fn is_granted(conn: &mut Conn<'_>) -> Result<bool> {
 /// Sets or clears the details of events, by `seq`, after this transaction has saved their states.
 ///
 /// Details are rare, so they have a statement of their own, and other events pay nothing for them.
-pub(super) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)]) -> Result<()> {
+pub(crate) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)]) -> Result<()> {
     if details.is_empty() || !is_granted(conn).await? {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! The decision about one effect, and the status that an event gets from the decisions about all of its effects.
 
 use sekali_model::order::{EffectOrder, TieRule};
-use sekali_model::reason::{Detail, Reason, Status};
+use sekali_model::reason::{Reason, Status};
 use serde::Serialize;
 
 use super::Comparison;
@@ -57,9 +57,6 @@ pub struct EffectDecision<'s> {
     /// Whether the effect's row stays as it is, because it shows a payment that no event has reported.
     #[serde(skip)]
     pub is_paid_elsewhere: bool,
-    /// Why an ignored transition needs an operator, if it does.
-    #[serde(skip)]
-    pub missed_transition: Option<Detail>,
 }
 
 impl<'s> EffectDecision<'s> {
@@ -88,7 +85,6 @@ impl<'s> EffectDecision<'s> {
             note: None,
             lacks_row: false,
             is_paid_elsewhere: false,
-            missed_transition: None,
         }
     }
 
@@ -226,6 +222,11 @@ impl<'s> EffectDecision<'s> {
     /// Returns whether a newer event has limited what the effect writes.
     pub fn is_late(&self) -> bool {
         self.reason.is_some() && self.decision != DecisionKind::Unchanged
+    }
+
+    /// Returns whether the effect is a transition that has waited in vain for an earlier one.
+    pub fn has_timed_out(&self) -> bool {
+        self.reason == Some(Reason::TransitionTimedOut)
     }
 
     /// Returns whether the effect runs, even if it changes no row.

@@ -32,8 +32,6 @@ pub struct PastEvent<'s> {
     lists: Vec<(ListId, &'s str)>,
     /// The event's statements, each with the name of its effect.
     statements: Vec<(StatementsPlan<'s>, &'s str)>,
-    /// The state that each of the event's transitions reports, by its row and column.
-    transitions: Vec<(RowId, &'s str, String)>,
 }
 
 /// One upsert, update or delete of a stored event.
@@ -73,7 +71,6 @@ impl<'s> From<OrderEvent<'s>> for PastEvent<'s> {
             handler_states: event.handler_states,
             lists: Vec::new(),
             statements: Vec::new(),
-            transitions: Vec::new(),
         };
 
         for handler_update in &past.handler_states {
@@ -105,14 +102,7 @@ impl<'s> From<OrderEvent<'s>> for PastEvent<'s> {
                     past.add_writes(plan.name, index, RowChange::Upsert, list.rows);
                 }
                 PlanAction::Statements(statements) => past.statements.push((statements, plan.name)),
-                PlanAction::Transition(transition) => {
-                    if let Some((row, state)) = transition.row.zip(transition.to)
-                        && let Some(id) = row.id
-                    {
-                        past.transitions.push((id, row.column, state));
-                    }
-                }
-                PlanAction::Message | PlanAction::Handler => {}
+                PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler => {}
             }
         }
         past
@@ -144,13 +134,6 @@ impl<'s> PastEvent<'s> {
     /// Returns the event's payment update for a row, or for the entry of an order.
     pub(crate) fn payment_update(&self, id: &RowId) -> Option<&PaymentUpdate> {
         self.payment_updates.get(id)
-    }
-
-    /// Returns the state that the event's transition reports for a column, if it has one.
-    pub(crate) fn reported_state(&self, id: &RowId, column: &str) -> Option<&str> {
-        let mut transitions = self.transitions.iter();
-        let (.., state) = transitions.rfind(|(row, name, _)| row == id && *name == column)?;
-        Some(state)
     }
 
     /// Returns the event's upserts, updates and deletes of a row, in the order of its effects.

@@ -40,6 +40,7 @@ use crate::apply::decide::settlement::encode_answers;
 use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::schema_checks::SchemaChecks;
+use crate::apply::side_paths::closed::mark_closed_by_other;
 use crate::apply::write::APPLY_STEP;
 use crate::queue::claims::{RelayHandover, RelayReservation};
 use crate::sources::effect::Effect;
@@ -254,6 +255,7 @@ impl Apply {
             until_ms: now_ms.saturating_add(self.lease_ms),
         };
         let chunk_ids = results.write(conn, now_ms).await?;
+        mark_closed_by_other(conn, &self.sources, events, &batch.attempts).await?;
 
         let handed = reserved
             .into_iter()

@@ -54,10 +54,10 @@ fn detail(matched: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<Deta
     if let Some(Exclusion::Environment(Environment::Live)) = matched.excluded {
         return Some(Detail::LiveIgnored);
     }
-    let missed_transition = effects.iter().find_map(|effect| effect.missed_transition);
-    missed_transition
-        .or_else(|| forward_detail(matched))
-        .or_else(|| mismatch(matched))
+    if effects.iter().any(EffectDecision::has_timed_out) {
+        return Some(Detail::EarlierStateMissing);
+    }
+    forward_detail(matched).or_else(|| mismatch(matched))
 }
 
 /// Joins the notes of an event's handlers, its exclusion and its effects into one message. Returns `None` if there is no note.

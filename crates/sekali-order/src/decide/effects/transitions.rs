@@ -10,13 +10,10 @@
 //! | PENDING       | REFUNDED          | The event is early, and waits. If its time is up, the step is ignored. |
 //!
 //! An early event waits as a whole, so none of its effects runs. An ignored transition does not stop the other effects.
-//!
-//! Most ignored transitions are late or repeated events, and need nobody. Two kinds leave the state behind the sender's, and are marked
-//! for an operator: one whose time is up, and one that only another program's write to the row has made impossible.
 
 use sekali_model::machine::Step;
 use sekali_model::order::EffectOrder;
-use sekali_model::reason::{Detail, Reason};
+use sekali_model::reason::Reason;
 
 use super::order::WriteRequest;
 use super::{EarlyExit, EffectDecider, Result};
@@ -100,47 +97,16 @@ impl<'a, 's> EffectDecider<'a, 's> {
         match plan.machine.judge(from, to) {
             Step::Allowed => {}
             Step::Reached => decision.ignore(Reason::StateReached),
-            Step::Closed => {
-                decision.ignore(Reason::StateClosed);
-                if self.is_closed_by_other(plan, to)? {
-                    decision.missed_transition = Some(Detail::ClosedByOther);
-                }
-            }
+            Step::Closed => decision.ignore(Reason::StateClosed),
             Step::Early => {
                 if let Some(until_ms) = self.wait_until_ms(plan)? {
                     let wait = Disposition::Wait(Reason::WaitingForTransition, until_ms);
                     return Err(EarlyExit::NotApplied(wait));
                 }
                 decision.ignore(Reason::TransitionTimedOut);
-                decision.missed_transition = Some(Detail::EarlierStateMissing);
             }
         }
         Ok(())
-    }
-
-    /// Returns whether a closed transition would be possible if only events had written the row.
-    ///
-    /// That is judged from the state of the event that last wrote the column. If that is no transition, or is no longer stored,
-    /// the initial state counts. So a doubt is reported.
-    ///
-    /// Example: an event makes an order PAID, and the shop then writes SHIPPED, from which the machine has no transition. A second
-    /// PAID and an EXPIRED would have been ignored anyway. A REFUNDED would have been taken, so only SHIPPED has closed it.
-    fn is_closed_by_other(&self, plan: &TransitionPlan<'s>, to: &str) -> Result<bool> {
-        let Some(row) = &plan.row else {
-            return Ok(false);
-        };
-
-        let mut state_by_events = plan.machine.initial();
-        if let Some(id) = &row.id
-            && let Some(origin) = self.order.peek(id)?.origins.of_column(row.column)
-            && let Some(event) = self.facts.past_of(&origin.event())?
-            && let Some(state) = event.reported_state(id, row.column)
-        {
-            state_by_events = state;
-        }
-
-        let step = plan.machine.judge(state_by_events, to);
-        Ok(matches!(step, Step::Allowed | Step::Early))
     }
 
     /// Returns the state in the transition's row. If the row is absent, the event waits for it, and then becomes a dead letter.
