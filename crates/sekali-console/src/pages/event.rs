@@ -155,8 +155,7 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>, payment: &Pay
 }
 
 fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
-    let requests = history.deliveries.iter().filter(|row| row.is_request());
-    let rows = requests.map(|delivery| {
+    let rows = history.requests().map(|delivery| {
         vec![
             status(&delivery.outcome),
             at(delivery.received_at),

@@ -46,12 +46,15 @@ pub fn origin(
     }
 }
 
-/// The SQL for whether a row of `webhook_deliveries` records a request. An imported object or a filled-in event has such a row too, and
-/// that table has no column for the origin.
+/// The SQL for whether the row `d` of `webhook_deliveries` records a request.
+///
+/// An imported object or a filled-in event has such a row too, and that table has no column for the origin. A request nearly always
+/// has a signature or an address, which spares the look at its event.
 #[macro_export]
 macro_rules! is_request {
     () => {
-        "(inbox_seq is null or coalesce(signature_valid, 1) <> 0)"
+        "(d.signature_valid is not null or d.remote_address is not null \
+         or coalesce((select i.signature_valid from webhook_inbox i where i.seq = d.inbox_seq), 1) <> 0)"
     };
 }
 

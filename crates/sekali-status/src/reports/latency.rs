@@ -30,7 +30,8 @@ pub struct ReadLatency;
 
 const NEWEST: &str = concat!(
     "select source, outcome, duration_us from \
-     (select source, outcome, duration_us, inbox_seq, signature_valid from webhook_deliveries order by id desc limit 5000) newest where ",
+     (select source, outcome, duration_us, inbox_seq, signature_valid, remote_address from webhook_deliveries \
+     order by id desc limit 5000) d where ",
     is_request!()
 );
 

@@ -218,7 +218,7 @@ static AUDIT_TABLES: [AuditTable; 2] = [
         rows: concat!(
             "select case when inbox_seq is null then 'refused' \
             when outcome in ('duplicate', 'in_progress', 'rejected_inconsistent_duplicate', 'rejected_replay') then 'duplicate' \
-            else 'new' end as series, source as subject, received_at as at_ms from webhook_deliveries where id > ? and id <= ? and ",
+            else 'new' end as series, source as subject, received_at as at_ms from webhook_deliveries d where id > ? and id <= ? and ",
             is_request!()
         ),
     },

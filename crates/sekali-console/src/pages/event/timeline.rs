@@ -1,6 +1,7 @@
 //! An event's timeline: its first delivery, its attempts, and its message to each destination.
 
 use maud::{Markup, html};
+use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
 use sekali_model::text::{counted, duration, url_encode};
 use sekali_status::display::format::{columns_note, decision_text, origin_mark};
@@ -22,7 +23,7 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
         ol.timeline {
             li.good {
                 p { strong { "Received" } (origin_mark(event)) " " (at(event.received_at)) }
-                @if let Some(first) = history.deliveries.first().filter(|row| row.is_request()) {
+                @if let Some(first) = history.deliveries.first().filter(|_| event.origin == EventOrigin::Webhook) {
                     p.about { "Answered " (first.http_status) " in " (micros(first.duration_us)) }
                 }
             }

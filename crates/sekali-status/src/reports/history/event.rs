@@ -7,6 +7,7 @@ use sekali_engine::store::VariantRow;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
+use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
 use serde::Serialize;
 
@@ -35,14 +36,6 @@ pub struct DeliveryRow {
     pub remote_address: Option<String>,
     /// How long it took, in microseconds.
     pub duration_us: i64,
-}
-
-impl DeliveryRow {
-    /// Returns whether a sender made this request. If not, Sekali has read the event from the provider or from a file.
-    #[doc(hidden)]
-    pub fn is_request(&self) -> bool {
-        self.signature_valid != Some(false)
-    }
 }
 
 /// An attempt to apply an event, or an operator action.
@@ -98,6 +91,14 @@ pub struct EventHistory {
 }
 
 impl EventHistory {
+    /// Lists the deliveries that a sender made. An event that Sekali has read from the provider or from a file has one more.
+    pub fn requests(&self) -> impl Iterator<Item = &DeliveryRow> {
+        let is_webhook = self.event.origin == EventOrigin::Webhook;
+        self.deliveries.iter().filter(move |delivery| {
+            is_webhook || delivery.signature_valid.is_some() || delivery.remote_address.is_some()
+        })
+    }
+
     /// Describes what a notice announces, in the provider's words.
     pub fn announced(&self) -> Option<String> {
         let notice = self.notice.as_ref()?;
