@@ -33,6 +33,34 @@ mod support;
 // The space before `listen` keeps `Start` from removing that line.
 const ADMIN: &str = "\n[admin]\n listen = \"127.0.0.1:0\"\nprivate = [\"/status\"]\n";
 
+/// A viewer who is logged in to the console of any server.
+pub(crate) struct Visit {
+    address: String,
+    cookie: String,
+}
+
+impl Visit {
+    pub(crate) fn of(server: &Server) -> Self {
+        let address = server.admin_address();
+        let name = format!("viewer{}", fastrand::u32(..));
+        let made = server.run(&["token", "create", &name, "--role", "viewer"]);
+        let form = format!("token={}", String::from_utf8(made.stdout).unwrap().trim());
+        let reply = Connection::open(&address).ask("POST /login", &[], &form);
+        let cookie = reply.header("set-cookie").unwrap().split(';').next();
+        Self {
+            cookie: cookie.unwrap().to_owned(),
+            address,
+        }
+    }
+
+    pub(crate) fn page(&self, path: &str) -> String {
+        let cookie = [("Cookie", self.cookie.as_str())];
+        let reply = Connection::open(&self.address).ask(&format!("GET {path}"), &cookie, "");
+        assert_eq!(reply.status, 200, "{path}: {}", reply.text());
+        reply.text()
+    }
+}
+
 /// A server with a console.
 struct Console {
     server: Server,

@@ -13,6 +13,7 @@ mod bare;
 mod endpoint;
 mod handlers;
 mod midtrans;
+mod notices;
 mod operations;
 mod outages;
 mod thin;
@@ -51,6 +52,10 @@ struct ApiState {
     answers: BTreeMap<String, Value>,
     /// The status of all answers, if the API fails.
     failure: Option<u16>,
+    /// The routes that the key may not read.
+    forbidden: Vec<String>,
+    /// The `Retry-After` of all answers.
+    retry_after: Option<&'static str>,
     /// Whether answers are chosen, and then held back.
     is_held: bool,
     /// The route of each request, followed by its tenant if it has one.
@@ -72,14 +77,18 @@ impl Api {
             let line = format!("{} {}", request.route, request.header("stripe-context"));
             state.requests.push(line.trim_end().to_owned());
             let (status, body) = match (state.failure, state.answers.get(&request.route)) {
+                _ if state.forbidden.contains(&request.route) => (403, "{}".to_owned()),
                 (None, Some(answer)) => (200, answer.to_string()),
                 (failure, _) => (failure.unwrap_or(404), "{}".to_owned()),
             };
+            let pause = state
+                .retry_after
+                .map(|seconds| ("retry-after".into(), seconds.into()));
             drop(state);
             eventually("the answer is released", || !shared.lock().unwrap().is_held);
             Reply {
                 status,
-                headers: Vec::new(),
+                headers: Vec::from_iter(pause),
                 body: body.into_bytes(),
             }
         });

@@ -12,6 +12,8 @@ use crate::support::{
 };
 
 mod causes;
+mod certificate;
+mod direct_alert;
 mod watched;
 
 use watched::{SOURCE, Watched};

@@ -67,3 +67,4 @@ mod synchronous;
 mod table_locks;
 mod test_command;
 mod traces;
+mod undone;

@@ -3,8 +3,10 @@
 use serde_json::json;
 
 use super::Console;
+use crate::customers::{charge, stripe_event};
 use crate::handlers::model::{Model, Route};
 use crate::handlers::operations::{SOURCE, event};
+use crate::handlers::order::send_as_stripe;
 use crate::handlers::post;
 use crate::support::{assert_has, eventually};
 
@@ -139,4 +141,42 @@ fn the_destinations_list_their_handlers_and_the_types_without_one() {
         assert_has(&html, ">&lt;i&gt;refunded</span></a>");
         assert!(!html.contains("<b>") && !html.contains("<i>"), "{html}");
     }
+}
+
+#[test]
+fn a_customers_page_says_first_what_ran_however_long_the_error_is() {
+    let model = Model::start();
+    let config = model.config(
+        Route::Message,
+        "preset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']",
+    );
+    let console = Console::start_with(&config, &[("SEKALI_TEST_SPEED", "10")]);
+    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    let page = |path: &str| console.page(path, &cookie).text();
+    let customer = || page("/customer?source=shop&id=cus_1");
+
+    let error = json!({ "handler": "send_receipt", "message": "no such mailbox; ".repeat(200) });
+    let answer = json!({ "result": "failed", "ran": ["add_credits"], "error": error });
+    model.answer("evt_1", answer);
+    let paid = stripe_event("evt_1", "charge.succeeded", &charge("ch_1", "cus_1"));
+    send_as_stripe(&console.server, &paid);
+    eventually("the task has failed", || {
+        customer().contains("send_receipt")
+    });
+    assert_has(&customer(), "ran add_credits; failed at app");
+    assert_has(&page("/events/1"), "19.90 EUR");
+    eventually("the banner has its command as code", || {
+        page("/verdict").contains("<code>")
+    });
+    assert!(!page("/verdict").contains('`'));
+
+    // A later error need not name what ran.
+    model.answer(
+        "evt_1",
+        json!({ "result": "unavailable", "error": { "message": "out of order" } }),
+    );
+    eventually("the application is down", || {
+        customer().contains("out of order")
+    });
+    assert_has(&customer(), "ran add_credits; failed at app");
 }

@@ -192,10 +192,31 @@ fn a_notification_that_the_api_confirms_too_late_can_be_redriven() {
     set(&shop, pending("a"));
     notify(&shop, settlement("a"));
     assert_eq!(shop.dead_letters(), "not_confirmed");
+    assert_has(&shop.fails("status"), "has not confirmed a notification");
     set(&shop, settlement("a"));
     shop.succeeds("events redrive --all");
     assert_eq!(shop.ledger(), "a");
     shop.assert_well();
+}
+
+#[test]
+fn an_unconfirmed_notification_has_its_own_words_and_is_found_by_its_transaction() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, &format!("{FETCH}{START}"));
+    shop.change("max_attempts = 2", "max_attempts = 1000");
+    set(&shop, pending("a"));
+    notify(&shop, settlement("a"));
+    eventually("it has failed twice", || {
+        shop.count("webhook_inbox where attempts > 2") == 1
+    });
+    store.run("update webhook_inbox set received_at = received_at - 60000");
+
+    shop.wait_for_status("the provider's API does not confirm a notification");
+    for command in ["status", "events list", "events show tx-a"] {
+        let printed = shop.prints(command);
+        assert_has(&printed, "does not confirm");
+        assert!(!printed.contains("mapped field"), "{printed}");
+    }
 }
 
 #[test]

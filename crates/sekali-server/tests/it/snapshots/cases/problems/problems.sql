@@ -4,8 +4,9 @@ create temp view twenty as with recursive numbers(n) as (select 1 union all sele
 update webhook_inbox set received_at = (select long_ago from fixed);
 delete from webhook_deliveries;
 
--- store_unavailable, config_not_loaded and deliveries_lost
+-- store_unavailable, certificate_expiring, config_not_loaded and deliveries_lost
 insert into webhook_nodes (id, seen_at, report) select 'a', later, json_object('name', 'web-1', 'receives', json('true'), 'started_at', long_ago,
+    'certificate_expires_at', long_ago,
     'config', json('{"is_comparable": true, "lag": {"state": "failed", "error": "sekali.toml:3: a mistake"}}'),
     'store_failure', json_object('since', long_ago, 'refused', 3, 'cause', 'the disk is full'),
     'clock_offsets', json_object('late-clock', json_object('seconds', 400, 'at', long_ago))) from fixed;
@@ -33,12 +34,17 @@ insert into events
     union all select 'raising', 'e', 'a', 'failed', 'effect_failed', null, 'division by zero', 3, later from fixed
     union all select 'forwarding', 'e', 'a', 'failed', 'forward_failed', null, 'the application answered 404', 3, later from fixed
     -- event_dead_letter, and the two problems that hide it
+    union all select 'unconfirmed', 'e', 'notice', 'dead_letter', 'field_invalid', 'not_confirmed', 'the API does not know it', 3, never from fixed
     union all select 'dead', 'e', 'a', 'dead_letter', 'constraint', null, 'a check failed', 1, never from fixed
     union all select 'midtrans', 'e', 'a', 'dead_letter', 'constraint', 'signature_contradicted', null, 0, never from fixed
     union all select 'thin', 'e', 'a', 'dead_letter', 'constraint', 'full_event', null, 0, never from fixed
     -- events_ignored, as a problem and as a note
     union all select 'typo', n, 'order.craeted', 'ignored_unmatched', null, null, null, 1, null from twenty
     union all select 'idle', n, 'ping', 'ignored_unmatched', null, null, null, 1, null from twenty
+    -- wrong_environment for live events, and transition_ignored
+    union all select 'orders', 'live', 'order.created', 'ignored_unmatched', 'no_effect', 'live_ignored', null, 1, null
+    union all select 'orders', 'refund', 'order.created', 'ignored_transition', 'transition_timed_out', null, null, 1, null
+    union all select 'orders', 'payment', 'order.created', 'processed', null, 'closed_by_other', null, 1, null
     -- events_mismatched, and the event of the other rows
     union all select 'orders', 'empty', 'order.created', 'processed', null, 'no_columns', null, 1, null
     union all select 'orders', 'shifted', 'order.created', 'processed', null, null, null, 1, null;

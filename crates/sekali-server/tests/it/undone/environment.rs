@@ -1,0 +1,155 @@
+//! A live shop that is deployed with `environment = "test"`.
+
+use serde_json::json;
+
+use super::problems;
+use crate::handlers::order::send_as_stripe;
+use crate::support::{Shop, TestStore, assert_has, eventually, now, on_each_store};
+
+const SOURCE: &str = "
+[[source]]
+id = 'shop'
+preset = 'stripe'
+secrets = ['env:ORDERS_SECRET']
+environment = 'live'
+[[source.effect]]
+kind = 'sql'
+when = ['charge.succeeded']
+order = 'none'
+statements = ['insert into ledger (id) values (:id)']
+parameters.id = 'event:id'
+";
+
+on_each_store! {
+    the_printed_replay_pays_the_ignored_live_events_and_no_others;
+}
+
+fn start(store: &TestStore) -> Shop<'_> {
+    let schema = "create table if not exists ledger (id varchar(64) not null)";
+    Shop::serve(store, store.receiver(SOURCE, schema))
+}
+
+fn send(shop: &Shop<'_>, id: &str, event_type: &str, is_live: bool) {
+    let object = json!({ "id": format!("ch_{id}"), "object": "charge" });
+    let event = json!({ "id": id, "type": event_type, "created": now(), "livemode": is_live, "data": { "object": object } });
+    send_as_stripe(&shop.server, &event);
+    shop.store.wait_applied();
+}
+
+fn pay(shop: &Shop<'_>, id: &str) {
+    send(shop, id, "charge.succeeded", true);
+}
+
+fn change(shop: &Shop<'_>, old: &str, new: &str) {
+    shop.edit_config(old, new);
+    shop.server.reload();
+}
+
+fn ledger(shop: &Shop<'_>) -> String {
+    shop.settled("select id from ledger")
+}
+
+/// Runs the command that `status` prints, and waits for it.
+fn replay(shop: &Shop<'_>) -> String {
+    shop.succeeds(&format!("{} --wait", shop.remedy("events replay")))
+}
+
+fn the_printed_replay_pays_the_ignored_live_events_and_no_others(store: &TestStore) {
+    let shop = start(store);
+    pay(&shop, "a");
+    // An earlier handler pays for this type, and a connected account sends test events.
+    send(&shop, "elsewhere", "charge.captured", true);
+    send(&shop, "trial", "charge.succeeded", false);
+    assert_eq!(problems(&shop), "");
+
+    change(&shop, "'live'", "'test'");
+    pay(&shop, "b");
+    pay(&shop, "c");
+    assert_eq!(problems(&shop), "wrong_environment 2");
+    assert_has(&shop.succeeds("doctor"), "has ignored 2 live events");
+    let stored = "select event_id from webhook_inbox where status_detail = 'live_ignored'";
+    assert_eq!(shop.settled(stored), "b c");
+
+    // A replay before the correction changes nothing, and the correction alone does not end the problem.
+    replay(&shop);
+    change(&shop, "'test'", "'any'");
+    change(&shop, "'charge.succeeded'", "'charge.*'");
+    pay(&shop, "d");
+    assert_eq!(problems(&shop), "wrong_environment 2");
+
+    let printed = replay(&shop);
+    assert_has(&printed, "leaves out 2 other ignored events");
+    assert!(!printed.contains("skipped"), "{printed}");
+    assert_eq!(ledger(&shop), "a b c d");
+    assert_eq!(problems(&shop), "");
+}
+
+#[test]
+fn a_dismissal_covers_the_events_so_far_and_keeps_them_out_of_the_next_replay() {
+    let store = TestStore::sqlite();
+    let shop = start(&store);
+    change(&shop, "'live'", "'test'");
+    pay(&shop, "by-hand");
+    shop.succeeds("sources dismiss shop wrong_environment");
+    assert_eq!(problems(&shop), "");
+
+    pay(&shop, "next");
+    assert_eq!(problems(&shop), "wrong_environment 1");
+    change(&shop, "'test'", "'live'");
+    replay(&shop);
+    assert_eq!(ledger(&shop), "next");
+    assert_eq!(problems(&shop), "");
+}
+
+#[test]
+fn an_event_without_a_stored_detail_is_reported_and_replayed() {
+    let store = TestStore::sqlite();
+    let shop = start(&store);
+    pay(&shop, "a");
+    change(&shop, "'live'", "'test'");
+    pay(&shop, "b");
+    // An old node or a role with old grants leaves this.
+    store.run("update webhook_inbox set status_detail = null, status_detail_at = null");
+
+    change(&shop, "'test'", "'live'");
+    assert_eq!(problems(&shop), "wrong_environment 1");
+    replay(&shop);
+    assert_eq!(ledger(&shop), "a b");
+}
+
+#[test]
+fn the_problem_outlasts_the_count_of_its_events_and_ends_with_their_erasure() {
+    let store = TestStore::sqlite();
+    let mut shop = start(&store);
+    pay(&shop, "a");
+    change(&shop, "'live'", "'test'");
+    pay(&shop, "b");
+
+    // Events are counted once they have settled. After that, only the statistics name them.
+    store.run("update webhook_inbox set received_at = received_at - 60000");
+    shop.server.terminate();
+    shop.server.wait_ended();
+    shop.server.restart();
+    eventually("the events are counted", || {
+        shop.count("webhook_cursors where name = 'webhook_inbox' and last_id = 2") == 1
+    });
+    assert_eq!(problems(&shop), "wrong_environment 1");
+
+    shop.succeeds("events erase b --yes");
+    assert_eq!(problems(&shop), "");
+}
+
+#[test]
+fn the_remedy_for_a_live_source_with_only_test_events_works_as_printed() {
+    let store = TestStore::sqlite();
+    let shop = start(&store);
+    send(&shop, "trial", "charge.succeeded", false);
+    let remedy = shop.remedy("events replay");
+    shop.succeeds("sources dismiss shop wrong_environment");
+    send(&shop, "again", "charge.succeeded", false);
+    assert_eq!(problems(&shop), "");
+
+    change(&shop, "'live'", "'test'");
+    shop.succeeds(&format!("{remedy} --wait"));
+    assert_eq!(ledger(&shop), "again trial");
+}
