@@ -38,14 +38,19 @@ impl RecordedStep {
         &self.step[1]
     }
 
+    /// Returns whether the transition was made.
+    pub(crate) fn is_taken(&self) -> bool {
+        self.decision == RecordedDecision::Applied
+    }
+
     /// Returns whether the transition was ignored because its state can no longer be reached.
     pub(crate) fn is_closed(&self) -> bool {
         self.reason == Some(Reason::StateClosed)
     }
 }
 
-/// A transition that an event has made.
-pub(crate) struct TakenStep {
+/// A transition after which the row had the state that its event reports. The event has made it, or found the row there already.
+pub(crate) struct ReachedStep {
     /// The id of the attempt, which orders the transitions of one row.
     pub(crate) attempt_id: i64,
     pub(crate) seq: i64,
@@ -53,25 +58,28 @@ pub(crate) struct TakenStep {
     pub(crate) step: RecordedStep,
 }
 
-static APPLIED: Select = Select::new(
+static FINISHED: Select = Select::new(
     "a.id, a.decisions, i.source",
     "webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq",
-    "a.inbox_seq = {0} and a.status = 'processed'",
+    "a.inbox_seq = {0} and a.status in ('processed', 'ignored_transition')",
     &[Kind::Int],
 );
 
-/// Reads the transitions that these events have made, unless their attempts are pruned.
-pub(crate) async fn read_taken_steps(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<TakenStep>> {
-    let mut taken = Vec::new();
+/// Reads the states that these events have reached, unless their attempts are pruned.
+pub(crate) async fn read_reached_steps(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+) -> Result<Vec<ReachedStep>> {
+    let mut reached = Vec::new();
     if seqs.is_empty() {
-        return Ok(taken);
+        return Ok(reached);
     }
 
     let rows: ValueRows<'_> = seqs.iter().copied().collect();
-    let read = conn.select_all(&APPLIED, &rows, |index, row| {
+    let read = conn.select_all(&FINISHED, &rows, |index, row| {
         for step in RecordedStep::all_in(&row.get::<String>("decisions")?) {
-            if step.decision == RecordedDecision::Applied {
-                taken.push(TakenStep {
+            if step.is_taken() || step.reason == Some(Reason::StateReached) {
+                reached.push(ReachedStep {
                     attempt_id: row.get("id")?,
                     seq: seqs[index],
                     source: row.get("source")?,
@@ -82,5 +90,5 @@ pub(crate) async fn read_taken_steps(conn: &mut Conn<'_>, seqs: &[i64]) -> Resul
         Ok(())
     });
     read.await.step("read the transitions of a row")?;
-    Ok(taken)
+    Ok(reached)
 }

@@ -106,7 +106,7 @@ impl Alerts {
             if is_due.is_some()
                 && let Err(error) = self.send_directly(outage, progress, state).await
             {
-                log_failure("", &chain(&error));
+                log_failure(None, &chain(&error));
             }
         }
     }
@@ -146,7 +146,7 @@ impl Alerts {
                 }
                 Some(Err(error)) => {
                     progress.retry_at = Some(Instant::now() + timings::ALERT_DIRECTLY_AFTER.get());
-                    log_failure(to, &error);
+                    log_failure(Some(to), &error);
                 }
                 None => {}
             }
@@ -181,7 +181,7 @@ impl Alerts {
     }
 }
 
-fn log_failure(destination: &str, error: &str) {
+fn log_failure(destination: Option<&str>, error: &str) {
     tracing::warn!(
         target: "sekali::alerts",
         event = "alert.send_failed",

@@ -468,7 +468,7 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
         Some(cause) if stall.waits_for_provider => (
             format!("{text}: {cause}"),
             format!(
-                "{} waiting, without using up attempts; they go on by themselves once the provider answers",
+                "{} waiting, without using up attempts; they go on by themselves once the provider answers and accepts the key",
                 counted(stall.events, "event")
             ),
         ),

@@ -63,7 +63,7 @@ pub(super) fn detect(
     all_excluded: Option<&AllExcluded>,
     dismissed: &Dismissals,
 ) -> impl Iterator<Item = DetectedProblem> {
-    let wrong_environment = ignored_live_events(&source.id, &undone.live, dismissed)
+    let wrong_environment = ignored_live_events(&source.id, undone, dismissed)
         .or_else(|| nothing_has_run(source, all_excluded?, dismissed));
     [wrong_environment, ignored_transitions(&source.id, undone)]
         .into_iter()
@@ -84,35 +84,43 @@ pub fn set_to_test(id: &str) -> String {
 /// the server does.
 fn ignored_live_events(
     id: &str,
-    events: &[UndoneEvent],
+    undone: &UndoneEvents,
     dismissed: &Dismissals,
 ) -> Option<HealthProblem> {
+    let events = &undone.live;
     let newest = events.iter().max_by_key(|event| event.at_ms)?;
-    let at_least = if events.len() < MAX_MARKED {
-        ""
+    let oldest_ms = events.iter().map(|event| event.at_ms).min();
+
+    // The command leaves out the ignored events that this problem does not count, because they may have been settled by hand: the
+    // dismissed ones, and those from before an upgrade. If the list is full, it has lost its oldest events, which must be included.
+    let is_list_full = events.len() + undone.transitions.len() >= MAX_MARKED;
+    let (at_least, since_ms) = if is_list_full {
+        ("at least ", after_dismissal_ms(dismissed))
     } else {
-        "at least "
+        ("", oldest_ms)
     };
+
     let text = format!(
         "source {id} has ignored {at_least}{}, because it was set to environment = \"test\"",
         counted(events.len(), "live event")
     );
-
     let kind = ProblemKind::WrongEnvironment;
     let problem = HealthProblem::new(kind, id, events.len() as i64, newest.at_ms, text);
-    Some(problem.with_dismissal([newest.dismissal()].into(), &run_live_events(id, dismissed)))
+    Some(problem.with_dismissal([newest.dismissal()].into(), &run_live_events(id, since_ms)))
 }
 
-/// Formats the steps that apply the ignored live events. They leave out the dismissed ones, which may have been settled by hand.
-fn run_live_events(id: &str, dismissed: &Dismissals) -> String {
-    let dismissed_until = dismissed.iter().filter_map(|dismissal| match dismissal {
-        Dismissal::Found { cause, at, .. } if cause == Detail::LiveIgnored.code() => Some(*at),
+/// Returns the first millisecond whose ignored live events are not dismissed, if any are.
+fn after_dismissal_ms(dismissed: &Dismissals) -> Option<i64> {
+    let ends = dismissed.iter().filter_map(|dismissal| match dismissal {
+        Dismissal::Found { cause, at, .. } if cause == Detail::LiveIgnored.code() => Some(at + 1),
         _ => None,
     });
-    let since = match dismissed_until.max() {
-        Some(at_ms) => format!(" --since {}", time(at_ms + 1)),
-        None => String::new(),
-    };
+    ends.max()
+}
+
+/// Formats the steps that apply the ignored live events.
+fn run_live_events(id: &str, since_ms: Option<i64>) -> String {
+    let since = since_ms.map_or_else(String::new, |at_ms| format!(" --since {}", time(at_ms)));
     format!(
         "once every node runs with environment = \"live\", `sekali events replay --source {} --status ignored_unmatched{since} \
          --because environment` applies these events and no others",
@@ -133,7 +141,7 @@ fn nothing_has_run(
         Environment::Live => (
             Detail::LiveIgnored.code(),
             Some(found.latest_at),
-            run_live_events(id, dismissed),
+            run_live_events(id, after_dismissal_ms(dismissed)),
         ),
         _ => (ONLY_TEST_EVENTS, None, run_test_events(id)),
     };
@@ -155,7 +163,7 @@ fn nothing_has_run(
 
 fn run_test_events(id: &str) -> String {
     format!(
-        "to run them, set environment = \"test\", then run `sekali events replay --source {} --status ignored_unmatched --force \
+        "on a live system, this ends with the first live event. On a test system, set environment = \"test\", then run `sekali events replay --source {} --status ignored_unmatched --force \
          --because environment`",
         shell_word(id)
     )
@@ -166,20 +174,24 @@ fn ignored_transitions(id: &str, undone: &UndoneEvents) -> Option<HealthProblem>
     let events = || undone.transitions.values();
 
     let mut causes = Vec::new();
+    let mut corrections = Vec::new();
     let mut dismissals = Dismissals::new();
-    for (detail, words) in [
+    for (detail, words, correction) in [
         (
             Detail::EarlierStateMissing,
             "timed out waiting for an earlier state",
+            "If it timed out, have the missing event resent, or write its state and do what that state's `on` statements do.",
         ),
         (
             Detail::ClosedByOther,
             "found a row in a state that no event gave it",
+            "If your application closed the row, set it back to the state that it had before.",
         ),
     ] {
         let group = events().filter(|event| event.detail == detail);
         if let Some(newest) = group.clone().max_by_key(|event| event.at_ms) {
             causes.push(format!("{} {words}", group.count()));
+            corrections.push(correction);
             dismissals.insert(newest.dismissal());
         }
     }
@@ -192,13 +204,14 @@ fn ignored_transitions(id: &str, undone: &UndoneEvents) -> Option<HealthProblem>
     );
     let seq = first.seq;
     let mut advice = format!(
-        "money may have moved that no row shows. For each event, correct the row to a state from which the transition is allowed, \
-         and then replay the event. For the oldest, `sekali events show '#{seq}'` names the states, and \
-         `sekali events replay '#{seq}' --force` replays it"
+        "money may have moved that no row shows. For each event, correct the row and then replay the event. {} For the oldest, \
+         `sekali events show '#{seq}'` names the states, and `sekali events replay '#{seq}' --force` replays it",
+        corrections.join(" ")
     );
     if events().any(|event| event.is_partly_applied) {
         advice.push_str(
-            ". If its other effects have run, a replay repeats those with order = \"none\", so you may prefer to finish the row by hand",
+            ". If an event's other effects have run, a replay sends its messages again and may repeat its statements, \
+             so finish that row by hand instead",
         );
     }
 

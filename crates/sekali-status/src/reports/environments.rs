@@ -28,7 +28,10 @@ pub async fn recent_environments(
         return Ok(counts);
     }
     for seqs in store
-        .read(ReadRecent(source.id.clone(), MAX_RECENT))
+        .read(ReadRecent {
+            source: source.id.clone(),
+            limit: MAX_RECENT,
+        })
         .await?
         .chunks(CHUNK)
     {
@@ -55,7 +58,10 @@ impl Transaction for GetsLiveEvents {
             return Ok(false);
         }
 
-        let newest = ReadRecent(source.id.clone(), CHUNK as i64);
+        let newest = ReadRecent {
+            source: source.id.clone(),
+            limit: CHUNK as i64,
+        };
         let seqs = newest.run(conn).await?;
         let marks = ReadEnvironmentMarks(source.clone(), seqs).run(conn).await?;
         Ok(marks.contains(&Environment::Live))
@@ -63,7 +69,10 @@ impl Transaction for GetsLiveEvents {
 }
 
 /// Reads the `seq` of a source's newest events, up to a limit.
-struct ReadRecent(Arc<str>, i64);
+struct ReadRecent {
+    source: Arc<str>,
+    limit: i64,
+}
 
 impl Transaction for ReadRecent {
     type Output = Vec<i64>;
@@ -72,7 +81,7 @@ impl Transaction for ReadRecent {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         const RECENT: &str =
             "select seq from webhook_inbox where source = ? order by seq desc limit ?";
-        conn.query_column(RECENT, &[Value::Text(&self.0), self.1.into()])
+        conn.query_column(RECENT, &[Value::Text(&self.source), self.limit.into()])
             .await
             .step(STEP)
     }

@@ -17,10 +17,10 @@ use sekali_model::machine::Step;
 use sekali_model::reason::{Detail, Reason};
 
 use crate::apply::prepare::{MatchedEvent, prepare_stored};
-use crate::sources::effect::{EffectPlan, PlannedTransition};
+use crate::sources::effect::{EffectPlan, PlannedTransition, Transition};
 use crate::sources::source::Sources;
 use crate::store::scan::candidates::by_row_key;
-use crate::store::steps::{RecordedStep, read_taken_steps};
+use crate::store::steps::{ReachedStep, RecordedStep, read_reached_steps};
 use crate::store::{Attempt, details};
 
 /// How many of a row's newest events are searched for its last transition.
@@ -47,13 +47,8 @@ pub(in crate::apply) async fn mark_closed_by_other(
         let steps = RecordedStep::all_in(&attempt.decisions);
         for closed in steps.iter().filter(|step| step.is_closed()) {
             for planned in planned_for(matched, closed) {
-                let last_state = state_by_events(conn, sources, matched, planned).await?;
-                let machine = &planned.transition.machine;
-                let from = last_state.as_deref().unwrap_or(machine.initial());
-                if matches!(
-                    machine.judge(from, closed.to()),
-                    Step::Allowed | Step::Early
-                ) {
+                let last = last_reached_step(conn, sources, matched, planned).await?;
+                if needs_operator(&planned.transition, last.as_ref(), closed.to()) {
                     marks.push((attempt.seq, Some(Detail::ClosedByOther)));
                 }
             }
@@ -62,6 +57,29 @@ pub(in crate::apply) async fn mark_closed_by_other(
 
     marks.dedup();
     details::save(conn, &marks).await
+}
+
+/// Returns whether a closed transition to `to` needs an operator. `last` is the row's last step that reached its state.
+fn needs_operator(transition: &Transition, last: Option<&RecordedStep>, to: &str) -> bool {
+    let machine = &transition.machine;
+    let from = last.map_or(machine.initial(), RecordedStep::to);
+    if matches!(machine.judge(from, to), Step::Allowed | Step::Early) {
+        return true;
+    }
+    if last.is_none_or(RecordedStep::is_taken) {
+        return false;
+    }
+
+    // The shop wrote the state, and an event has only agreed. So no event gave it, but the sender knows of it. That excuses an
+    // event from before that state, and one that would have done nothing but end the order.
+    //
+    // Example: the shop writes PAID when the buyer returns, and the settlement agrees. The EXPIRED of an abandoned attempt is
+    // harmless. But if the shop writes EXPIRED and the sender agrees, the PAID of a second attempt is not.
+    let is_late = machine.judge(to, from) != Step::Closed;
+    let has_successors = machine
+        .states()
+        .any(|state| machine.judge(to, state) == Step::Allowed);
+    !is_late && (has_successors || transition.on.contains_key(to))
 }
 
 /// Lists an event's transitions of a user's row that match a recorded step. There are several only if effects share a name.
@@ -75,13 +93,14 @@ fn planned_for<'e>(
         .filter(|planned| !planned.key.is_empty() && planned.to.as_deref() == Some(step.to()))
 }
 
-/// Returns the state that the last transition of a row has written, from any source.
-async fn state_by_events(
+/// Returns the step, of any source, that took a row to the last state that an event reported. If no event took it there, returns a
+/// step that found the row in that state.
+async fn last_reached_step(
     conn: &mut Conn<'_>,
     sources: &Sources,
     matched: &MatchedEvent,
     planned: &PlannedTransition,
-) -> Result<Option<String>> {
+) -> Result<Option<RecordedStep>> {
     // Every event of the row names each value of its key. A tenant's id is such a value too, so take the value with the fewest events.
     // The event itself names them all, so none at all means that the value is not indexed. Then only its entity's events are known.
     let mut lists = Vec::new();
@@ -101,20 +120,37 @@ async fn state_by_events(
 
     // The same value may be the key of another table's row, so each event is planned again to see which row it wrote.
     let place = StatePlace::of(planned);
-    let mut taken = read_taken_steps(conn, &seqs).await?;
-    taken.sort_by_key(|taken| Reverse(taken.attempt_id));
-    for taken in taken {
-        let Some(source) = sources.get(&taken.source) else {
+    let mut reached = read_reached_steps(conn, &seqs).await?;
+    reached.sort_by_key(|reached| Reverse(reached.attempt_id));
+    let mut agreeing: Option<RecordedStep> = None;
+    for ReachedStep {
+        seq, source, step, ..
+    } in reached
+    {
+        let Some(source) = sources.get(&source) else {
             continue;
         };
-        let stored = prepare_stored(conn, source, taken.seq, |effect| effect.machine().is_some());
-        if let Some(other) = stored.await?
-            && planned_for(&other, &taken.step).any(|other| StatePlace::of(other) == place)
-        {
-            return Ok(Some(taken.step.to().to_owned()));
+        let stored = prepare_stored(conn, source, seq, |effect| effect.machine().is_some()).await?;
+        let is_of_row = stored.is_some_and(|other| {
+            planned_for(&other, &step).any(|other| StatePlace::of(other) == place)
+        });
+        if !is_of_row {
+            continue;
         }
+
+        // A settlement agrees with the PAID that its capture wrote. So look on for the event that has taken the step.
+        if agreeing
+            .as_ref()
+            .is_some_and(|later| later.to() != step.to())
+        {
+            break;
+        }
+        if step.is_taken() {
+            return Ok(Some(step));
+        }
+        agreeing = Some(step);
     }
-    Ok(None)
+    Ok(agreeing)
 }
 
 /// The column of one row in which a transition keeps its state.

@@ -169,14 +169,7 @@ impl EraseEntityArgs {
             print_json(plan_json(&plan))?;
         }
 
-        if is_empty {
-            bail!("nothing was erased; give the whole address or id, or add --partial");
-        }
-        output::note(DELETE_AT_PROVIDER_FIRST);
-        if !self.yes {
-            bail!("nothing was erased; erasing cannot be undone, so repeat the command with --yes");
-        }
-
+        self.confirm(is_empty)?;
         let erased = self.erase(&store, &sources, &selection).await?;
         if self.json {
             print_json(json!(erased))?;
@@ -187,6 +180,20 @@ impl EraseEntityArgs {
         }
         fail_if_damaged(&damaged)?;
         Ok(code)
+    }
+
+    /// Fails unless the plan is to be executed. Before that, it says what would undo the erasure.
+    fn confirm(&self, is_empty: bool) -> anyhow::Result<()> {
+        if is_empty {
+            bail!("nothing was erased; give the whole address or id, or add --partial");
+        }
+        if !self.json {
+            output::note(DELETE_AT_PROVIDER_FIRST);
+        }
+        if !self.yes {
+            bail!("nothing was erased; erasing cannot be undone, so repeat the command with --yes");
+        }
+        Ok(())
     }
 
     /// Returns the customer to erase, if one is named. The same id in another tenant is another person.

@@ -17,6 +17,7 @@ use sekali_repair::{actions, bulk};
 use sekali_status::reports::ShowEvent;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
+use sekali_verify::Environment;
 
 use super::scan::EventSelection;
 use super::wait;
@@ -105,6 +106,7 @@ impl ReplayArgs {
         if !self.force && self.to.is_none() {
             if filter.status == Some(Status::IgnoredUnmatched) {
                 seqs = ignored_live_events(&store, &filter, &seqs).await?;
+                warn_if_still_test(&config, &filter);
             } else {
                 note_overtaken(&store, &seqs).await?;
             }
@@ -174,6 +176,18 @@ async fn ignored_live_events(
         ));
     }
     Ok(live)
+}
+
+/// Warns if the replay's source would ignore its live events again. That is no error, because the server may have other variables.
+fn warn_if_still_test(config: &Config, filter: &EventFilter) {
+    let (Ok(sources), Some(id)) = (config.sources_without_secrets(), &filter.source) else {
+        return;
+    };
+    if sources.get(id).and_then(|source| source.only_environment()) == Some(Environment::Test) {
+        output::note(&format!(
+            "warning: source {id} still has environment = \"test\" here; if the server has too, it ignores these events again"
+        ));
+    }
 }
 
 /// Prints how many of these events a replay skips because newer events have overtaken them.

@@ -36,7 +36,8 @@ pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow:
             }
             Some(ReplayStatus::Done) | None if outcome.is_finished() => {
                 progress.finish(&outcome.to_string());
-                // A replay of ignored live events also passes over other events, which are not in the total.
+                // A replay of ignored live events also passes over other events, which are not in the total. If it replays
+                // 25 of 25 and passes over 3 test events, it has skipped none.
                 let skipped = |row: &ReplayRow| row.passed_over.min(total as i64 - row.replayed);
                 if let Some(skipped @ 1..) = replay.map(skipped) {
                     output::note(&format!("{skipped} of the {total} events were skipped"));

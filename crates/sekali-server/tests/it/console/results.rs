@@ -111,9 +111,9 @@ fn every_interface_shows_and_filters_by_the_same_result(store: &TestStore) {
         ("done", "row fine", "wrote kept; ran count, keep"),
         ("nothing_to_do", "unwanted", "no handler matched"),
         ("late", "old", "too late for kept; skipped as late: keep"),
-        ("waiting", "early", "waits for app; wrote kept"),
-        ("retrying", "broken", "failed at app; wrote kept"),
-        ("failed", "unfit wrong", "failed at app; wrote kept"),
+        ("waiting", "early", "wrote kept; waits for app"),
+        ("retrying", "broken", "wrote kept; failed at app"),
+        ("failed", "unfit wrong", "wrote kept; failed at app"),
     ] {
         let events = shop.with(result);
         assert_eq!(ids(&events), listed);
@@ -245,7 +245,7 @@ fn only_a_replay_replaces_a_message_and_no_retry_sends_it_twice(store: &TestStor
     run("events dismiss dismissed --because test");
     assert_has(
         &run("events show dismissed"),
-        "nothing to do: discarded for crm; sent to crm",
+        "nothing to do: sent to crm; discarded for crm",
     );
 
     is_mended.store(true, Ordering::Relaxed);
@@ -253,7 +253,7 @@ fn only_a_replay_replaces_a_message_and_no_retry_sends_it_twice(store: &TestStor
     settle(store);
     assert_has(
         &run("events show replayed"),
-        "failed: failed at crm and was replayed",
+        "failed: sent to crm; failed at crm and was replayed",
     );
     for retry in ["events redrive replayed", "events redrive --result failed"] {
         let said = server.start.fails(&Vec::from_iter(retry.split(' ')));

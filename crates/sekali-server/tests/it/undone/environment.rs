@@ -64,6 +64,7 @@ fn the_printed_replay_pays_the_ignored_live_events_and_no_others(store: &TestSto
 
     change(&shop, "'live'", "'test'");
     pay(&shop, "b");
+    send(&shop, "between", "charge.captured", false);
     pay(&shop, "c");
     assert_eq!(problems(&shop), "wrong_environment 2");
     assert_has(&shop.succeeds("doctor"), "has ignored 2 live events");
@@ -71,15 +72,17 @@ fn the_printed_replay_pays_the_ignored_live_events_and_no_others(store: &TestSto
     assert_eq!(shop.settled(stored), "b c");
 
     // A replay before the correction changes nothing, and the correction alone does not end the problem.
-    replay(&shop);
+    assert_has(&replay(&shop), "ignores these events again");
     change(&shop, "'test'", "'any'");
     change(&shop, "'charge.succeeded'", "'charge.*'");
     pay(&shop, "d");
     assert_eq!(problems(&shop), "wrong_environment 2");
 
     let printed = replay(&shop);
-    assert_has(&printed, "leaves out 2 other ignored events");
+    assert_has(&printed, "leaves out 1 other ignored event");
     assert!(!printed.contains("skipped"), "{printed}");
+    // Without `--since`, it still leaves out what was ignored for another reason.
+    shop.fails("events replay --source shop --status ignored_unmatched --because again");
     assert_eq!(ledger(&shop), "a b c d");
     assert_eq!(problems(&shop), "");
 }

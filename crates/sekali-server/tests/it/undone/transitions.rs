@@ -103,7 +103,8 @@ fn a_missed_transition_is_reported_until_the_row_is_corrected_and_the_event_repl
 fn only_a_transition_that_the_shops_own_write_has_closed_is_reported() {
     for entity in ENTITIES {
         let store = TestStore::sqlite();
-        let shop = start(&store, &SOURCE.replace(ENTITIES[0], entity));
+        let restock = "on.EXPIRED = [\"insert into ledger values ('restocked')\"]";
+        let shop = start(&store, &(SOURCE.replace(ENTITIES[0], entity) + restock));
 
         // A capture settles, an abandoned attempt expires, and a failure comes late, before and after the shop has shipped.
         send(&shop, "A2-capture");
@@ -123,6 +124,24 @@ fn only_a_transition_that_the_shops_own_write_has_closed_is_reported() {
         assert_eq!(shop.settled(marked), "A2-refund C2-settlement", "{entity}");
         assert_eq!(problems(&shop), "transition_ignored 2", "{entity}");
     }
+}
+
+#[test]
+fn a_state_that_the_shop_wrote_and_an_event_agreed_with_excuses_no_payment() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, SOURCE);
+    // The shop marks an order as paid when its buyer returns, which is before the first webhook.
+    set(&shop, "A", "PAID");
+    send(&shop, "A2-capture");
+    send(&shop, "A1-expire A3-deny");
+    set(&shop, "A", "SHIPPED");
+    send(&shop, "A2-settlement");
+
+    set(&shop, "B", "EXPIRED");
+    send(&shop, "B1-expire");
+    send(&shop, "B2-settlement");
+    let marked = "select event_id from webhook_inbox where status_detail = 'closed_by_other'";
+    assert_eq!(shop.settled(marked), "B2-settlement");
 }
 
 #[test]
@@ -170,7 +189,7 @@ fn a_missed_transition_is_reported_although_the_other_effects_have_run() {
     send(&shop, "A1-settlement B1-refund");
     assert_eq!(shop.count("ledger"), 2);
     assert_eq!(problems(&shop), "transition_ignored 2");
-    assert_has(&shop.fails("status"), "a replay repeats those");
+    assert_has(&shop.fails("status"), "a replay sends its messages again");
 }
 
 #[test]

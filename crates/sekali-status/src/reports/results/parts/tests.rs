@@ -101,22 +101,22 @@ fn the_part_that_most_needs_attention_decides() {
         (
             "applied",
             &waits,
-            "waiting: waits for app; wrote orders – pay waits",
+            "waiting: wrote orders; waits for app – pay waits",
         ),
         (
             "applied",
             &failure(Status::Failed),
-            "retrying: failed at app; wrote orders – pay failed: no plan",
+            "retrying: wrote orders; failed at app – pay failed: no plan",
         ),
         (
             "applied",
             &failure(Status::DeadLetter),
-            "failed: failed at app; wrote orders – pay failed: no plan",
+            "failed: wrote orders; failed at app – pay failed: no plan",
         ),
         (
             "applied",
             &failure(Status::Discarded),
-            "nothing to do: discarded for app; wrote orders",
+            "nothing to do: wrote orders; discarded for app",
         ),
     ] {
         let attempts = json!([[
