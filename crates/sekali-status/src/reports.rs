@@ -39,8 +39,8 @@ pub use history::{
     EntityTypes, EventHistory, EventPage, EventRow, EventWithBody, FailedEvent, FailedPart,
     FailureGroup, FindEntity, FindEvents, GapRow, GroupFailures, IdMatches, Latest, ListEntities,
     ListEvents, ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, ReadEntityPage,
-    ReadEvents, ReadLatest, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts,
-    WaitingEntity,
+    ReadEvents, ReadLatest, ReadNotice, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent,
+    StatusCounts, WaitingEntity,
 };
 pub(crate) use history::{ReadOrigins, events_by_seq};
 pub use latency::{AnswerLatency, ReadLatency};

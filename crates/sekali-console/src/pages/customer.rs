@@ -128,9 +128,9 @@ fn waiting_notices(timeline: &Timeline) -> Markup {
         @if timeline.waiting_notices > 0 {
             p.card {
                 strong { "This list may be incomplete. " }
-                "Sekali is still waiting for the provider's API to explain "
-                a href=(url("/events", notices)) { (counted(timeline.waiting_notices, "notice")) }
-                ". Until then, it does not know whose they are."
+                "Sekali has not fetched the details of "
+                a.nowrap href=(url("/events", notices)) { (counted(timeline.waiting_notices, "notice")) }
+                " from the provider yet. Only the details name the customer."
             }
         }
     }

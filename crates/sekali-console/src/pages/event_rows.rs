@@ -1,9 +1,10 @@
 //! Events as table rows, each with its result.
 
 use maud::{Markup, html};
+use sekali_engine::sources::source::NOTICE_TYPE;
 use sekali_status::display::format::origin_mark;
 use sekali_status::display::redact::redact_rows;
-use sekali_status::reports::{EventResult, EventRow, ResultKind};
+use sekali_status::reports::{EventResult, EventRow, ReadNotice, ResultKind};
 
 use super::components::{at, entity_page, name};
 use crate::problem::Problem;
@@ -67,6 +68,16 @@ pub(super) async fn event_rows<'e>(
 ) -> Result<Vec<Vec<Markup>>, Problem> {
     let mut events: Vec<EventRow> = events.into_iter().cloned().collect();
     redact_rows(&mut events, &console.store, &console.settings.private).await?;
+
+    // A notice is shown under the type and id that the provider's dashboard has.
+    for event in &mut events {
+        if event.event_type == NOTICE_TYPE
+            && let Some(notice) = console.store.read(ReadNotice(event.seq)).await?
+        {
+            event.event_type = format!("{} (notice)", notice.event_type);
+            event.event_id = notice.event_id;
+        }
+    }
     Ok(events.iter().map(row).collect())
 }
 

@@ -465,13 +465,15 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
                 counted(stall.events, "event")
             ),
         ),
-        Some(cause) if stall.waits_for_provider => (
-            format!("{text}: {cause}"),
-            format!(
-                "{} waiting, without using up attempts; they go on by themselves once the provider answers and accepts the key",
+        Some(error) if stall.waits_for_provider => {
+            // The text is also the console's banner, so advice that follows the cause goes into the detail.
+            let (cause, advice) = error.split_at(error.find(". ").unwrap_or(error.len()));
+            let detail = format!(
+                "{} waiting, without using up attempts; they go on by themselves once the provider answers and accepts the key{advice}",
                 counted(stall.events, "event")
-            ),
-        ),
+            );
+            (format!("{text}: {cause}"), detail)
+        }
         _ if stall.waits_for_table => (
             text,
             format!(

@@ -38,6 +38,7 @@ pub use gaps::{ListGaps, ListGapsAfter, WaitingEntity};
 pub use latest::{Latest, ReadLatest};
 pub use list::{EventPage, FindEvents, ListEvents};
 pub(crate) use notices::CountUnfetched;
+pub use notices::ReadNotice;
 pub use retryable::{CountRetryable, NextRetryable, RetryBounds, Retryable};
 pub use search::{IdMatches, SearchIds};
 pub(crate) use variants::CountRepeats;

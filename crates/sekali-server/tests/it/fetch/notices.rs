@@ -44,13 +44,13 @@ fn a_waiting_notice_is_found_by_the_providers_id_and_hidden_once_it_is_fetched(s
         let listed = shop.succeeds("events list --id evt_ --json");
         assert_has(&listed, "(notice)");
         assert_has(&listed, "evt_first");
-        assert_has(&console.page("/search?q=evt_sec"), "(notice)");
+        assert_has(&console.page("/search?q=evt_sec"), ">evt_second</a>");
         shop.wait_for_status("answered 503");
     }
     shop.fails("events show evt_second --source other");
     let customer = "/customer?source=shop&id=cus_1";
     assert_has(&console.page(customer), ">1 notice</a>");
-    assert_eq!(console.page("/events").matches("(notice)").count(), 1);
+    assert_eq!(console.page("/events").matches("(notice)<").count(), 1);
 
     shop.api.state().failure = None;
     assert_eq!(shop.ledger(), "evt_first evt_second");
@@ -70,7 +70,7 @@ fn a_waiting_notice_is_found_by_the_providers_id_and_hidden_once_it_is_fetched(s
     assert_eq!(
         console
             .page("/events?type=notice")
-            .matches("(notice)")
+            .matches("(notice)<")
             .count(),
         2
     );

@@ -11,7 +11,7 @@ use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
 use serde::Serialize;
 
-use super::notices::{self, IdMatch};
+use super::notices::{self, IdMatch, ReadNotice};
 use super::{EntityHistory, EventRow, ShowEntity, event_columns, event_row};
 use crate::reports::messages::{MessageRow, SendRow, of_event, sends_of_event};
 use crate::reports::results::fill_results;
@@ -195,7 +195,7 @@ impl Transaction for ShowEvent {
         };
 
         let notice = if event.event_type == NOTICE_TYPE {
-            notices::announced(conn, event.seq).await?
+            ReadNotice(event.seq).run(conn).await?
         } else {
             None
         };

@@ -88,13 +88,20 @@ pub(super) async fn of_thin_event(
 }
 
 /// Reads what the event with this `seq` announces, if it is a notice.
-pub(super) async fn announced(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Notice>> {
-    const CONTEXT: &str = "select p.context from webhook_payloads p join webhook_inbox i on i.seq = p.seq \
-        where p.seq = ? and i.allowed_effects = 'none'";
-    let values = [Value::Int(seq)];
-    let context = conn.query_value::<Option<String>>(CONTEXT, &values).await;
-    let context = context.step(STEP)?.flatten();
-    Ok(context.as_deref().and_then(Notice::from_context))
+pub struct ReadNotice(pub i64);
+
+impl Transaction for ReadNotice {
+    type Output = Option<Notice>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Notice>> {
+        const CONTEXT: &str = "select p.context from webhook_payloads p join webhook_inbox i on i.seq = p.seq \
+            where p.seq = ? and i.allowed_effects = 'none'";
+        let values = [Value::Int(self.0)];
+        let context = conn.query_value::<Option<String>>(CONTEXT, &values).await;
+        let context = context.step(STEP)?.flatten();
+        Ok(context.as_deref().and_then(Notice::from_context))
+    }
 }
 
 /// Counts the notices of a source and tenant that are neither fetched nor given up by an operator.
