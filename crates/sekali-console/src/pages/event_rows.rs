@@ -74,8 +74,9 @@ pub(super) async fn event_rows<'e>(
         if event.event_type == NOTICE_TYPE
             && let Some(notice) = console.store.read(ReadNotice(event.seq)).await?
         {
-            event.event_type = format!("{} (notice)", notice.event_type);
-            event.event_id = notice.event_id;
+            let (event_type, id) = notice.type_and_id();
+            event.event_type = format!("{event_type} (notice)");
+            id.clone_into(&mut event.event_id);
         }
     }
     Ok(events.iter().map(row).collect())

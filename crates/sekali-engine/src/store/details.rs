@@ -73,6 +73,19 @@ pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
             let stored = detail_of_state(row, row.get("next_attempt_at")?)?;
             return Ok(stored.or(Some(Detail::WaitingForTable)));
         }
+        // A notice keeps its reason during its next read, which may take a while. Without its detail, that reason would blame the
+        // database or a mapped field.
+        (Some(Status::Processing), Some(reason)) => {
+            let stored = row.get("status_detail")?;
+            if matches!(
+                (reason, stored),
+                (Reason::EffectFailed, Some(Detail::WaitingForProvider))
+                    | (Reason::FieldInvalid, Some(Detail::NotConfirmed))
+            ) {
+                return Ok(stored);
+            }
+            row.get("next_attempt_at")?
+        }
         // Operators must learn of these two even if no detail was stored.
         (Some(Status::IgnoredTransition), Some(Reason::TransitionTimedOut)) => {
             return Ok(Some(Detail::EarlierStateMissing));

@@ -55,6 +55,16 @@ impl Notice {
         !self.object.is_empty()
     }
 
+    /// Returns the type and the id by which the provider knows what the notice announces. If it has sent nothing but an object's id,
+    /// those are the object's.
+    pub fn type_and_id(&self) -> (&str, &str) {
+        if self.event_type == "unknown" && self.has_object() {
+            (&self.object, &self.id)
+        } else {
+            (&self.event_type, &self.event_id)
+        }
+    }
+
     /// Returns a query for whether the inbox already has the event that this notice announces.
     pub fn is_stored(&self, source: &Source, scope: &str) -> IsStored {
         IsStored {

@@ -249,3 +249,15 @@ fn mercado_pago_pays_once_for_the_signed_id() {
     assert_eq!(shop.ledger(), "7");
     shop.assert_well();
 }
+
+#[test]
+fn a_waiting_notice_is_found_and_named_by_its_payment() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, "");
+    shop.api.state().failure = Some(503);
+    notify(&shop, "tr_a");
+    assert_has(
+        &shop.succeeds("events show tr_a"),
+        "announces   payment tr_a\n",
+    );
+}

@@ -212,8 +212,11 @@ fn an_unconfirmed_notification_has_its_own_words_and_is_found_by_its_transaction
     store.run("update webhook_inbox set received_at = received_at - 60000");
 
     shop.wait_for_status("the provider's API does not confirm a notification");
-    for command in ["status", "events list", "events show tx-a"] {
-        let printed = shop.prints(command);
+    // The words stay while the API is asked again.
+    shop.api.hold(|| {});
+    let printed = ["status", "events list", "events show tx-a"].map(|line| shop.prints(line));
+    shop.api.release();
+    for printed in printed {
         assert_has(&printed, "does not confirm");
         assert!(!printed.contains("mapped field"), "{printed}");
     }

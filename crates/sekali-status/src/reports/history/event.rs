@@ -102,8 +102,9 @@ impl EventHistory {
     /// Describes what a notice announces, in the provider's words.
     pub fn announced(&self) -> Option<String> {
         let notice = self.notice.as_ref()?;
-        let event = format!("{} {}", notice.event_type, notice.event_id);
-        Some(if notice.has_object() {
+        let (event_type, id) = notice.type_and_id();
+        let event = format!("{event_type} {id}");
+        Some(if notice.has_object() && id != notice.id {
             format!("{event}, about the {} {}", notice.object, notice.id)
         } else {
             event
