@@ -70,6 +70,18 @@ pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
     within(PATIENCE, what, holds);
 }
 
+/// Waits until nothing is pending. A busy machine may take as long as it needs, provided that the count keeps falling.
+fn until_drained(pending: impl Fn() -> i64) {
+    let mut left = pending();
+    while left > 0 {
+        let before = left;
+        eventually("nothing is pending", || {
+            left = pending();
+            left < before
+        });
+    }
+}
+
 /// Waits up to `limit` until a condition holds, and returns how long that took.
 pub(crate) fn within(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Duration {
     let began = Instant::now();

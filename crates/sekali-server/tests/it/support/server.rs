@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use rusqlite::{OpenFlags, ToSql};
 
 use super::start::{Process, complete};
-use super::{Connection, PATIENCE, Reply, Start, eventually, within};
+use super::{Connection, PATIENCE, Reply, Start, eventually, until_drained, within};
 
 /// A server that runs until it is dropped.
 pub(crate) struct Server {
@@ -134,9 +134,9 @@ impl Server {
 
     /// Waits until no event waits to be applied.
     pub(crate) fn wait_applied(&self) {
-        let sql = "select event_id from webhook_inbox \
-            where processing_status in ('received', 'processing', 'failed') limit 1";
-        self.wait_for_column("nothing is pending", sql, &[], |ids| ids.is_empty());
+        let sql = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
+        let db = self.db();
+        until_drained(|| db.query_row(sql, [], |row| row.get(0)).unwrap());
     }
 
     /// Runs another command of the binary beside the server, on the same config file.

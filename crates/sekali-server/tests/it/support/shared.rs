@@ -5,7 +5,7 @@ use std::process::Command;
 use sekali_testkit::{Session, mysql, postgres};
 use tempfile::TempDir;
 
-use super::{Kind, Start, eventually};
+use super::{Kind, Start, until_drained};
 
 /// Generates a test for each function on each store.
 macro_rules! on_each_store {
@@ -105,7 +105,8 @@ impl TestStore {
             }
             Some(Kind::MySql(_)) | None => pending.to_owned(),
         };
-        eventually("nothing is pending", || self.query(&pending) == "0");
+        // A database that is restarting gives no count.
+        until_drained(|| self.query(&pending).parse().unwrap_or(i64::MAX));
     }
 
     /// Reads and single changes of rows share a connection. Any other statement ends it, since it may change what a
