@@ -52,13 +52,20 @@ impl Transaction for Redrive {
     const STEP: &'static str = "redrive events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        self.requeue_all(conn, None).await
+    }
+}
+
+impl Redrive {
+    /// Queues the eligible events. With `only_from`, an event that has another status is not eligible.
+    async fn requeue_all(&self, conn: &mut Conn<'_>, only_from: Option<Status>) -> Result<usize> {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
         let mut requeued = 0;
         let mut first_conflict = None;
         for seq in &self.seqs {
-            match self.requeue(conn, *seq, now_ms).await {
+            match self.requeue(conn, *seq, only_from, now_ms).await {
                 Ok(()) => requeued += 1,
                 Err(error @ Error::Conflict { .. }) => {
                     first_conflict.get_or_insert(error);
@@ -72,13 +79,21 @@ impl Transaction for Redrive {
             _ => Ok(requeued),
         }
     }
-}
 
-impl Redrive {
     /// Queues one event and records that in its history. Fails with [`Error::Conflict`] if the event is not eligible.
-    async fn requeue(&self, conn: &mut Conn<'_>, seq: i64, now_ms: i64) -> Result<()> {
+    async fn requeue(
+        &self,
+        conn: &mut Conn<'_>,
+        seq: i64,
+        only_from: Option<Status>,
+        now_ms: i64,
+    ) -> Result<()> {
         let state = read_state(conn, seq).await?;
         let status = self.check_eligible(&state)?;
+        if only_from.is_some_and(|expected| expected != status) {
+            let problem = format!("{} has run in the meantime", state.event_id);
+            return Err(Error::Conflict { problem });
+        }
 
         let reason = if self.force {
             Reason::Replayed
@@ -245,6 +260,25 @@ impl ChooseReplayed {
             force,
             is_for_ignored: filter.status == Some(Status::IgnoredUnmatched),
         }
+    }
+
+    /// Chooses the events and queues them, with a note for their history. Returns how many were queued.
+    pub(crate) async fn queue(&self, conn: &mut Conn<'_>, note: &str) -> Result<usize> {
+        let redrive = Redrive {
+            note: Some(note.to_owned()),
+            ..self.run(conn).await?
+        };
+
+        // An ignored event is finished, so it has to be forced. But the operator has not asked to apply anything twice.
+        //
+        // Example: the command is run twice, and two nodes choose the same payment. The first queues it, and a worker credits it
+        // before the second gets to it. The second must then leave it alone.
+        let only_from = if self.is_for_ignored && !self.force {
+            Some(Status::IgnoredUnmatched)
+        } else {
+            None
+        };
+        redrive.requeue_all(conn, only_from).await
     }
 }
 

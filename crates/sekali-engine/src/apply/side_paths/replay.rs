@@ -23,8 +23,8 @@ use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
-    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, ReadPast, Redrive,
-    ReplayProgress, ReplayRow, UnleasedEvent, advance_replay, count_replayed, deliver_again,
+    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, ReadPast, ReplayProgress,
+    ReplayRow, UnleasedEvent, advance_replay, count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -437,11 +437,7 @@ impl ReplayBatch {
     /// Queues events to be applied again. Returns how many were queued and how many were refused.
     async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
         let choose = ChooseReplayed::new(seqs, &self.filter, self.force);
-        let redrive = Redrive {
-            note: Some(self.note.clone()),
-            ..choose.run(conn).await?
-        };
-        let queued = match redrive.run(conn).await {
+        let queued = match choose.queue(conn, &self.note).await {
             Err(Error::Conflict { .. }) => 0,
             queued => queued?,
         };

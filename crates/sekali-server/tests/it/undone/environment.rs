@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::problems;
 use crate::handlers::order::send_as_stripe;
-use crate::support::{Shop, TestStore, assert_has, eventually, now, on_each_store};
+use crate::support::{Kind, Shop, TestStore, assert_has, at_once, eventually, now, on_each_store};
 
 const SOURCE: &str = "
 [[source]]
@@ -155,4 +155,20 @@ fn the_remedy_for_a_live_source_with_only_test_events_works_as_printed() {
     change(&shop, "'live'", "'test'");
     shop.succeeds(&format!("{remedy} --wait"));
     assert_eq!(ledger(&shop), "again trial");
+}
+
+#[test]
+fn two_replays_on_two_nodes_pay_each_event_once_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let shop = start(&store);
+    change(&shop, "'live'", "'test'");
+    let ids = Vec::from_iter((10..40).map(|number| format!("e{number}")));
+    ids.iter().for_each(|id| pay(&shop, id));
+    change(&shop, "'test'", "'live'");
+    let _second = store.receiver(SOURCE, "").serve();
+
+    // The later command may find nothing left to do, and then fails.
+    let command = format!("{} --wait", shop.remedy("events replay"));
+    at_once(2, |_| shop.run(&command));
+    assert_eq!(ledger(&shop), ids.join(" "));
 }
