@@ -65,6 +65,8 @@ impl Run<'_> {
     /// Fails if the provider knows none of some objects that the source has. One known object is enough, so this usually takes one request.
     pub(super) async fn check_account(&mut self, columns: &[Arc<IdColumn>]) -> Result<()> {
         let all = Vec::from_iter(kinds::all(self.source).filter(|kind| kind.object.one.is_some()));
+
+        // Collect some objects that the source has had: first those of its events, and then those of its tables.
         let mut seen = BTreeSet::new();
         let mut sample = Vec::new();
         for event in &self.received.events {
@@ -80,6 +82,7 @@ impl Run<'_> {
         } else {
             SAMPLE_LEN
         };
+
         // Without a list, the ids may be the application's own, which another account can have too.
         for column in columns {
             if let [kind] = &column.kinds[..]
@@ -104,6 +107,8 @@ impl Run<'_> {
         if sample.len() < enough {
             return Ok(());
         }
+
+        // Ask for them until the provider knows one.
         let mut unknown = 0;
         for (kind, id, tenant) in &sample {
             match self.ask(kind, id, tenant).await? {

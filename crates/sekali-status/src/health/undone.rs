@@ -163,8 +163,8 @@ fn nothing_has_run(
 
 fn run_test_events(id: &str) -> String {
     format!(
-        "on a live system, this ends with the first live event. On a test system, set environment = \"test\", then run `sekali events replay --source {} --status ignored_unmatched --force \
-         --because environment`",
+        "on a live system, this ends with the first live event. On a test system, set environment = \"test\", then run \
+         `sekali events replay --source {} --status ignored_unmatched --force --because environment`",
         shell_word(id)
     )
 }
