@@ -500,6 +500,20 @@ warnings! {
             fetched",
         remedy: "do as the warning says",
     }
+    /// A second paid state replaces what the application has written after the first.
+    OwnStateOverwritten {
+        strict: OnlyAll, found_by: Effects, shown_by: [Check],
+        meaning: "an effect on orders has several paid states, and neither `states.keep` nor `states.keep_after_payment`, so a \
+            settlement turns `shipped` back into paid",
+        remedy: "write [`states.keep_after_payment`](effects.md#values-that-sekali-did-not-write)",
+    }
+    /// The events of all subscriptions of a customer write one row.
+    SeveralSubscriptions {
+        strict: OnlyAll, found_by: Effects, shown_by: [Check],
+        meaning: "an effect writes a subscription into a row that it does not find by that subscription's id, such as the user's",
+        remedy: "keep [a row for each subscription](columns.md#a-subscription-on-the-users-row); accept this if no customer \
+            can subscribe twice",
+    }
 }
 
 impl fmt::Display for WarningCode {

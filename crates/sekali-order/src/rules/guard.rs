@@ -8,6 +8,9 @@
 //! | a paid or refunded state, or a value of `keep` | is of an attempt that was never seen paid | nothing             |
 //! | a value of `keep`                              | is not a full refund, chargeback or void  | all but that column |
 //!
+//! With `keep_after_payment`, any value that is none of the provider's states is treated as in the second line, from the time that
+//! a payment was applied to the row. Before that, such a value is the shop's word for an open order, and the payment replaces it.
+//!
 //! Example: a clerk marks an order as PAID, and then its abandoned bank transfer expires. The row stays PAID.
 //!
 //! The row is read under its lock. An absent row cannot be locked, so the write that was decided for it only inserts. If the row
@@ -28,6 +31,8 @@ pub struct Guard {
     pub refunded: Vec<String>,
     /// The application's own values, such as SHIPPED.
     pub keep: Vec<String>,
+    /// All of the provider's states, if any other value stays once a payment was applied. The setting is `keep_after_payment`.
+    pub provider_states: Option<Vec<String>>,
 }
 
 /// Returns whether a value matches a pattern, whatever the letter case of either.
@@ -86,5 +91,13 @@ impl Guard {
         self.keep
             .iter()
             .any(|pattern| matches_ignoring_case(pattern, value))
+    }
+
+    /// Returns whether a value stays if the application has written it after a payment.
+    pub(crate) fn keeps_after_payment(&self, value: &str) -> bool {
+        let Some(states) = &self.provider_states else {
+            return false;
+        };
+        !value.is_empty() && !is_among(states, value)
     }
 }

@@ -378,6 +378,22 @@ impl PaymentHistory {
         has_ended && self.was_paid(attempt) && !shop_has_money
     }
 
+    /// Returns whether the history `before` had a payment already, so that the application may have moved the order on since.
+    ///
+    /// An order that is paid anew starts again. Example: an order is refunded, and the shop sets it back to `unpaid`. The buyer
+    /// pays once more, and that payment must replace `unpaid`.
+    pub(crate) fn continues_payment(&self, before: &Self) -> bool {
+        let shop_has_money = |history: &Self| {
+            let mut updates = history.0.iter();
+            updates.any(|update| history.keeps_money(&update.attempt))
+        };
+        let mut earlier = before.0.iter();
+        let was_paid = earlier.any(|update| before.was_paid(&update.attempt));
+        let is_paid_anew = shop_has_money(self) && !shop_has_money(before);
+
+        was_paid && !is_paid_anew
+    }
+
     /// Returns whether the shop still has money from a payment attempt. A refund is partial if its state's name has `part` in it.
     fn keeps_money(&self, attempt: &str) -> bool {
         match self.state_of(attempt) {

@@ -62,6 +62,7 @@ pub(crate) static SCHEMA: LazyLock<OrderSchema> = LazyLock::new(|| {
         column: "status".into(),
         paid: strings(&["paid"]),
         keep: strings(&["shipped"]),
+        provider_states: None,
     });
     schema.sources.insert("shop".into(), ordered);
     schema

@@ -124,6 +124,51 @@ impl Effect {
         ))
     }
 
+    /// Describes an effect that writes the state of a subscription into a row which other subscriptions write too.
+    ///
+    /// Example: a customer cancels for the end of the month, and subscribes to another plan. When the old subscription ends, its
+    /// event is the newest, and the user's row says `canceled` although she pays.
+    pub(super) fn several_subscriptions(
+        &self,
+        mapping: &Mapping,
+        payloads: &Payloads,
+    ) -> Option<String> {
+        let object = payloads.objects.get("subscription")?;
+        if self.types_of(object).is_empty() {
+            return None;
+        }
+        let names_subscription = |path: &ValuePath| {
+            let text = path.as_in_preset();
+            *path == ValuePath::Field(FieldRef::Event(EventField::EntityId))
+                || text.strip_prefix(&object.at) == Some(&object.id)
+                || object.key.as_ref() == Some(&text)
+        };
+
+        let table = if let Some(row) = self.row() {
+            let mut key_paths = row.key.values().flat_map(|key| &key.from.0);
+            let has_own_row = key_paths.any(names_subscription) || self.keeps_log(mapping);
+            if has_own_row || row.change() == RowChange::Delete {
+                return None;
+            }
+            row.key.table()
+        } else {
+            // A statement that gets the subscription's id may compare it with the row's.
+            if self.paths().into_iter().any(names_subscription) {
+                return None;
+            }
+            let mut changes = self.statements()?.changes();
+            let update = changes.find(|change| {
+                matches!(change.kind, ChangeKind::Update(_)) && !change.adds_to_a_column
+            })?;
+            &update.table
+        };
+
+        Some(format!(
+            "does not find its row of {table} by the subscription's id. A customer can have several subscriptions, so the end of \
+             an old one can overwrite a new one; keep a row for each subscription, and derive the plan from those rows"
+        ))
+    }
+
     /// Describes an effect that writes a payment's status in the order of time alone.
     pub(super) fn missing_states(
         &self,

@@ -61,6 +61,15 @@ impl Effect {
         if let Some(problem) = self.states().and_then(|rule| rule.blind_spot.clone()) {
             warn(WarningCode::UnguardedState, problem);
         }
+        let is_update = self
+            .row()
+            .is_some_and(|row| row.change() == RowChange::Update);
+        if let Some(problem) = self
+            .states()
+            .and_then(|rule| rule.overwritten_value(is_update))
+        {
+            warn(WarningCode::OwnStateOverwritten, problem);
+        }
 
         let Some(statements) = self.statements() else {
             return risks;

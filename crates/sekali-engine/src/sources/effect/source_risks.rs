@@ -60,6 +60,10 @@ impl Effect {
                         .or_else(|| self.unlisted_payment(object))
                 }),
             ),
+            (
+                WarningCode::SeveralSubscriptions,
+                self.several_subscriptions(mapping, payloads),
+            ),
             (WarningCode::WrongUnits, self.divided_amount(payloads)),
             (
                 WarningCode::CountedTwice,

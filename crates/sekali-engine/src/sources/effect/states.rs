@@ -33,6 +33,8 @@ pub(crate) struct StatesDefinition {
     /// The application's own values in the state's column, such as SHIPPED.
     #[serde(default)]
     keep: Vec<String>,
+    /// Whether any value that is none of the states stays, once a payment was applied to the row.
+    keep_after_payment: Option<bool>,
 }
 
 /// The validated `states` of an effect.
@@ -45,6 +47,8 @@ pub struct StateRule {
     /// The columns that the effect fills from the state, and whose stored values can stop a write. See [`super::state_column`].
     pub(super) guarded_columns: Vec<String>,
     pub(super) keep: Vec<String>,
+    /// `None` if the file does not say, which acts like `false`.
+    pub(super) keep_after_payment: Option<bool>,
     /// Why the guard may not work. The text follows the effect's name in a warning.
     pub(super) blind_spot: Option<String>,
 }
@@ -75,6 +79,10 @@ impl StatesDefinition {
                 "states.keep needs a column that is filled from the state, but none reads {}",
                 self.state.from
             ));
+        }
+
+        if self.keep_after_payment == Some(true) && self.paid.is_empty() {
+            return Err("states.keep_after_payment needs states.paid".into());
         }
 
         let is_converted =
@@ -114,6 +122,7 @@ impl StateRule {
             refunded,
             failed,
             keep,
+            keep_after_payment,
         } = config;
         let states = States {
             order,
@@ -142,6 +151,7 @@ impl StateRule {
             attempt,
             guarded_columns,
             keep,
+            keep_after_payment,
             states,
         })
     }
@@ -149,6 +159,22 @@ impl StateRule {
     /// Returns whether a row can have several payment attempts.
     pub(crate) fn has_attempts(&self) -> bool {
         self.attempt.is_some()
+    }
+
+    /// Describes an order's column in which a second payment event would replace what the shop has written after the first.
+    ///
+    /// `is_update` says whether the application creates the rows. Such rows are orders, and so are rows with payment attempts.
+    pub(super) fn overwritten_value(&self, is_update: bool) -> Option<String> {
+        let column = self.guarded_columns.first()?;
+        let holds_orders = is_update || self.has_attempts();
+        let has_chosen = self.keep_after_payment.is_some() || !self.keep.is_empty();
+        if !holds_orders || has_chosen || self.states.paid.len() < 2 {
+            return None;
+        }
+        Some(format!(
+            "writes {column} for each paid state, so a settlement can turn your own value, such as shipped, back into paid; \
+             write states.keep_after_payment = true, or false if only Sekali writes that column"
+        ))
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {

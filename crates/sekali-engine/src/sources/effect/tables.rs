@@ -251,6 +251,28 @@ impl WrittenTable {
                 guard.paid.extend_from_slice(&rule.states.paid);
                 guard.refunded.extend_from_slice(&rule.states.refunded);
                 guard.keep.extend_from_slice(&rule.keep);
+                if rule.keep_after_payment == Some(true) {
+                    guard.provider_states.get_or_insert_default();
+                }
+            }
+        }
+
+        // If one effect asks for `keep_after_payment`, the states of the others are no values of the application either.
+        for rule in self.rows().filter_map(|row| row.states.as_ref()) {
+            for column in &rule.guarded_columns {
+                let known = guards
+                    .get_mut(column)
+                    .and_then(|guard| guard.provider_states.as_mut());
+                if let Some(known) = known {
+                    let states = &rule.states;
+                    let all = [
+                        &states.order,
+                        &states.paid,
+                        &states.refunded,
+                        &states.failed,
+                    ];
+                    known.extend(all.into_iter().flatten().cloned());
+                }
             }
         }
         guards.into_values().collect()

@@ -22,6 +22,15 @@ pub(super) struct GuardedRow<'r, 'a, 's> {
     pub(super) order: &'r SharedRow,
 }
 
+/// Says which of the application's values a write must leave in its row.
+#[derive(Default)]
+pub(super) struct KeptValues<'r, 's> {
+    /// The guards whose `keep` counts.
+    pub(super) guards: &'r [&'s Guard],
+    /// The columns into which the application has written a value of its own after a payment.
+    pub(super) changed_after_payment: Vec<&'s str>,
+}
+
 impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
     type Error = EarlyExit;
 
@@ -58,7 +67,7 @@ impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
         let mut columns = Vec::new();
         for (index, guard) in self.guards.iter().enumerate() {
             if let Some(value) = self.decider.guarded_value(index)?
-                && (guard.is_paid(value) || guard.keeps(value))
+                && (guard.is_paid(value) || guard.keeps(value) || guard.keeps_after_payment(value))
             {
                 columns.push(&*guard.column);
             }
@@ -67,7 +76,33 @@ impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
     }
 }
 
-impl GuardedRow<'_, '_, '_> {
+impl<'s> GuardedRow<'_, '_, 's> {
+    /// Lists the columns whose value is none of the provider's states, and is not what their last event wrote.
+    ///
+    /// The second condition matters if a filter translates the states. Example: it turns `capture` into AUTHORIZED, and
+    /// `settlement` into SETTLED. The settlement must replace AUTHORIZED, but not SHIPPED.
+    pub(super) fn changed_after_payment(&self) -> Result<Vec<&'s str>> {
+        let mut columns = Vec::new();
+        for (index, guard) in self.guards.iter().enumerate() {
+            if guard.provider_states.is_none() {
+                continue;
+            }
+            let value = self.decider.guarded_value(index)?;
+            let Some(value) = value.filter(|value| guard.keeps_after_payment(value)) else {
+                continue;
+            };
+
+            let is_from_event = match self.order.origins.of_column(&guard.column) {
+                Some(origin) => self.has_written(origin, &guard.column, value)?,
+                None => false,
+            };
+            if !is_from_event {
+                columns.push(&*guard.column);
+            }
+        }
+        Ok(columns)
+    }
+
     /// Returns whether a stored event gives a column of the row this value.
     fn has_written(&self, event: &Origin, column: &str, value: &str) -> Result<bool> {
         let past = self.decider.facts.past_of(&event.event())?;
@@ -90,7 +125,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
     /// and leaves the status alone.
     pub(super) fn keep_application_values(
         &self,
-        guards: &[&'s Guard],
+        values: &KeptValues<'_, 's>,
         mut permission: WritePermission<'s>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<WritePermission<'s>> {
@@ -98,26 +133,32 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let deletes_row = allowed.change == RowChange::Delete && allowed.decides_presence;
         if !deletes_row {
             permission.kept_columns =
-                self.columns_with_application_values(guards, &allowed.columns, decision)?;
+                self.columns_with_application_values(values, &allowed.columns, decision)?;
         }
         Ok(permission)
     }
 
-    /// Lists those of `columns` that have a value of `states.keep`, and notes that in the decision.
+    /// Lists those of `columns` that have one of the application's values, and notes that in the decision.
     pub(super) fn columns_with_application_values(
         &self,
-        guards: &[&'s Guard],
+        values: &KeptValues<'_, 's>,
         columns: &[&str],
         decision: &mut EffectDecision<'s>,
     ) -> Result<Vec<&'s str>> {
         let mut kept = Vec::new();
-        for (index, guard) in guards.iter().enumerate() {
+        for (index, guard) in values.guards.iter().enumerate() {
             let column = &*guard.column;
-            if guard.keep.is_empty() || !columns.contains(&column) {
+            if !columns.contains(&column) {
                 continue;
             }
 
-            if let Some(value) = self.guarded_value(index)?
+            if values.changed_after_payment.contains(&column) {
+                decision.note(format!("{column} has a value that your application wrote after the payment, which stays"));
+                kept.push(column);
+                continue;
+            }
+            if !guard.keep.is_empty()
+                && let Some(value) = self.guarded_value(index)?
                 && guard.keeps(value)
             {
                 decision.note(format!("{column} has a value of states.keep, which stays"));

@@ -10,14 +10,13 @@ use sekali_model::reason::Reason;
 
 use super::deleted::LookupStatus;
 use super::draft::{DraftWrite, TargetRow};
-use super::guards::GuardedRow;
+use super::guards::{GuardedRow, KeptValues};
 use super::order::{WritePermission, WriteRequest};
 use super::payment_history::UpdatedHistory;
 use super::{EffectDecider, Result};
 use crate::decision::{EffectDecision, IfAbsent, PlannedWrite, Replacement};
 use crate::event::RowPlan;
 use crate::ids::RowId;
-use crate::rules::guard::Guard;
 use crate::rules::payment_case::{OriginChange, PaymentCase, PaymentFacts, classify};
 use crate::rules::row::RowChange;
 use crate::stored::origin::Origin;
@@ -36,8 +35,12 @@ impl<'a, 's> EffectDecider<'a, 's> {
     ) -> Result<Option<WritePermission<'s>>> {
         let (Some(id), Some((states, planned))) = (row.id(), &plan.states) else {
             let permission = self.order.permit(row.id(), request)?;
+            let kept = KeptValues {
+                guards: &plan.guards,
+                ..KeptValues::default()
+            };
             return self
-                .keep_application_values(&plan.guards, permission, decision)
+                .keep_application_values(&kept, permission, decision)
                 .map(Some);
         };
         self.require_grants(
@@ -70,16 +73,16 @@ impl<'a, 's> EffectDecider<'a, 's> {
             order: row_before,
         };
         let case = classify(&facts, &guarded_row)?;
+        let kept = values_to_keep(plan, &case, &facts, &guarded_row)?;
 
         let mut row_after = row_before.clone();
         row_after.payments = history.clone();
         match case {
-            PaymentCase::WriteOwnValues { takes_money_back } => {
+            PaymentCase::WriteOwnValues { .. } => {
                 self.order.set_row(id.clone(), row_after);
                 let permission = self.permit_own_values(id, request, &facts, &updated)?;
-                let guards = guards_to_respect(plan, takes_money_back);
                 return self
-                    .keep_application_values(guards, permission, decision)
+                    .keep_application_values(&kept, permission, decision)
                     .map(Some);
             }
             PaymentCase::RecordOnly { winner } => {
@@ -90,13 +93,10 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 ));
             }
             PaymentCase::WriteWinner {
-                winner,
-                changes,
-                takes_money_back,
+                winner, changes, ..
             } => {
-                let guards = guards_to_respect(plan, takes_money_back);
                 let is_written =
-                    self.write_winner(row, id, &winner.origin, &changes, guards, decision)?;
+                    self.write_winner(row, id, &winner.origin, &changes, &kept, decision)?;
                 if is_written {
                     record_winner(&mut row_after, &winner.origin, changes, &facts);
                 }
@@ -146,7 +146,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         id: &RowId,
         winner: &Origin,
         changes: &[OriginChange<'s>],
-        guards: &[&'s Guard],
+        kept: &KeptValues<'_, 's>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<bool> {
         let winner_id = &winner.position.event_id;
@@ -191,7 +191,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         decision.note(format!(
             "the row now shows the payment attempt of the event {winner_id}"
         ));
-        for column in self.columns_with_application_values(guards, &changed_columns, decision)? {
+        for column in self.columns_with_application_values(kept, &changed_columns, decision)? {
             draft.set(column, Replacement::Keep);
         }
 
@@ -223,9 +223,30 @@ impl<'a, 's> EffectDecider<'a, 's> {
     }
 }
 
-/// Returns the guards that protect the application's own values from this write.
-fn guards_to_respect<'p, 's>(plan: &'p RowPlan<'s>, takes_money_back: bool) -> &'p [&'s Guard] {
-    if takes_money_back { &[] } else { &plan.guards }
+/// Decides which of the application's values an event must leave. An event that takes the money back replaces them all.
+fn values_to_keep<'p, 's>(
+    plan: &'p RowPlan<'s>,
+    case: &PaymentCase<'_, 's>,
+    facts: &PaymentFacts<'_, 's>,
+    row: &GuardedRow<'_, '_, 's>,
+) -> Result<KeptValues<'p, 's>> {
+    let must_keep = match case {
+        PaymentCase::WriteOwnValues { takes_money_back }
+        | PaymentCase::WriteWinner {
+            takes_money_back, ..
+        } => !takes_money_back,
+        // These write nothing, so the row need not be read.
+        PaymentCase::RecordOnly { .. } | PaymentCase::PaidElsewhere { .. } => false,
+    };
+
+    let mut kept = KeptValues::default();
+    if must_keep {
+        kept.guards = &plan.guards;
+        if facts.history.continues_payment(facts.history_before) {
+            kept.changed_after_payment = row.changed_after_payment()?;
+        }
+    }
+    Ok(kept)
 }
 
 /// Records in a row's origins that it now shows the winning attempt.

@@ -370,3 +370,55 @@ async fn an_earlier_effect_may_create_the_guarded_row() {
         assert_eq!(shop.rig.batches.rolled_back(), [0; 0]);
     }
 }
+
+/// Returns the effect with `keep_after_payment` in place of `keep`, and with a second paid state.
+fn keeping_after_payment() -> String {
+    PAYMENT
+        .replace("keep = ['SHIPPED']", "keep_after_payment = true")
+        .replace("'EXPIRED', 'PAID',", "'EXPIRED', 'PAID', 'SETTLED',")
+        .replace("paid = ['PAID']", "paid = ['SETTLED', 'PAID']")
+}
+
+#[tokio::test]
+async fn any_value_that_the_shop_writes_after_a_payment_stays_until_the_money_goes_back() {
+    for reversal in ["REFUND", "EXPIRED"] {
+        let shop = Shop::open(TABLES, &keeping_after_payment()).await;
+        shop.set("open", "in the cart").await;
+        let capture = shop.pay(1, "open", "a", "PAID").await;
+        assert_eq!(shop.shows("open").await, "PAID a");
+
+        shop.set("open", "packed").await;
+        shop.pay(2, "open", "a", "SETTLED").await;
+        shop.pay(3, "open", "b", "EXPIRED").await;
+        shop.pay(4, "open", "a", "PARTIAL_REFUND").await;
+        shop.redrive(&capture).await;
+        assert_eq!(shop.shows("open").await, "packed a");
+        shop.rebuild("orders").await;
+        assert_eq!(shop.shows("open").await, "packed a");
+
+        shop.pay(5, "open", "a", reversal).await;
+        assert_eq!(shop.shows("open").await, format!("{reversal} a"));
+
+        // The order is open again, and its next payment counts like the first.
+        shop.set("open", "in the cart").await;
+        shop.rebuild("orders").await;
+        assert_eq!(shop.shows("open").await, "in the cart a");
+        shop.pay(6, "open", "c", "PAID").await;
+        assert_eq!(shop.shows("open").await, "PAID c");
+    }
+}
+
+#[tokio::test]
+async fn a_translated_state_is_no_value_of_the_shop() {
+    let effect = keeping_after_payment().replace(
+        "status = '/status'",
+        "status = { jq = '\"is \" + .status' }",
+    );
+    let shop = Shop::open(TABLES, &effect).await;
+    shop.pay(1, "open", "a", "PAID").await;
+    shop.pay(2, "open", "a", "SETTLED").await;
+    assert_eq!(shop.shows("open").await, "is SETTLED a");
+    shop.set("open", "packed").await;
+    shop.pay(3, "open", "a", "SETTLED").await;
+    assert_eq!(shop.shows("open").await, "packed a");
+}
