@@ -185,7 +185,7 @@ codes! {
         EntityMissing = "entity_missing", "The entity's type or id is missing.";
         VersionInvalid = "version_invalid", "The version is not an integer from 0 to 9223372036854775807.";
         VersionMissing = "version_missing", "The source requires a version and the event has none.";
-        OccurredAtInvalid = "occurred_at_invalid", "The time of the event is not RFC 3339 with an offset.";
+        OccurredAtInvalid = "occurred_at_invalid", "The time of the event is not RFC 3339 with an offset. A Unix time needs map.time_unit, and a local time needs map.time_offset.";
         OccurredAtInFuture = "occurred_at_in_future", "The time of the event is too far in the future.";
         PositionMissing = "position_missing", "The event has neither a version nor a time to order it by.";
         // Order.

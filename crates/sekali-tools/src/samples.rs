@@ -243,7 +243,7 @@ pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) ->
 }
 
 /// Reads a file with one event, or with one on each line.
-fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
+pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
     let mut input = EventInput::open(path)?;
     let mut samples = Vec::new();
     while let Some(body) = input.next(Ok)? {
@@ -317,10 +317,18 @@ pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
         (None, None) => bail!("{place} has headers, but no body"),
     };
 
-    let headers = HeaderMap::try_from(&std::collections::HashMap::<_, _>::from_iter(
+    let mut headers = HeaderMap::try_from(&std::collections::HashMap::<_, _>::from_iter(
         envelope.headers,
     ))
     .with_context(|| format!("{place} has an invalid header"))?;
+    // These described the request as it travelled. The body may have been reformatted since, and goes to another host.
+    for name in [
+        header::CONTENT_LENGTH,
+        header::TRANSFER_ENCODING,
+        header::HOST,
+    ] {
+        headers.remove(name);
+    }
     Ok(Sample {
         place,
         headers,

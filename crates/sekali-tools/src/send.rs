@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderValue, header};
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
 use sekali_node::config::args::ConfigArgs;
@@ -20,9 +20,9 @@ use sekali_verify::{
     Outgoing as Request, Pointer, Preset, Scheme, Secret, Settings, Verifier, Window,
 };
 
-use super::samples::SampleArgs;
 use super::samples::ids::IdLocation;
 use super::samples::input::EventInput;
+use super::samples::{self, Sample, SampleArgs};
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
 
 mod warnings;
@@ -255,10 +255,17 @@ impl SendArgs {
         }
 
         let (url, extra_headers) = (signer.url.clone(), self.samples.headers.clone());
-        let prepare = move |mut body: Bytes| {
-            let mut headers = HeaderMap::new();
-            headers.insert(header::CONTENT_TYPE, super::samples::media_type(&mut body));
-            if let Some(name) = &ids.header {
+        let prepare = move |text: Bytes| {
+            let Sample {
+                mut headers,
+                mut body,
+                ..
+            } = samples::unwrap("the event".to_owned(), text)?;
+            let media_type = samples::media_type(&mut body);
+            headers.entry(header::CONTENT_TYPE).or_insert(media_type);
+            if let Some(name) = &ids.header
+                && !headers.contains_key(name)
+            {
                 headers.insert(name, HeaderValue::from_str(&ids.id_for(&body)?)?);
             }
             for (name, value) in &extra_headers {
