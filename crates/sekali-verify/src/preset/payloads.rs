@@ -56,6 +56,7 @@ static FILES: &[(&str, &str)] = files![
     "linear",
     "mailgun",
     "midtrans",
+    "monday",
     "paddle",
     "pagerduty",
     "paymob",
@@ -103,6 +104,12 @@ pub struct Payloads {
     pub minor_units: Vec<String>,
     /// Maps the name of an amount to the value source of its currency, if that is elsewhere.
     pub currencies: BTreeMap<String, String>,
+    /// Maps a field of any object to another that a column of the same name often holds, as GitHub's `url` to `html_url`.
+    #[doc(hidden)]
+    pub often_means: BTreeMap<String, String>,
+    /// Like [`PayloadObject::replaced_by`], for any object that has the field.
+    #[doc(hidden)]
+    pub replaced_by: BTreeMap<String, String>,
     /// The paths of the fields that are known to identify a person or to hold contact details, in the syntax of `admin.private`.
     pub personal: Vec<String>,
     /// Every event type of every API version, or nothing if no complete list is known. `*` matches any text.
@@ -165,6 +172,9 @@ pub struct PayloadObject {
     pub members: BTreeMap<String, Vec<String>>,
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
+    /// Maps a field to every value that it can have.
+    #[doc(hidden)]
+    pub values: BTreeMap<String, Vec<String>>,
     /// The fields that are left out if they have no value, such as the quantity of a metered item.
     pub occasional: Vec<String>,
     /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
@@ -390,6 +400,7 @@ mod tests {
                     .chain(object.forms.iter().flat_map(|form| &form.same))
                     .chain(object.forms.iter().flat_map(|form| form.read.keys()))
                     .chain(object.replaced_by.keys())
+                    .chain(object.values.keys())
                     .chain(object.incomplete_if.keys())
                     .chain(&object.shown.amount)
                     .chain(&object.shown.currency)
