@@ -258,3 +258,16 @@ fn a_file_that_is_not_utf_8_gets_one_warning() {
         assert_eq!(printed.matches("not UTF-8").count(), warnings, "{printed}");
     }
 }
+
+#[test]
+fn an_envelope_is_sent_as_its_headers_and_its_body() {
+    let envelope = format!(
+        r#"{{"headers": {{"X-Kind": "saved", "Content-Length": "1"}}, "body": {}}}"#,
+        order("saved", 1, "paid")
+    );
+    let client = client().file("saved.json", envelope);
+    let server = Server::start(ORDERS);
+    send(&client, &server, &["saved.json", "--print"]).assert(0, r#""x-kind":"saved""#);
+    send(&client, &server, &["saved.json"]).assert(0, "1 sent");
+    assert_eq!(arrival(&server), ["saved"]);
+}

@@ -104,15 +104,33 @@ fn an_update_of_mercado_pago_under_its_former_id_stays_a_duplicate() {
     assert_eq!(super::stored(&server), ["31:update", "31:update@10"]);
 }
 
+#[test]
+fn pipedrives_first_event_of_version_1_under_its_former_id_stays_a_duplicate() {
+    let fixture = Fixture::of("pipedrive");
+    let case = &fixture.cases[0];
+    let former = fixture.source(&case.id(), None) + "map.event_id = '/meta/id'\n" + &case.effects();
+    let mut server = fixture.start(&former, &fixture.cases).serve();
+    fixture.deliver(&server, &case.id(), &fixture.event("added"), None);
+    server.terminate();
+    server.wait_ended();
+    server.reconfigure(&fixture.config([case]));
+    server.restart();
+    assert_eq!(fixture.play(&server, case), Ok(case.rows.clone()));
+    assert_eq!(
+        super::stored(&server),
+        ["4", "4@updated.deal:1767323046000000"]
+    );
+}
+
 /// Disables retention, because the recordings age.
 const KEEP_ALL: &str = "[retention]\npayloads = 'forever'\naudit = 'forever'\nkeys = 'forever'\n";
 
 #[test]
 fn every_preset_with_rules_has_a_recording() {
-    // The release has no `paystack` or `mercado-pago`, and its files have no revision 3.
+    // The release has no `paystack` or `mercado-pago`, and its files have no revision 3. Pipedrive's only rule has a test above.
     let lacks = |fixture: &Fixture| {
         let rules = &fixture.preset().rules().rules;
-        !["paystack", "mercado-pago"].contains(&fixture.name)
+        !["paystack", "mercado-pago", "pipedrive"].contains(&fixture.name)
             && rules
                 .iter()
                 .any(|rule| rule.revision < sekali_verify::Revision::Third)

@@ -118,3 +118,30 @@ fn the_other_algorithm_of_twilio_is_that_of_its_library() {
             .is_err()
     );
 }
+
+#[test]
+fn mercado_pago_leaves_an_absent_request_id_out_of_its_signature() {
+    let preset = preset("mercado-pago");
+    let server = serve(&[preset], "");
+    let time = crate::support::now_ms() / 1000;
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, super::secret(preset).as_bytes());
+    let hash = hex::encode(ring::hmac::sign(
+        &key,
+        format!("id:2;ts:{time};").as_bytes(),
+    ));
+
+    let status = |id: &str| {
+        let mut sent = request(
+            &server,
+            "mercado-pago",
+            r#"{"id": 9, "action": "payment.updated", "type": "payment"}"#,
+        );
+        sent.url += &format!("?data.id={id}");
+        sent.headers.insert(
+            "x-signature",
+            format!("ts={time},v1={hash}").parse().unwrap(),
+        );
+        send_as_is(&server, &sent).status
+    };
+    assert_eq!((status("2"), status("3")), (200, 401));
+}

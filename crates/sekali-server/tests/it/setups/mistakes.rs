@@ -65,6 +65,7 @@ pub(super) const STATES: &str = "
     states.order = ['pending', 'expire', 'capture', 'settlement', 'refund']
     states.paid = ['settlement', 'capture']
     states.refunded = ['refund']
+    states.keep_after_payment = true
     states.failed = ['expire']";
 
 /// A part of a right configuration, what a user writes in its place, and what Sekali must then print.
