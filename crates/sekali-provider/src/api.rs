@@ -24,8 +24,11 @@ pub(crate) mod item;
 pub(crate) mod objects;
 pub(crate) mod pages;
 pub(crate) mod received;
+mod sample;
 pub(crate) mod state;
 pub(crate) mod used_types;
+
+pub use sample::ObjectSample;
 
 const LIMITS: FetchLimits = FetchLimits {
     within: Duration::from_mins(1),

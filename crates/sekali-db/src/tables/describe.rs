@@ -396,37 +396,6 @@ impl Transaction for ListTables {
     }
 }
 
-/// Reads some of the distinct values in a column, as text. It looks at a bounded number of rows.
-#[derive(Clone, Debug)]
-pub struct SampleValues {
-    /// The table.
-    pub table: String,
-    /// Its column.
-    pub column: String,
-}
-
-impl Transaction for SampleValues {
-    type Output = Vec<String>;
-    const STEP: &'static str = "read the values of a column";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
-        const MAX_ROWS: usize = 100_000;
-        const MAX_VALUES: usize = 50;
-        let (quote, text) = match conn {
-            Conn::Sqlite { .. } | Conn::Postgres { .. } => ('"', "text"),
-            Conn::MySql { .. } => ('`', "char"),
-        };
-        let [table, column] = [&self.table, &self.column].map(|name| quoted(name, quote));
-        let sql = format!(
-            "select distinct cast(one as {text}) from (select {column} as one from {table} limit {MAX_ROWS}) part \
-             where one is not null order by 1 limit {MAX_VALUES}"
-        );
-        conn.query_column::<String>(&sql, &[])
-            .await
-            .step(Self::STEP)
-    }
-}
-
 /// Runs this database's query about a table. The table's name is bound in the form that the database's catalogue needs.
 pub(super) async fn query_catalogue<T: Send>(
     conn: &mut Conn<'_>,

@@ -10,7 +10,7 @@ use sekali_engine::apply::side_paths::fetcher::{Fetcher, Fetchers};
 use sekali_engine::engine::EngineOptions;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, SourceDefinition, Sources};
-use sekali_provider::api::{ProviderApi, ReadSecret};
+use sekali_provider::api::{ObjectSample, ProviderApi, ReadSecret};
 use sekali_provider::endpoint::EndpointCheck;
 use sekali_provider::fetch::NoticeFetcher;
 use sekali_provider::import::Importer;
@@ -115,6 +115,14 @@ impl ProviderSource<'_> {
     fn api(&self) -> Result<ProviderApi> {
         ProviderApi::for_objects(self.source, self.settings, self.read_secret())
             .map_err(|error| self.config.placed(error))
+    }
+
+    /// Builds the reader of the objects that `init` compares with a table's rows.
+    pub fn object_sample(&self) -> Result<ObjectSample> {
+        Ok(ObjectSample {
+            api: self.api()?,
+            source: self.source.clone(),
+        })
     }
 
     /// Returns when Sekali took over the source, if the settings say so.
