@@ -1,4 +1,16 @@
 //! `sekali init`: generates a config file, either from the template or for a given provider and table.
+//!
+//! A table is mapped in these steps, which [`plan`] runs:
+//!
+//! | step | modules |
+//! | --- | --- |
+//! | find the provider's object that the table holds | [`finder`], [`object`], [`sample`] |
+//! | find the key, and the fields that are named like the columns | [`keys`], [`columns`], [`doubts`] |
+//! | read rows and objects, and check the names against them | [`evidence`], [`learn`], [`agreement`] |
+//! | give every other column a question, or leave it to the application | [`account`], [`likely`] |
+//! | ask at a terminal, and write the effects with a mark for each open question | [`ask`], [`effects`], [`questions`] |
+//!
+//! Do not teach it another name for a field. A column that only resembles a field is a question.
 
 use std::fs::OpenOptions;
 use std::io::{BufRead, IsTerminal as _, Write};
@@ -14,9 +26,12 @@ use sekali_verify::Preset;
 use self::app::Framework;
 use self::sample::SamplePayload;
 
+mod account;
 mod add;
+mod agreement;
 mod api;
 mod app;
+mod ask;
 mod catalogue;
 mod children;
 mod columns;
@@ -26,19 +41,25 @@ mod edit;
 mod effects;
 mod envelope;
 mod environment;
+mod events;
+mod evidence;
 mod family;
 mod file;
 mod finder;
 mod forms;
-mod guesses;
 mod identity;
+mod key_questions;
 mod keys;
+mod learn;
+mod likely;
 mod names;
 mod new_table;
 mod object;
 mod plan;
+mod questions;
 mod repeats;
 mod sample;
+mod sample_file;
 mod scratch;
 mod state_column;
 mod states;
@@ -63,13 +84,13 @@ pub struct Init {
     /// Whether the provider's live or test events should run, if it marks them [default: live]
     #[arg(long, value_name = "KIND", requires = "preset")]
     environment: Option<environment::Choice>,
-    /// The provider's API key, as env:NAME or file:PATH. Adds the schedules that find lost webhooks
+    /// The provider's API key, as env:NAME or file:PATH. Adds the schedules that find lost webhooks, and reads the objects to compare with the table's rows
     #[arg(long, value_name = "REFERENCE", requires = "payload")]
     api_key: Option<String>,
     /// Table that events should update
     #[arg(long, requires = "payload")]
     table: Option<String>,
-    /// Sample event as JSON. Its fields are matched to the table's columns, and the resulting row is shown
+    /// File with one event, as JSON or as a form. With many events or objects, the columns are learned from the table's rows
     #[arg(long, value_name = "FILE")]
     sample: Option<PathBuf>,
     /// Kind of provider object that the table stores, such as customer [default: inferred from the table name]
@@ -199,10 +220,13 @@ impl Init {
     /// Returns the preset and the sample that describe the events.
     fn payload(&self) -> anyhow::Result<(Option<&'static Preset>, Option<SamplePayload>)> {
         let preset = self.find_preset()?;
-        let sample = self
-            .sample
-            .as_deref()
-            .map(|path| SamplePayload::read(path, preset));
+        let sample = self.sample.as_deref().map(|path| {
+            sample_file::read(
+                path,
+                preset,
+                self.object.as_deref().or(self.table.as_deref()),
+            )
+        });
         Ok((preset, sample.transpose()?))
     }
 

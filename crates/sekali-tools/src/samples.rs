@@ -78,7 +78,7 @@ impl SampleArgs {
             None => Vec::new(),
         };
         for file in files {
-            samples.extend(read(file)?);
+            read_each(file, |sample| samples.push(sample))?;
         }
         ensure!(
             !samples.is_empty(),
@@ -243,9 +243,8 @@ pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) ->
 }
 
 /// Reads a file with one event, or with one on each line.
-pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
+pub(crate) fn read_each(path: &Path, mut take: impl FnMut(Sample)) -> anyhow::Result<()> {
     let mut input = EventInput::open(path)?;
-    let mut samples = Vec::new();
     while let Some(body) = input.next(Ok)? {
         let body = body.slice_ref(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body));
         let place = input.place();
@@ -262,13 +261,13 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
                 .all(|(_, line)| is_form(line) || Json::parse(line).is_ok())
         {
             for (number, line) in lines() {
-                samples.push(unwrap(format!("{place}:{number}"), body.slice_ref(line))?);
+                take(unwrap(format!("{place}:{number}"), body.slice_ref(line))?);
             }
         } else {
-            samples.push(unwrap(place, body.clone())?);
+            take(unwrap(place, body.clone())?);
         }
     }
-    Ok(samples)
+    Ok(())
 }
 
 /// A request with its headers, as `send --print` and `events export` write it.

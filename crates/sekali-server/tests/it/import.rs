@@ -9,6 +9,7 @@ use crate::support::{CA, Shop, Start, TestStore, assert_has};
 mod app;
 mod files;
 mod histories;
+mod init;
 mod live;
 mod log;
 mod lost;

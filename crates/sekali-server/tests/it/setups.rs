@@ -10,8 +10,10 @@ use crate::test_command::Ended;
 
 mod endings;
 mod guesses;
+mod learning;
 mod levels;
 mod mistakes;
+mod questions;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -51,6 +51,17 @@ pub(super) fn tables(
     Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(unfinished))
 }
 
+/// Returns whether the provider's API has objects to read.
+pub(super) fn has_objects(preset: Option<&Preset>) -> bool {
+    let api = preset.and_then(|preset| ObjectApi::of(Some(preset.name), None).ok());
+    api.is_some_and(|api| !api.objects.is_empty())
+}
+
+/// Returns a source's `api` table with nothing but the key.
+pub(super) fn key_table(reference: &str) -> String {
+    format!("\n[source.api]\nkey = {}", quoted(reference))
+}
+
 /// Returns the line that says what `--api-key` has added, or what it would add. It is empty if the provider has no API.
 pub(super) fn summary(preset: Option<&'static Preset>, reference: Option<&str>) -> String {
     let Some(checks) = preset.and_then(ProviderChecks::of) else {
@@ -146,11 +157,7 @@ impl ProviderChecks {
     }
 
     fn api_table(&self, reference: &str) -> String {
-        let mut text = format!(
-            "\n[source.api]\nkey = {}     # {}\n",
-            quoted(reference),
-            self.permission()
-        );
+        let mut text = format!("{}     # {}\n", key_table(reference), self.permission());
         if self.needs_fetch() {
             text +=
                 "fetch = true     # each notification runs only with what the API says about it\n";
@@ -247,6 +254,8 @@ pub(super) fn unfinished_query(
 
     // The state is in a column of its own, or in the whole body.
     let state = match map.columns.iter().find(|mapped| mapped.is_state) {
+        // The query compares with the provider's words, which such a column does not have.
+        Some(mapped) if mapped.translation.is_some() => return None,
         Some(mapped) => identifier(&mapped.column),
         None => {
             let body = identifier(

@@ -137,7 +137,7 @@ pub(super) async fn stored_values(
     Ok(open(config).await?.read(read).await.unwrap_or_default())
 }
 
-async fn open(config: &Config) -> anyhow::Result<Store> {
+pub(super) async fn open(config: &Config) -> anyhow::Result<Store> {
     const FAILED: &str = "could not open the database to read the table's columns";
     // Opening a SQLite file as a store would migrate it.
     if let file @ Database::Sqlite(_) = config.database()? {

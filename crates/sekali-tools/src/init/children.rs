@@ -17,13 +17,15 @@ pub(super) struct ListMap {
 }
 
 /// Maps a table to one of the object's lists. `matcher` has that table, and the object that the table `parent` holds.
-pub(super) fn map_list(matcher: Matcher<'_>, name: &str, parent: &str) -> Option<ListMap> {
+pub(super) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
+    let name = matcher.name;
     let (column, reference) = matcher.table.columns.iter().find_map(|column| {
         let reference = matcher.catalogue.reference(matcher.table, column)?;
         (is_same_table(reference.name, parent) && !column.is_primary).then_some((column, reference))
     })?;
     let object = matcher.object;
     let of_parent = Matcher {
+        name: reference.name,
         table: reference.table,
         ..matcher
     };
@@ -59,6 +61,7 @@ pub(super) fn map_list(matcher: Matcher<'_>, name: &str, parent: &str) -> Option
     .map(None)
     .ok()?;
     map.columns.retain(|mapped| mapped.column != column.name);
+    map.starting.retain(|mapped| mapped.column != column.name);
     map.unmapped.retain(|(other, _)| *other != column.name);
     let key = match map
         .key

@@ -1,19 +1,23 @@
-//! Matches a table's columns to an object's fields.
+//! Matches a table's columns to an object's fields by their names.
 //!
-//! A column is mapped only if the object has a field with that name and a compatible type. Every other column is
-//! assumed to belong to the application, since writing it would destroy data.
+//! A column is mapped here only if the object has a field with that name and a compatible type. [`super::account`] decides what
+//! becomes of the others.
 
 use sekali_db::{ColumnType, Database, Table, TableColumn};
 use sekali_engine::sources::effect::{ValuePath, check_name};
 use sekali_verify::FieldKind;
 
 use super::catalogue::{Catalogue, Reference};
-use super::envelope::{RECEIVED_AT, TENANT, is_writable, time_of_change};
+use super::envelope::{
+    RECEIVED_AT, TENANT, is_time_of_change, is_time_of_creation, is_writable, time_of_change,
+};
+use super::evidence::Evidence;
 use super::names::{normalize, referent, things_in};
 use super::object::{Field, Object};
+use super::questions::Question;
 use super::sample::SamplePayload;
 
-pub(super) const NO_FIELD: &str = "no such field is known";
+pub(super) const OWN_TIME: Unwritten = Unwritten::Own("it is the row's own time");
 
 /// A column and its value source.
 #[derive(Clone, Default)]
@@ -40,14 +44,43 @@ pub(super) struct MappedColumn {
     pub(super) is_state: bool,
     /// Whether a new row needs a value for it.
     pub(super) is_required: bool,
-    /// What is guessed about it. The text follows the column's name.
-    pub(super) guess: Option<String>,
     /// Whether it needs `unix_time = "text"`, because that is not the default of its file.
     pub(super) needs_time_as_text: bool,
+    /// Whether it needs `unix_time = "number"`, because its rows have Unix times.
+    pub(super) needs_time_as_number: bool,
+    /// A jq filter that translates the value.
+    pub(super) translation: Option<String>,
+    /// The provider's words and the application's, if `translation` is a table of them.
+    pub(super) words: Vec<(String, String)>,
+    /// What is still open about it.
+    pub(super) question: Option<Question>,
+    /// What the rows show, or that the user has chosen it. `None` if only its name speaks for it.
+    pub(super) evidence: Option<String>,
+    /// A value from the user's data. Only a question at a terminal may show it.
+    pub(super) real_value: Option<String>,
+}
+
+/// Why no event writes a column.
+#[derive(Clone)]
+pub(super) enum Unwritten {
+    /// It is clearly the application's, for this reason.
+    Own(&'static str),
+    /// It has a question of its own.
+    Asked(Question),
+    /// No field is likely. One question names all such columns of a table.
+    NoLikelyField,
+    /// A new row needs it. The question who creates the rows names it.
+    SetAtCreation,
+}
+
+impl Unwritten {
+    pub(super) fn asked(doubt: impl Into<String>) -> Self {
+        Self::Asked(Question::new(doubt))
+    }
 }
 
 /// How the provider's id of another object becomes the key of its row.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Lookup {
     pub(super) table: String,
     pub(super) by: String,
@@ -59,7 +92,7 @@ pub(super) struct Lookup {
 pub(super) struct RowMap {
     /// Empty if no column is known to hold the provider's id.
     pub(super) key: Vec<MappedColumn>,
-    /// Whether events only change rows, because they lack a value that a new row needs.
+    /// Whether events only change rows, because the application creates them.
     pub(super) is_update: bool,
     /// What is guessed about the table as a whole.
     pub(super) guesses: Vec<String>,
@@ -69,13 +102,20 @@ pub(super) struct RowMap {
     /// The required columns that no event fills, each with the value that a new row starts with.
     pub(super) starting: Vec<MappedColumn>,
     /// The remaining columns, each with the reason why it is not mapped.
-    pub(super) unmapped: Vec<(String, &'static str)>,
+    pub(super) unmapped: Vec<(String, Unwritten)>,
 }
 
 impl RowMap {
     /// Returns how many columns are matched to the object's fields.
     pub(super) fn fit(&self) -> usize {
-        self.columns.len() + self.key.len()
+        let by_likeness = |mapped: &&MappedColumn| {
+            mapped
+                .question
+                .as_ref()
+                .is_some_and(|question| question.is_by_likeness)
+        };
+        let written = self.columns.iter().chain(&self.key);
+        written.filter(|mapped| !by_likeness(mapped)).count()
     }
 
     /// Returns whether it has a key and something to write.
@@ -99,6 +139,14 @@ impl MappedColumn {
             column: column.to_owned(),
             from: path.to_owned(),
             ..Self::default()
+        }
+    }
+
+    /// Adds a question whose only answer is this mapping.
+    pub(super) fn doubted(self, doubt: impl Into<String>) -> Self {
+        Self {
+            question: Some(Question::new(doubt)),
+            ..self
         }
     }
 
@@ -147,138 +195,65 @@ pub(super) struct Matcher<'a> {
     pub(super) holds_orders: bool,
     pub(super) sample: Option<&'a SamplePayload>,
     pub(super) object: &'a Object,
+    pub(super) name: &'a str,
     pub(super) table: &'a Table,
+    /// What the table's rows show, if they were compared with objects.
+    pub(super) evidence: Option<&'a Evidence>,
 }
 
 impl Matcher<'_> {
-    /// `key` has the names of the key's columns, separated by commas, if the user has chosen them.
-    pub(super) fn map(&self, key: Option<&str>) -> anyhow::Result<RowMap> {
-        let mut map = RowMap {
-            key: self.keys(key)?,
-            ..RowMap::default()
-        };
-        let is_key = |column: &&TableColumn| map.key.iter().any(|key| key.column == column.name);
-        let (keys, others): (Vec<_>, Vec<_>) = self.table.columns.iter().partition(is_key);
-        map.is_mirror = keys.first().is_some_and(|key| key.is_primary);
-        let mut is_made_by_application = false;
-        for column in others {
-            let is_required = column.is_required_in(self.database);
-            match self
-                .map_state(column)
-                .unwrap_or_else(|| self.map_other(column))
-            {
-                Ok(mapped) => map.columns.push(MappedColumn {
-                    is_required,
-                    ..mapped
-                }),
-                Err(reason) => {
-                    let start = self.start(column);
-                    is_made_by_application |= start
-                        .as_ref()
-                        .map_or(is_required, |start| start.guess.is_some());
-                    match start {
-                        Some(start) => map.starting.push(start),
-                        None => map.unmapped.push((column.name.clone(), reason)),
-                    }
-                }
-            }
+    /// Maps a column that is not in the key, or returns why its name is not enough.
+    pub(super) fn map_by_name(&self, column: &TableColumn) -> Result<MappedColumn, Unwritten> {
+        if let Some(state) = self.map_state(column) {
+            return state;
         }
-        self.finish_state(&mut map);
-        if is_made_by_application && self.object.is_payment() {
-            self.only_update(&mut map);
+        if column.is_primary {
+            return Err(Unwritten::Own("it is your own key"));
         }
-        map.guesses.extend(self.guess_unwritten(&map));
-        Ok(map)
-    }
-
-    /// Leaves it to the application to create a row, and to say what is due.
-    fn only_update(&self, map: &mut RowMap) {
-        let object = self.object;
-        let shown = object
-            .description
-            .iter()
-            .flat_map(|known| [&known.shown.amount, &known.shown.currency])
-            .flatten();
-        let money: Vec<&Field> = (shown
-            .map(String::as_str)
-            .chain(["amount", "total", "currency"]))
-        .filter_map(|name| object.field(name).or_else(|| object.aliased(name)))
-        .collect();
-        let is_due = |mapped: &mut MappedColumn| {
-            money.iter().any(|field| field.path == mapped.from)
-                && !normalize(&mapped.column).contains("paid")
-        };
-        let own = map
-            .columns
-            .extract_if(.., is_due)
-            .chain(map.starting.drain(..));
-        map.unmapped.extend(own.map(|mapped| {
-            (
-                mapped.column,
-                "your application sets it when it creates the row",
-            )
-        }));
-        map.is_update = true;
-    }
-
-    /// Maps a column that is neither the key nor the state.
-    fn map_other(&self, column: &TableColumn) -> Result<MappedColumn, &'static str> {
-        if column.is_primary && !column.is_generated {
-            return Err("it is your own key");
-        }
-        self.map_column(column).or_else(|reason| {
+        self.map_column(column).or_else(|why| {
             self.tenant(column)
-                .or_else(|| time_of_change(column))
-                .or_else(|| self.neighbour(column))
-                .ok_or(reason)
+                .map_or_else(|| self.without_field(column, why), Ok)
         })
     }
 
-    /// Maps a column to a field of another object in the sample, as `repository_id` to `/repository/id`.
-    fn neighbour(&self, column: &TableColumn) -> Option<MappedColumn> {
-        let (outer, _) = self.object.at.trim_end_matches('/').rsplit_once('/')?;
-        let field = self.sample?.fields(&format!("{outer}/")).find(|field| {
-            field.name.contains('/')
-                && !field.path.starts_with(&self.object.at)
-                && normalize(&field.name) == normalize(&column.name)
-        })?;
-        let is_free =
-            self.field(column).is_none() && self.catalogue.reference(self.table, column).is_none();
-        (is_free && is_writable(column) && fits(&field, column)).then(|| MappedColumn {
-            guess: Some(format!(
-                "gets {}, which is outside of the {}",
-                field.path, self.object.name
-            )),
-            ..self.plain(column, &field)
-        })
+    /// Decides about a column that no field fills. `why` stands, unless the column is for a time of the row itself.
+    pub(super) fn without_field(
+        &self,
+        column: &TableColumn,
+        why: Unwritten,
+    ) -> Result<MappedColumn, Unwritten> {
+        let is_own_time = is_time_of_creation(column) || is_time_of_change(column);
+        time_of_change(column).ok_or(if is_own_time { OWN_TIME } else { why })
     }
 
-    /// Maps a required column that no event fills to the value with which a new row starts.
-    fn start(&self, column: &TableColumn) -> Option<MappedColumn> {
-        let name = normalize(&column.name);
-        // Laravel lets it be null, but always sets it.
-        let is_set_by_orm = name == "createdat"
-            && column.default.is_none()
-            && matches!(column.column_type, ColumnType::Timestamp { .. });
-        let value = self
-            .starting_value(column)
-            .or(is_set_by_orm.then_some(RECEIVED_AT))?;
-        let is_creation = ["creat", "insert", "received"]
-            .iter()
-            .any(|word| name.contains(word));
-        let guessed = match value.strip_prefix("literal:") {
-            Some(constant) => Some(format!("{constant:?}")),
-            None if value == RECEIVED_AT && !is_creation => Some("the time of arrival".to_owned()),
-            None => None,
+    /// Maps a column to a field, with all that the preset knows about that field. Returns `None` if its currency is needed and unknown.
+    pub(super) fn fill(&self, column: &TableColumn, field: &Field) -> Option<MappedColumn> {
+        let mut mapped = self.plain(column, field);
+        if mapped.is_minor && column.has_decimals() {
+            mapped.minor_units = Some(self.object.currency_of(field)?);
+        }
+
+        mapped.is_occasional = self.object.occasional.contains(&field.name);
+        mapped.if_null = match self.starting_value(column) {
+            _ if self.is_in_unique(column) => None,
+            Some("literal:") => Some(""),
+            Some("literal:0") if mapped.is_occasional => Some("0"),
+            _ => None,
         };
-        Some(MappedColumn {
-            guess: guessed.map(|value| {
-                format!(
-                    "starts as {value}, because the database does not know your model's default"
-                )
-            }),
-            ..MappedColumn::new(&column.name, value)
-        })
+        Some(mapped)
+    }
+
+    /// Maps a column to a jq filter.
+    pub(super) fn compute(&self, column: &TableColumn, filter: &str) -> MappedColumn {
+        let is_text = self.starting_value(column) == Some("literal:") && !self.is_in_unique(column);
+        MappedColumn {
+            if_null: is_text.then_some(""),
+            ..MappedColumn::new(&column.name, filter)
+        }
+    }
+
+    pub(super) fn column(&self, name: &str) -> Option<&TableColumn> {
+        self.table.columns.iter().find(|column| column.name == name)
     }
 
     pub(super) fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
@@ -305,7 +280,7 @@ impl Matcher<'_> {
             .any(|index| index.columns.contains(&column.name))
     }
 
-    fn starting_value(&self, column: &TableColumn) -> Option<&'static str> {
+    pub(super) fn starting_value(&self, column: &TableColumn) -> Option<&'static str> {
         let is_own = check_name(&column.name).is_ok()
             && self.catalogue.reference(self.table, column).is_none();
         // SQLite allows null in a primary key.
@@ -344,8 +319,24 @@ impl Matcher<'_> {
         })
     }
 
+    /// Lists a lookup for each other unique column of the table that a column refers to.
+    pub(super) fn possible_lookups(&self, column: &TableColumn) -> Vec<Lookup> {
+        let reference = self.catalogue.reference(self.table, column);
+        let Some(reference) = reference.filter(|reference| (self.may_look_up)(reference.name))
+        else {
+            return Vec::new();
+        };
+        let is_other_key = |by: &&TableColumn| {
+            by.name != reference.column.name
+                && is_writable(by)
+                && reference.table.is_unique(std::slice::from_ref(&by.name))
+        };
+        let others = reference.table.columns.iter().filter(is_other_key);
+        others.map(|by| Lookup::new(&reference, by)).collect()
+    }
+
     /// Maps a column that refers to another table. Returns `None` if it holds the provider's id as it is.
-    fn map_reference(&self, column: &TableColumn) -> Option<Result<MappedColumn, &'static str>> {
+    fn map_reference(&self, column: &TableColumn) -> Option<Result<MappedColumn, Unwritten>> {
         let reference = self.catalogue.reference(self.table, column)?;
         // `users.stripe_customer_id` shows that a `user_id` is found by the customer.
         let provider = normalize(self.provider);
@@ -376,12 +367,14 @@ impl Matcher<'_> {
                         ..self.plain(column, field)
                     })
                 } else {
-                    Err("the table that it refers to waits for this one")
+                    Err(Unwritten::asked(
+                        "is not written, because the table that it refers to waits for this one",
+                    ))
                 })
             }
-            None if reference.is_declared && reference.column.is_generated => Some(Err(
-                "it refers to your own key; write a lookup if the event has the provider's id of that row",
-            )),
+            None if reference.is_declared && reference.column.is_generated => {
+                Some(Err(Unwritten::NoLikelyField))
+            }
             _ => None,
         }
     }
@@ -412,16 +405,24 @@ impl Matcher<'_> {
     }
 
     /// Maps a column, or returns the reason why it stays unmapped.
-    pub(super) fn map_column(&self, column: &TableColumn) -> Result<MappedColumn, &'static str> {
-        if column.is_generated || !column.default.as_deref().is_none_or(is_constant) {
-            return Err("the database fills it");
+    pub(super) fn map_column(&self, column: &TableColumn) -> Result<MappedColumn, Unwritten> {
+        if column.is_generated {
+            return Err(Unwritten::Own("the database fills it"));
         }
-        if let Some(mapped) = self
-            .map_reference(column)
-            .filter(|_| check_name(&column.name).is_ok())
-        {
+        if check_name(&column.name).is_err() {
+            return Err(Unwritten::asked(
+                "is not written, because its name is not allowed in an effect",
+            ));
+        }
+        // Other times are often the provider's despite `default now()`, as a subscription's `current_period_end` is.
+        let is_set_by_database = !column.default.as_deref().is_none_or(is_constant);
+        if is_set_by_database && ["createdat", "updatedat"].contains(&&*normalize(&column.name)) {
+            return Err(OWN_TIME);
+        }
+        if let Some(mapped) = self.map_reference(column) {
             return mapped;
         }
+
         let is_flag = matches!(
             column.column_type,
             ColumnType::Boolean | ColumnType::Flag(_)
@@ -441,17 +442,15 @@ impl Matcher<'_> {
             .filter(|_| is_flag)
             .or(computed)
         {
-            let is_text =
-                self.starting_value(column) == Some("literal:") && !self.is_in_unique(column);
-            return Ok(MappedColumn {
-                if_null: is_text.then_some(""),
-                ..MappedColumn::new(&column.name, filter)
-            });
+            return Ok(self.compute(column, filter));
         }
-        let (strength, field) = self.field(column).ok_or(NO_FIELD)?;
-        check_name(&column.name).map_err(|_| "its name is not allowed in an effect")?;
+
+        let (strength, field) = self.field(column).ok_or(Unwritten::NoLikelyField)?;
         if !fits(field, column) {
-            return Err("the field with this name has a different type");
+            return Err(Unwritten::asked(format!(
+                "is not written, because its type cannot hold {}",
+                field.path
+            )));
         }
         // If the table has `stripe_status` or `payment_status`, a plain `status` belongs to the application.
         let has_better_column = self.table.columns.iter().any(|other| {
@@ -461,32 +460,16 @@ impl Matcher<'_> {
             })
         });
         if has_better_column {
-            return Err("another column is a better match for this field");
+            return Err(Unwritten::NoLikelyField);
         }
-        let minor_units =
-            if self.object.is_minor(field) && column.has_decimals() {
-                Some(self.object.currency_of(field).ok_or(
-                    "it is sent in minor units such as cents, and its currency is unknown",
-                )?)
-            } else {
-                None
-            };
-        let is_occasional = self.object.occasional.contains(&field.name);
-        let if_null = match self
-            .starting_value(column)
-            .filter(|_| !self.is_in_unique(column))
-        {
-            Some("literal:") => Some(""),
-            Some("literal:0") if is_occasional => Some("0"),
-            _ => None,
-        };
-        Ok(MappedColumn {
-            guess: self.guess_about(column, field),
-            minor_units,
-            if_null,
-            is_occasional,
-            ..self.plain(column, field)
-        })
+
+        let mapped = self.fill(column, field).ok_or_else(|| {
+            Unwritten::asked(format!(
+                "is not written, because {} is in minor units such as cents, and its currency is unknown",
+                field.path
+            ))
+        })?;
+        self.with_doubts(column, field, mapped)
     }
 }
 
@@ -494,8 +477,7 @@ impl Matcher<'_> {
 /// application's own rows.
 pub(super) fn fits(field: &Field, column: &TableColumn) -> bool {
     match (field.kind, &column.column_type) {
-        // An enum holds the application's values, not the provider's.
-        (_, ColumnType::Enum(_)) => false,
+        (kind, ColumnType::Enum(_)) => matches!(kind, Some(FieldKind::Text) | None),
         (Some(kind), ColumnType::Array(_)) => kind == FieldKind::Json,
         (Some(FieldKind::Text | FieldKind::Json), column) => {
             !column.is_numeric() && *column != ColumnType::Uuid

@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 use sekali_node::config::GUESS_MARK;
-use sekali_verify::Missing;
+use sekali_verify::{Missing, PayloadForm, PayloadStates};
 
 use super::children::ListMap;
-use super::columns::{Lookup, MappedColumn, RowMap, is_filter};
+use super::columns::{Lookup, MappedColumn, RowMap, Unwritten, is_filter};
 use super::forms::map_form;
-use super::guesses::{column_mark, marks};
 use super::object::{ENTITY_ID, Object};
+use super::questions::{Question, mark, marks};
 use super::{quoted, states};
 
 /// Returns the effects as TOML. They are commented out if the key is unknown or no column is mapped.
@@ -30,8 +30,26 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
             .chain(&object.guesses)
             .chain(&map.guesses),
     );
-    text.extend(map.key.iter().map(|part| column_mark(table, part)));
-    text += &key(object, map);
+    for part in &map.key {
+        let with_answer = |answer: &MappedColumn| {
+            let parts = map.key.iter().map(|other| {
+                if other.column == part.column {
+                    answer
+                } else {
+                    other
+                }
+            });
+            key(object, &Vec::from_iter(parts.cloned()))
+        };
+        text += &question_lines(
+            table,
+            &part.column,
+            part.question.as_ref(),
+            Some(part),
+            with_answer,
+        );
+    }
+    text += &key(object, &map.key);
     text.extend(
         object
             .states
@@ -42,8 +60,8 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     text += &form_effects(table, object, map, has_order);
     // The end of one payment attempt is not the end of its order.
     if !object.ended.is_empty() && states::attempt(object, &map.key).is_none() {
-        let delete = head("delete", table, &object.ended, None, has_order) + &key(object, map);
-        if map.is_mirror && !map.is_update {
+        let delete = head("delete", table, &object.ended, None, has_order) + &key(object, &map.key);
+        if map.is_mirror && !(map.is_update && object.is_payment()) {
             let _ = write!(text, "\n{delete}");
         } else {
             let _ = write!(
@@ -121,32 +139,46 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
     let Some(described) = &object.description else {
         return text;
     };
-    for form in &described.forms {
-        let Some(own) = map_form(map, described, form) else {
-            continue;
+    let effect = |form: &PayloadForm, known: Option<PayloadStates>| {
+        let own = map_form(map, described, form)?;
+        let name = format!("{} {table} ({})", kind(&own), form.name);
+        let rule = known.map(|known| states::rule(&known, object, map));
+        let body = key(object, &own.key)
+            + &rule.unwrap_or_default()
+            + &columns(table, &own, object.missing);
+
+        let is_explained_above = |line: &str| {
+            line.starts_with('#') && !line.starts_with(GUESS_MARK) && !line.starts_with("# states.")
         };
-        text += "\n# These events report the same rows with other fields. If you edit the effect above, edit this one too.\n";
-        text += &head(
+        let mut effect = head(
             kind(&own),
             table,
             &form.changed,
             form.condition.as_ref(),
             has_order,
         );
-        let name = format!("{} {table} ({})", kind(&own), form.name);
-        let _ = writeln!(text, "name = {}", quoted(&name));
-        let rule = form
-            .states(described)
-            .map(|known| states::rule(&known, object, map));
-        let body =
-            key(object, &own) + &rule.unwrap_or_default() + &columns(table, &own, object.missing);
-        let is_explained_above = |line: &str| {
-            line.starts_with('#') && !line.starts_with(GUESS_MARK) && !line.starts_with("# states.")
-        };
-        text.extend(
+        let _ = writeln!(effect, "name = {}", quoted(&name));
+        effect.extend(
             body.split_inclusive('\n')
                 .filter(|line| !is_explained_above(line)),
         );
+        Some(effect)
+    };
+
+    for form in &described.forms {
+        if let Some(effect) = effect(form, form.states(described)) {
+            text += "\n# These events report the same rows with other fields. If you edit the effect above, edit this one too.\n";
+            text += &effect;
+        }
+    }
+    if let Some(form) = &described.refund
+        && let Some(effect) = effect(form, states::with_refund(form, described))
+    {
+        text += "\n# To show refunds in the row, uncomment this. The event does not say how much was paid, so a partial refund counts as a full one.\n";
+        let settings = effect
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with('#'));
+        text += &commented(&settings.collect::<String>());
     }
     text
 }
@@ -155,9 +187,8 @@ fn kind(map: &RowMap) -> &'static str {
     if map.is_update { "update" } else { "upsert" }
 }
 
-fn key(object: &Object, map: &RowMap) -> String {
-    let unknown = map
-        .key
+fn key(object: &Object, parts: &[MappedColumn]) -> String {
+    let unknown = parts
         .is_empty()
         .then(|| MappedColumn::new("COLUMN", ENTITY_ID));
     let part = |mapped: &MappedColumn| {
@@ -168,7 +199,7 @@ fn key(object: &Object, map: &RowMap) -> String {
         };
         format!("{} = {from}", mapped.column)
     };
-    let parts: Vec<String> = map.key.iter().chain(&unknown).map(part).collect();
+    let parts: Vec<String> = parts.iter().chain(&unknown).map(part).collect();
     format!("key = {{ {} }}\n", parts.join(", "))
 }
 
@@ -219,6 +250,11 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain((!more.is_empty()).then_some(more))
         .chain(if_null.as_deref())
         .chain(mapped.needs_time_as_text.then_some("unix_time = \"text\""))
+        .chain(
+            mapped
+                .needs_time_as_number
+                .then_some("unix_time = \"number\""),
+        )
         .collect();
     let paths: Vec<String> = mapped
         .replaced_by
@@ -227,17 +263,62 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain(&mapped.formerly)
         .cloned()
         .collect();
+
+    let jq = match &mapped.translation {
+        Some(translation) => {
+            let places: Vec<String> = paths.iter().filter_map(|path| jq_value(path)).collect();
+            Some(format!("{} // empty | {translation}", places.join(" // ")))
+        }
+        None => mapped.is_computed().then(|| mapped.from.clone()),
+    };
     let from = match &paths[..] {
-        _ if mapped.is_computed() => filter(&mapped.from),
         [one] => quoted(one),
         several => list(several),
     };
-    match (mapped.is_computed(), &*keys.join(", ")) {
-        (true, "") => format!("{{ jq = {from} }}"),
-        (true, keys) => format!("{{ jq = {from}, {keys} }}"),
-        (false, "") => from,
-        (false, keys) => format!("{{ from = {from}, {keys} }}"),
+    match (jq, &*keys.join(", ")) {
+        (Some(jq), "") => format!("{{ jq = {} }}", filter(&jq)),
+        (Some(jq), keys) => format!("{{ jq = {}, {keys} }}", filter(&jq)),
+        (None, "") => from,
+        (None, keys) => format!("{{ from = {from}, {keys} }}"),
     }
+}
+
+/// Writes a path, a literal or a filter as a jq expression.
+fn jq_value(from: &str) -> Option<String> {
+    match from.strip_prefix("literal:") {
+        Some(text) => Some(quoted(text)),
+        None if is_filter(from) => Some(format!("({from})")),
+        None => jq_path(from),
+    }
+}
+
+/// Writes a JSON pointer for jq: `/items/0/unit-price` is `.items[0]["unit-price"]`. Returns `None` for any other value source.
+pub(super) fn jq_path(pointer: &str) -> Option<String> {
+    if !pointer.is_empty() && !pointer.starts_with('/') {
+        return None;
+    }
+
+    let mut path = String::new();
+    for step in pointer.split('/').skip(1) {
+        let is_plain = step.starts_with(|first: char| first.is_ascii_alphabetic())
+            && step
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+        let _ = match step {
+            "0" => write!(path, "[0]"),
+            _ if is_plain => write!(path, ".{step}"),
+            _ => write!(
+                path,
+                "[{}]",
+                quoted(&step.replace("~1", "/").replace("~0", "~"))
+            ),
+        };
+    }
+    Some(if path.starts_with('.') {
+        path
+    } else {
+        format!(".{path}")
+    })
 }
 
 /// Quotes a jq filter, which is easier to read without escapes.
@@ -259,48 +340,71 @@ pub(super) fn source(text: &str) -> String {
     }
 }
 
+/// Writes the mark of a question, and each answer but the active one as a line to uncomment.
+fn question_lines(
+    table: &str,
+    column: &str,
+    question: Option<&Question>,
+    active: Option<&MappedColumn>,
+    line: impl Fn(&MappedColumn) -> String,
+) -> String {
+    let Some(question) = question else {
+        return String::new();
+    };
+    let others = question
+        .answers
+        .iter()
+        .filter(|answer| !active.is_some_and(|active| active.is_same(answer)));
+    mark(&question.text(table, column)) + &commented(&others.map(line).collect::<String>())
+}
+
+fn column_line(mapped: &MappedColumn, usual: Missing) -> String {
+    let missing = if mapped.is_computed() || mapped.translation.is_some() {
+        Missing::Keep
+    } else if mapped.is_occasional {
+        Missing::Null
+    } else {
+        usual
+    };
+    let more = if mapped.from.starts_with("event:") {
+        String::new()
+    } else {
+        format!("missing = \"{missing}\"")
+    };
+    format!("{} = {}\n", mapped.column, value(mapped, &more))
+}
+
 fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
+    let line = |mapped: &MappedColumn| column_line(mapped, missing);
+    let asked = |mapped: &MappedColumn| {
+        question_lines(
+            table,
+            &mapped.column,
+            mapped.question.as_ref(),
+            Some(mapped),
+            line,
+        )
+    };
+
     let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
     for mapped in &map.columns {
-        let missing = format!(
-            "missing = \"{}\"",
-            if mapped.is_occasional {
-                Missing::Null
-            } else if mapped.is_computed() {
-                Missing::Keep
-            } else {
-                missing
-            }
-        );
-        text += &column_mark(table, mapped);
         if let Some(current) = &mapped.current {
             let _ = writeln!(
                 text,
                 "# This is the value as first ordered. After edits and refunds, it is in {current}."
             );
         }
-        if mapped.is_minor && mapped.minor_units.is_none() {
+        if mapped.is_minor && mapped.minor_units.is_none() && mapped.translation.is_none() {
             text.push_str("# In minor units, such as cents.\n");
         }
-        let _ = writeln!(
-            text,
-            "{} = {}",
-            mapped.column,
-            value(
-                mapped,
-                if mapped.from.starts_with("event:") {
-                    ""
-                } else {
-                    &missing
-                }
-            )
-        );
+        text += &(asked(mapped) + &line(mapped));
     }
+
     if !map.starting.is_empty() {
         text.push_str("# No field is known for these. A new row starts with these values, and after that they are yours.\n");
     }
     for mapped in &map.starting {
-        text += &column_mark(table, mapped);
+        text += &asked(mapped);
         let _ = writeln!(
             text,
             "{} = {}",
@@ -308,9 +412,13 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
             value(mapped, "insert_only = true")
         );
     }
-    for (column, reason) in &map.unmapped {
-        let _ = writeln!(text, "# {} is not written: {reason}", column.escape_debug());
+
+    for (column, why) in &map.unmapped {
+        if let Unwritten::Asked(question) = why {
+            text += &question_lines(table, column, Some(question), None, line);
+        }
     }
+    text.extend(map.leftover_question(table).map(|question| mark(&question)));
     text
 }
 
@@ -325,8 +433,15 @@ pub(super) fn list(texts: &[String]) -> String {
     )
 }
 
+/// Comments lines out. A mark stays as it is, so that `check` still finds it.
 fn commented(text: &str) -> String {
-    text.lines()
-        .map(|line| format!("# {line}").trim_end().to_owned() + "\n")
-        .collect()
+    let comment = |line: &str| {
+        let prefix = if line.starts_with(GUESS_MARK) {
+            ""
+        } else {
+            "# "
+        };
+        format!("{prefix}{line}").trim_end().to_owned() + "\n"
+    };
+    text.lines().map(comment).collect()
 }

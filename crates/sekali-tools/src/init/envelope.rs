@@ -4,28 +4,35 @@ use sekali_db::{ColumnType, TableColumn};
 use sekali_engine::sources::effect::check_name;
 
 use super::columns::{Lookup, MappedColumn, Matcher};
-use super::names::normalize;
+use super::names::{normalize, words};
+use super::questions::Question;
 
 pub(super) const RECEIVED_AT: &str = "event:received_at";
 pub(super) const TENANT: &str = "event:scope";
 
+/// Returns whether a column's whole name is one of these verbs, as that of `lastModified` is `modif`.
+fn is_named_after(column: &TableColumn, verbs: &[&str]) -> bool {
+    let mut own = words(&column.name);
+    own.retain(|word| word != "last");
+    matches!(&own[..], [only] if verbs.iter().any(|verb| only.starts_with(verb)))
+}
+
+/// Returns whether a column is for the time at which its row was created. `order_created_at` is not.
+pub(super) fn is_time_of_creation(column: &TableColumn) -> bool {
+    is_named_after(column, &["created", "creation", "inserted", "received"])
+}
+
+pub(super) fn is_time_of_change(column: &TableColumn) -> bool {
+    is_named_after(column, &["update", "modifi"])
+}
+
 /// Maps a column such as `updated_at`. An ORM sets it whenever it saves a row, and the database does not.
 pub(super) fn time_of_change(column: &TableColumn) -> Option<MappedColumn> {
-    const NAMES: [&str; 8] = [
-        "updatedat",
-        "updated",
-        "updatedon",
-        "lastupdated",
-        "modifiedat",
-        "modified",
-        "lastmodified",
-        "datemodified",
-    ];
     let holds_times = matches!(
         column.column_type,
         ColumnType::Timestamp { .. } | ColumnType::Text { .. }
     );
-    (holds_times && is_writable(column) && NAMES.contains(&&*normalize(&column.name)))
+    (holds_times && is_writable(column) && is_time_of_change(column))
         .then(|| MappedColumn::new(&column.name, RECEIVED_AT))
 }
 
@@ -64,9 +71,9 @@ impl Matcher<'_> {
             })?;
             mapped.lookup = (by.name != reference.column.name).then(|| Lookup::new(&reference, by));
         } else if !is_certain {
-            mapped.guess = Some(format!(
+            mapped.question = Some(Question::new(format!(
                 "gets the provider's tenant ({place}), but it may be an id of your own"
-            ));
+            )));
         }
         Some(mapped)
     }

@@ -3,9 +3,10 @@
 use anyhow::{Context as _, bail};
 use sekali_db::Table;
 use sekali_engine::sources::effect::matches_pattern;
-use sekali_verify::{Json, Preset};
+use sekali_verify::Preset;
 
 use super::effects::list;
+use super::events::EventReader;
 use super::family::{family, names_state};
 use super::identity::Identity;
 use super::names::things_in;
@@ -29,6 +30,22 @@ impl Finder<'_> {
         table_name: &str,
         table: Option<&Table>,
     ) -> anyhow::Result<Vec<Object>> {
+        let mut objects = self.find_objects(table_name, table)?;
+        if let Some(sample) = self.sample.filter(|sample| !sample.all.is_empty()) {
+            let reader = EventReader::new(self.preset);
+            for object in &mut objects {
+                reader.complete(object, &sample.all);
+            }
+        }
+        Ok(objects)
+    }
+
+    /// Returns the sample if its values may be printed, which those of a file with many real events may not.
+    pub(super) fn shown_sample(&self) -> Option<&SamplePayload> {
+        self.sample.filter(|sample| sample.all.is_empty())
+    }
+
+    fn find_objects(&self, table_name: &str, table: Option<&Table>) -> anyhow::Result<Vec<Object>> {
         let given = self.init.object.as_deref().unwrap_or(table_name);
         let name = things_in(given).swap_remove(0);
         let Some(preset) = self.preset else {
@@ -56,12 +73,7 @@ impl Finder<'_> {
             .filter(|object| object.types_guess.is_none())
         {
             object.seen_states = states_in_scenarios(preset, object);
-            if !checked.contains(&object.name) {
-                object.guesses.push(format!(
-                    "no checked sample confirms the types and fields of {}'s {}; compare when, key and columns with your events",
-                    preset.title, object.name
-                ));
-            }
+            object.is_checked = checked.contains(&object.name);
         }
         Ok(objects)
     }
@@ -202,6 +214,9 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         .or(object.field("state"))
         .and_then(|field| sample.value(&field.path));
     object.seen_states = Vec::from_iter(state.map(str::to_owned));
+    if object.types.is_empty() {
+        object.types.extend(event_type.map(str::to_owned));
+    }
     object.has_state_in_type = event_type.is_some_and(|own| names_state(own, &object.name));
     if object.changed.is_empty() {
         object.changed = vec![match event_type {
@@ -216,7 +231,7 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         ""
     };
     object.types_guess = Some(format!(
-        "when = {} comes from one sample. It must take every type that changes a row and has these fields, and no other{deletions}",
+        "when = {} comes from the sample. It must take every type that changes a row and has these fields, and no other{deletions}",
         list(&object.changed)
     ));
     if object.at.starts_with("/body/") && sample.value("/headers").is_some() {
@@ -232,28 +247,12 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
 }
 
 fn states_in_scenarios(preset: &Preset, object: &Object) -> Vec<String> {
-    let Some(pointer) = object.status().and_then(|field| field.path.parse().ok()) else {
+    let Some(status) = object.status() else {
         return Vec::new();
     };
-    let samples =
-        scenarios::for_object(preset, &object.name).and_then(|scenario| scenario.samples().ok());
-    let own = samples.into_iter().flatten().filter(|sample| {
-        let event_type = Identity::of(preset, sample).event_type.unwrap_or_default();
-        object.changed.is_empty()
-            || object
-                .changed
-                .iter()
-                .any(|types| matches_pattern(types, &event_type))
-    });
-    own.filter_map(|sample| {
-        Some(
-            Json::parse(&sample.body)
-                .ok()?
-                .get(&pointer)
-                .ok()??
-                .as_str()?
-                .to_owned(),
-        )
-    })
-    .collect()
+    let examples = EventReader::new(Some(preset)).examples(object);
+    let states = examples
+        .iter()
+        .filter_map(|event| event.value(&status.path));
+    states.map(str::to_owned).collect()
 }

@@ -18,11 +18,19 @@ pub(super) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm)
         key: map.key.iter().map(carry).collect::<Option<_>>()?,
         columns: map.columns.iter().filter_map(carry).collect(),
         // The user corrects a constant in each effect, so each keeps its mark.
-        starting: starting.to_vec(),
+        starting: starting.iter().cloned().map(without_answers).collect(),
         is_update,
         ..RowMap::default()
     };
     own.is_complete().then_some(own)
+}
+
+/// The answers have the paths of the object's usual events.
+fn without_answers(mut mapped: MappedColumn) -> MappedColumn {
+    if let Some(question) = &mut mapped.question {
+        question.answers.clear();
+    }
+    mapped
 }
 
 fn map_column(
@@ -45,7 +53,7 @@ fn map_column(
     };
     let mut own = MappedColumn {
         from,
-        guess: None,
+        question: None,
         ..mapped.clone()
     };
     if let Some(currency) = &mapped.minor_units {

@@ -64,14 +64,19 @@ impl Identity {
     }
 }
 
-fn admit(preset: &Preset, request: &Sample, effects: &str) -> Option<NewEvent> {
+/// Builds a source with the preset, as a new file would have it.
+pub(super) fn source(preset: &Preset, effects: &str) -> Option<Source> {
     let text = format!(
         "edition = 2\n{}{effects}",
         file::source(&Init::default(), preset, "UNUSED")
     );
     let mut config = Config::parse(&text, DEFAULT_FILE).ok()?;
     config.ignore_environments();
-    let source = Source::without_secrets(config.source.pop()?).ok()?;
+    Source::without_secrets(config.source.pop()?).ok()
+}
+
+fn admit(preset: &Preset, request: &Sample, effects: &str) -> Option<NewEvent> {
+    let source = source(preset, effects)?;
     let (_, events) = with_events(vec![request.clone()], &source).ok()?.pop()?;
     events.into_iter().next()
 }

@@ -8,6 +8,7 @@ use sekali_verify::FieldKind;
 use super::columns::{MappedColumn, MatchStrength, Matcher, fits};
 use super::names::normalize;
 use super::object::ENTITY_ID;
+use super::questions::Question;
 
 /// Why a column may be the key, from the best reason to the weakest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,18 +42,18 @@ impl Matcher<'_> {
                 self.key_part(column)
                     .with_context(|| format!("--key: no field is known for {name}"))
             } else {
-                Ok(self.map_key(column, true))
+                Ok(self.ask_about_key(column, self.map_key(column, true)))
             }
         };
         chosen.split(',').map(str::trim).map(map).collect()
     }
 
-    fn column(&self, name: &str) -> Option<&TableColumn> {
-        self.table.columns.iter().find(|column| column.name == name)
-    }
-
     fn likeliest_keys(&self) -> Vec<MappedColumn> {
-        let single = self.key();
+        let is_plain = |key: &TableColumn| normalize(&key.name) == "id" && !self.names_order(key);
+        let single = match self.key() {
+            Some(key) if !is_plain(key) => Some(key),
+            plain => self.key_by_words().or(plain),
+        };
         let is_weak = |key: &TableColumn| {
             !self.is_unique(key) || (self.is_counted(key) && self.names_id(key).is_none())
         };
@@ -63,10 +64,15 @@ impl Matcher<'_> {
         {
             return parts;
         }
-        Vec::from_iter(single.map(|key| MappedColumn {
-            guess: self.doubt_about(key),
-            ..self.map_key(key, false)
-        }))
+
+        let Some(key) = single else {
+            return Vec::from_iter(self.key_by_likeness());
+        };
+        let mapped = self.map_key(key, false);
+        vec![match self.doubt_about(key) {
+            Some(doubt) => mapped.doubted(doubt),
+            None => self.ask_about_key(key, mapped),
+        }]
     }
 
     /// Maps a unique index of several columns. If a column has the provider's id, the index must have it, since other values can change.
@@ -88,7 +94,7 @@ impl Matcher<'_> {
         let mut columns = index.columns.iter().filter_map(|name| self.column(name));
         if !columns.any(|column| self.names_id(column).is_some() || self.names_order(column)) {
             let guess = "is in a key without the provider's id, so an object gets a second row if a part of that key changes";
-            parts[0].guess.get_or_insert(guess.to_owned());
+            parts[0].question.get_or_insert(Question::new(guess));
         }
         Some(parts)
     }
@@ -97,7 +103,7 @@ impl Matcher<'_> {
         self.table.is_unique(std::slice::from_ref(&column.name))
     }
 
-    fn is_counted(&self, column: &TableColumn) -> bool {
+    pub(super) fn is_counted(&self, column: &TableColumn) -> bool {
         self.table
             .counted_columns(self.database)
             .any(|name| name == column.name)
@@ -136,13 +142,14 @@ impl Matcher<'_> {
     /// Maps one column of a key that has several.
     fn key_part(&self, column: &TableColumn) -> Option<MappedColumn> {
         if ["provider", "gateway", "processor"].contains(&&*normalize(&column.name)) {
-            return Some(MappedColumn {
-                guess: Some(format!(
-                    "gets {:?}, which your application may spell otherwise",
-                    self.provider
-                )),
-                ..MappedColumn::new(&column.name, &format!("literal:{}", self.provider))
-            });
+            let doubt = format!(
+                "gets {:?}, which your application may spell otherwise",
+                self.provider
+            );
+            return Some(
+                MappedColumn::new(&column.name, &format!("literal:{}", self.provider))
+                    .doubted(doubt),
+            );
         }
         let by_role = || {
             (self.names_id(column).is_some() || self.names_order(column))

@@ -10,18 +10,59 @@ pub(super) fn normalize(name: &str) -> String {
         .collect()
 }
 
-/// Lists what a table may hold, the likeliest first: its name in the singular, then that name without more and more of its first words.
-pub(super) fn things_in(table: &str) -> Vec<String> {
+fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     let mut follows_lower = false;
-    for character in table.rsplit('.').next().unwrap_or(table).chars() {
+    for character in name.chars() {
         if follows_lower && character.is_uppercase() {
             snake.push('_');
         }
         follows_lower = character.is_lowercase();
         snake.extend(character.to_lowercase());
     }
-    let name = singular(&snake);
+    snake
+}
+
+/// Splits a name or a path into its words, in the singular. It drops those that only tell a type, such as `is` and `at`.
+///
+/// Example: `playback_ids/0/id` and `playbackId` both have the words `playback` and `id`.
+pub(super) fn words(name: &str) -> Vec<String> {
+    const TYPE_WORDS: [&str; 8] = ["", "0", "is", "at", "on", "date", "time", "ms"];
+    let snake = snake_case(name);
+    let all = snake.split(|letter: char| !letter.is_alphanumeric());
+    let mut words: Vec<String> = all
+        .filter(|word| !TYPE_WORDS.contains(word))
+        .map(singular)
+        .collect();
+    words.dedup();
+    words
+}
+
+/// Returns whether two words are equal, or one begins with the other, as `repository` does with `repo` and `ended` with `end`.
+pub(super) fn is_same_word(one: &str, other: &str) -> bool {
+    let (short, long) = if one.len() < other.len() {
+        (one, other)
+    } else {
+        (other, one)
+    };
+    long.strip_prefix(short)
+        .is_some_and(|rest| short.len() >= 4 || ["", "ed", "ing"].contains(&rest))
+}
+
+/// Returns whether a word is one of `names`, or its beginning, as `sub` is of `subscription`.
+pub(super) fn is_short_for(word: &str, names: &[String]) -> bool {
+    names
+        .iter()
+        .any(|name| name == word || (word.len() >= 3 && name.starts_with(word)))
+}
+
+pub(super) fn has_word(words: &[String], word: &str) -> bool {
+    words.iter().any(|own| is_same_word(own, word))
+}
+
+/// Lists what a table may hold, the likeliest first: its name in the singular, then that name without more and more of its first words.
+pub(super) fn things_in(table: &str) -> Vec<String> {
+    let name = singular(&snake_case(table.rsplit('.').next().unwrap_or(table)));
     let starts = name.match_indices('_').map(|(at, _)| at + 1);
     [0].into_iter()
         .chain(starts)

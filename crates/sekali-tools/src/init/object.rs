@@ -69,6 +69,8 @@ pub(super) struct Object {
     pub(super) entity_template: Option<String>,
     /// The value source that is read before a field.
     pub(super) replaced_by: BTreeMap<String, String>,
+    /// For a field, the other one that a column of its name often holds.
+    pub(super) often_means: BTreeMap<String, String>,
     pub(super) states: Option<PayloadStates>,
     /// The jq filter that is true if a list is not complete, by the path of that list.
     pub(super) incomplete_if: BTreeMap<String, String>,
@@ -84,6 +86,17 @@ pub(super) struct Object {
     pub(super) has_state_in_type: bool,
     /// The states that its sample or scenario shows.
     pub(super) seen_states: Vec<String>,
+    /// The provider's event types that change it, as far as they are known one by one.
+    pub(super) types: Vec<String>,
+    /// Those of `types` that report its payment.
+    pub(super) paid_types: Vec<String>,
+    /// Where the body of an event has its type and its time.
+    pub(super) type_path: Option<String>,
+    pub(super) time_path: Option<String>,
+    /// The paths of the fields that identify a person.
+    pub(super) personal: Vec<String>,
+    /// Whether a scenario of it was compared with a public sample.
+    pub(super) is_checked: bool,
     /// The keys of `[source.map]` that its events need, as TOML.
     pub(super) map: String,
     /// Why `changed` is a guess, if it is one.
@@ -133,15 +146,37 @@ impl Object {
     }
 
     /// Adds what holds for all objects of a preset.
-    pub(super) fn of_preset(self, preset: &Preset) -> Self {
+    pub(super) fn of_preset(mut self, preset: &Preset) -> Self {
         let has_order_fields = preset
             .map
             .version
             .iter()
             .chain(&preset.map.occurred_at)
             .any(|paths| !paths.0.is_empty());
+        let in_body = |places: &Option<ValueSources>| {
+            let first = places.as_ref()?.0.first()?;
+            matches!(first, ValueSource::Body(_)).then(|| first.to_string())
+        };
+        let is_own = |name: &&String| {
+            !name.contains('*') && self.changed.iter().any(|own| matches_pattern(own, name))
+        };
+
         let payloads = preset.payloads();
+        let known_types = if payloads.types.is_empty() {
+            &self.changed
+        } else {
+            &payloads.types
+        };
+        let types = known_types.iter().filter(is_own).cloned().collect();
+        let paid_types = payloads.paid_types.iter().filter(is_own).cloned().collect();
+        self.replaced_by.extend(payloads.replaced_by);
         Self {
+            types,
+            paid_types,
+            type_path: in_body(&preset.map.event_type),
+            time_path: in_body(&preset.map.occurred_at),
+            often_means: payloads.often_means,
+            personal: payloads.personal,
             is_of_gateway: payloads.objects.values().any(PayloadObject::is_payment),
             knows_currencies: !payloads.currency_exponents.is_empty(),
             minor_units: payloads.minor_units,
@@ -315,6 +350,15 @@ impl Object {
         pairs
             .get(&field.name)
             .map(|name| format!("{}{name}", self.at))
+    }
+
+    /// Returns the path of the provider's own id.
+    pub(super) fn id_path(&self) -> String {
+        format!("{}{}", self.at, self.id)
+    }
+
+    pub(super) fn field_at(&self, path: &str) -> Option<&Field> {
+        self.fields.iter().find(|field| field.path == path)
     }
 
     /// Returns the value source of the row's key.

@@ -1,4 +1,4 @@
-//! How events will write a table, worked out from the database, a preset and a sample.
+//! How events will write a table, worked out from its columns and rows, a preset and a sample.
 
 use std::cmp::Reverse;
 
@@ -11,6 +11,7 @@ use super::catalogue::{Catalogue, stored_values};
 use super::children::{ListMap, map_list};
 use super::columns::{MappedColumn, Matcher, RowMap};
 use super::effects::{effects, list_effect};
+use super::evidence::Evidence;
 use super::finder::Finder;
 use super::names::holds;
 use super::new_table::NewTable;
@@ -28,6 +29,8 @@ pub(super) struct InitPlan {
     pub(super) unwritten: Vec<String>,
     /// The other objects that the table may hold, each with its event types.
     pub(super) rivals: Vec<String>,
+    /// A line about the comparison of its rows with the provider's objects. It is empty if the table is.
+    pub(super) rows_note: String,
     /// The statement that creates the table, if it does not exist.
     pub(super) schema: Option<String>,
     /// The statements that create its tables in SQLite, for a trial.
@@ -69,6 +72,7 @@ impl InitPlan {
             object,
             lists: Vec::new(),
             unwritten: Vec::new(),
+            rows_note: String::new(),
             unfinished_query: None,
         };
         if let Some(table) = table.filter(|table| !proposed.matches(table)) {
@@ -126,7 +130,9 @@ impl InitPlan {
             is_first_edition: init.add && config.edition < Edition::Second,
             holds_orders: holds(name, "order") && self.object.name != "order",
             object: &self.object.clone(),
+            name,
             table,
+            evidence: None,
         };
 
         // Of the objects that go by this name, take the one that has most of the table's columns.
@@ -156,19 +162,33 @@ impl InitPlan {
             );
             (self.object, self.map, self.lists) = (object, None, vec![list]);
         } else {
-            let mut map = matcher.map(init.key.as_deref())?;
+            let evidence = Evidence::gather(finder, config, matcher).await?;
+            let with_rows = Matcher {
+                evidence: Some(&evidence),
+                ..matcher
+            };
+            let mut map = with_rows.map(init.key.as_deref())?;
+            self.rows_note.clone_from(&evidence.note);
             if let Some(state) = map.columns.iter().find(|mapped| mapped.is_state)
                 && self.object.is_payment()
             {
                 let stored = stored_values(config, name, &state.column).await?;
-                map.guesses
-                    .extend(matcher.own_states(&state.column, stored));
+                map.guesses.extend(matcher.own_states(state, stored));
             }
             let children = catalogue
                 .iter()
                 .filter(|(child, _)| *child != name && !is_written(child) && map.is_complete());
             self.lists = children
-                .filter_map(|(child, table)| map_list(Matcher { table, ..matcher }, child, name))
+                .filter_map(|(child, table)| {
+                    map_list(
+                        Matcher {
+                            name: child,
+                            table,
+                            ..matcher
+                        },
+                        name,
+                    )
+                })
                 .collect();
             self.map = Some(map);
         }
@@ -240,7 +260,6 @@ fn as_list(finder: Finder<'_>, matcher: Matcher<'_>, name: &str) -> Option<(Obje
                     object: &object,
                     ..matcher
                 },
-                name,
                 parent.name,
             )?;
             Some((object, list))

@@ -3,22 +3,30 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Write as _;
-use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use sekali_db::{Table, TableColumn};
 use sekali_verify::{FieldKind, Json, JsonError, Preset, elements, parse_time};
 
+use super::learn::EventValues;
 use super::names::normalize;
 use super::object::{Field, Object, WRAPPERS};
 use super::quoted;
 use crate::samples;
 use crate::samples::Sample;
 
+const FORM: &str = "form:";
+
 /// Every member of a JSON document, at any depth. Only the first element of each array is included.
 pub(super) struct SamplePayload {
     /// The request as the file has it.
     pub(super) request: Sample,
+    /// All events of its file, if that has several. They are real ones, so their values are never printed.
+    pub(super) all: Vec<Sample>,
+    /// The prefix of all paths.
+    root: &'static str,
+    /// The form field that holds the JSON document, if one does.
+    document_field: Option<String>,
     members: Vec<SampleMember>,
     /// The index of each member that has a scalar value, by its parent and its normalized name.
     scalars: HashMap<(String, String), usize>,
@@ -34,15 +42,26 @@ struct SampleMember {
 }
 
 impl SamplePayload {
-    pub(super) fn read(path: &Path, preset: Option<&Preset>) -> anyhow::Result<Self> {
-        let name = path.display();
-        let body =
-            sekali_node::files::read(path).with_context(|| format!("could not read {name}"))?;
-        let request = samples::unwrap(name.to_string(), body.into())?;
-        let body = request.body.clone();
+    /// Reads a body that is JSON or a form. Of a batch, it reads the first event.
+    pub(super) fn parse(request: Sample, preset: Option<&Preset>) -> anyhow::Result<Self> {
+        let (name, mut body) = (request.place.clone(), request.body.clone());
+        let mut sample = Self {
+            request,
+            all: Vec::new(),
+            root: "/",
+            document_field: None,
+            members: Vec::new(),
+            scalars: HashMap::new(),
+        };
+
+        if samples::is_form(body.trim_ascii_end()) {
+            body = sample.open_form(body.trim_ascii_end()).into();
+        }
         let mut json = Json::parse(&body)
             .map_err(|error| syntax_error(&body, &error))
-            .with_context(|| format!("{name} must contain one event, as JSON in UTF-8"))?;
+            .with_context(|| {
+                format!("{name} must contain an event, as JSON in UTF-8 or as a form")
+            })?;
         if let Some(preset) = preset
             && let Ok(Some(batch)) = elements(&body, &preset.batch)
             && let Some(first) = batch.first()
@@ -51,15 +70,43 @@ impl SamplePayload {
         }
         ensure!(
             matches!(json, Json::Object(_)),
-            "{name} must contain one event, as a JSON object"
+            "{name} must contain an event, as a JSON object"
         );
-        let mut sample = Self {
-            request,
-            members: Vec::new(),
-            scalars: HashMap::new(),
-        };
-        sample.collect(&json, "/");
+
+        sample.collect(&json, sample.root);
         Ok(sample)
+    }
+
+    /// Returns the JSON document that a form has as its only field, or else the form's fields as a JSON object.
+    fn open_form(&mut self, body: &[u8]) -> String {
+        let fields: Vec<(String, String)> = form_urlencoded::parse(body).into_owned().collect();
+        if let [(name, json)] = &fields[..]
+            && json.starts_with('{')
+        {
+            self.document_field = Some(name.clone());
+            return json.clone();
+        }
+
+        self.root = FORM;
+        let members = fields.into_iter().map(|(name, value)| (name, value.into()));
+        serde_json::Value::Object(members.collect()).to_string()
+    }
+
+    /// Returns every member by its path.
+    pub(super) fn into_values(self) -> EventValues {
+        // No column is compared with a list or an object that is longer, and each of its parents would keep another copy.
+        const MAX_JSON_BYTES: usize = 2048;
+        let is_small = |member: &SampleMember| {
+            member.kind != Some(FieldKind::Json)
+                || member
+                    .value
+                    .as_ref()
+                    .is_none_or(|json| json.len() <= MAX_JSON_BYTES)
+        };
+        let members = self.members.into_iter().filter(is_small);
+        members
+            .map(|member| (member.pointer, member.value))
+            .collect()
     }
 
     fn collect(&mut self, json: &Json<'_>, parent: &str) {
@@ -132,15 +179,22 @@ impl SamplePayload {
             "notification",
         ];
         let is_envelope = |at: &&str| {
-            at.split('/')
+            at.trim_start_matches(FORM)
+                .split('/')
                 .filter(|step| !step.is_empty())
                 .all(|step| ENVELOPES.contains(&&*normalize(step)))
         };
         let mut envelopes = self
             .objects()
             .filter(is_envelope)
-            .filter(|at| has_top || *at != "/");
+            .filter(|at| has_top || *at != self.root);
         envelopes.find_map(|at| self.find(at, names))
+    }
+
+    /// Returns whether a field looks like a Unix time of this century.
+    pub(super) fn has_unix_time(&self, path: &str) -> bool {
+        let member = self.members.iter().find(|member| member.pointer == path);
+        member.and_then(unix_unit).is_some() && !normalize(path).ends_with("id")
     }
 
     /// Lists the fields below a prefix.
@@ -161,11 +215,14 @@ impl SamplePayload {
             .iter()
             .map(|field| normalize(&field.name))
             .collect();
-        let fields: Vec<_> = self
-            .fields(&object.at)
-            .filter(|field| known.insert(normalize(&field.name)))
-            .collect();
-        object.fields.extend(fields);
+        for field in self.fields(&object.at.clone()) {
+            if known.insert(normalize(&field.name)) {
+                object.fields.push(field);
+            } else if let Some(own) = object.fields.iter_mut().find(|own| own.path == field.path) {
+                // An earlier event may have had null there.
+                own.kind = own.kind.or(field.kind);
+            }
+        }
     }
 
     /// Infers the object, at any depth. `entity_paths` are those from which the preset reads entity ids.
@@ -212,8 +269,13 @@ impl SamplePayload {
             (score, Reverse(id.parent.len()))
         };
         let Some(id) = self.objects().filter_map(find_id).max_by_key(likelihood) else {
+            let advice = if key.is_some() {
+                "use a sample that has the id of a row"
+            } else {
+                "name the one that identifies a row with --key"
+            };
             anyhow::bail!(
-                "the sample has no field called {}; name the one that identifies a row with --key",
+                "the sample has no field called {}; {advice}",
                 names.join(" or ")
             );
         };
@@ -321,7 +383,7 @@ impl SamplePayload {
             write \"header:NAME\".\nevent_id = \"hash:body\"\n";
         let entity_id = format!("{}{}", object.at, object.id);
         let envelope_id = || {
-            self.find_in_envelope(&["id"], object.at != "/")
+            self.find_in_envelope(&["id"], object.at != self.root)
                 .filter(|id| id.pointer != entity_id)
         };
         let mut text = match self
@@ -342,6 +404,9 @@ impl SamplePayload {
             if let Some(value) = value {
                 let _ = writeln!(text, "{key} = {}", quoted(value));
             }
+        }
+        if let Some(field) = &self.document_field {
+            let _ = writeln!(text, "document = {{ form = {} }}", quoted(field));
         }
         text
     }
@@ -415,10 +480,13 @@ fn kind_of(json: &Json<'_>) -> Option<FieldKind> {
     })
 }
 
+/// Returns the `time_unit` of a Unix time, which may be sent as a number or as text.
 fn unix_unit(member: &SampleMember) -> Option<&'static str> {
-    match (member.kind?, member.value.as_ref()?.len()) {
-        (FieldKind::Integer, 10) => Some("seconds"),
-        (FieldKind::Integer, 13) => Some("millis"),
+    let value = member.value.as_deref()?;
+    match value.len() {
+        _ if !value.bytes().all(|byte| byte.is_ascii_digit()) => None,
+        10 => Some("seconds"),
+        13 => Some("millis"),
         _ => None,
     }
 }

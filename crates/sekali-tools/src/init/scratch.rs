@@ -17,7 +17,7 @@ use super::identity::with_headers;
 use super::new_table::NewTable;
 use super::object::Object;
 use super::plan::InitPlan;
-use super::{guesses, quoted};
+use super::{questions, quoted};
 use crate::samples::Sample;
 use crate::samples::scenarios;
 use crate::samples::scenarios::FinalState;
@@ -33,12 +33,13 @@ impl InitPlan {
         index: usize,
     ) -> String {
         let summary = self.summary(finder);
+        let questions = questions::summary(&self.effects());
         if self.map.as_ref().is_some_and(|map| !map.is_complete()) {
-            return summary;
+            return summary + &questions;
         }
         let trial = self.try_out(finder, text, path, index).await;
         let trial = trial.unwrap_or_else(|error| format!("the effects were not tried: {error:#}"));
-        format!("{summary}{trial}\n\n{}", guesses::summary(&self.effects()))
+        format!("{summary}{trial}\n\n{questions}")
     }
 
     async fn try_out(
@@ -69,7 +70,7 @@ impl InitPlan {
 
     /// Returns the events to try, and says where they come from.
     fn events(&self, finder: Finder<'_>) -> anyhow::Result<(String, Vec<Sample>)> {
-        if let Some(sample) = finder.sample {
+        if let Some(sample) = finder.shown_sample() {
             let own = &sample.request;
             let request = finder.preset.map_or_else(
                 || own.clone(),
@@ -85,7 +86,11 @@ impl InitPlan {
         let scenario = (finder
             .preset
             .and_then(|preset| scenarios::for_object(preset, &self.object.name)))
-        .context("no scenario has these events; --sample event.json tries one of yours")?;
+        .context(if finder.sample.is_some() {
+            "no scenario has these events, and those of the sample are not shown"
+        } else {
+            "no scenario has these events; --sample event.json tries one of yours"
+        })?;
         let mut samples = scenario.samples()?;
         let mut origin = format!("the scenario {} ({})", scenario.name, scenario.about);
         // An empty table would show nothing of the mapping.

@@ -4,9 +4,11 @@ use sekali_db::{ColumnType, TableColumn};
 use sekali_engine::sources::effect::matches_pattern;
 use sekali_verify::FieldKind;
 
-use super::columns::{MappedColumn, Matcher, RowMap, is_filter};
+use super::columns::{MappedColumn, Matcher, RowMap, Unwritten, is_filter};
 use super::envelope::is_writable;
 use super::names::normalize;
+use super::object::Field;
+use super::questions::Question;
 use super::states;
 
 impl Matcher<'_> {
@@ -38,50 +40,127 @@ impl Matcher<'_> {
     pub(super) fn map_state(
         &self,
         column: &TableColumn,
-    ) -> Option<Result<MappedColumn, &'static str>> {
+    ) -> Option<Result<MappedColumn, Unwritten>> {
         let meant = self.state_column()?;
         let state = self.state(meant)?;
         if column.name == meant.name {
-            return Some(Ok(MappedColumn {
+            return Some(state.map(|mapped| MappedColumn {
                 is_state: true,
-                ..state
+                ..mapped
             }));
         }
+
+        let state = state.ok()?;
         let is_copy = normalize(&column.name) == "status"
             && self
                 .map_column(column)
                 .is_ok_and(|own| own.from == state.from || self.holds_orders);
-        is_copy.then_some(Err("another column is a better match for this field"))
+        is_copy.then_some(Err(Unwritten::NoLikelyField))
     }
 
-    fn state(&self, column: &TableColumn) -> Option<MappedColumn> {
+    /// Returns `None` if the object has no state that a column of this type could hold.
+    fn state(&self, column: &TableColumn) -> Option<Result<MappedColumn, Unwritten>> {
         if let ColumnType::Enum(labels) = &column.column_type {
-            return self.state_in_enum(column, labels);
+            let mapped = self.derived_state(column)?;
+            let unnamed = Field {
+                name: String::new(),
+                path: mapped.from.clone(),
+                kind: None,
+            };
+            let field = self.object.field_at(&mapped.from).unwrap_or(&unnamed);
+            return Some(self.fill_enum(labels, field, mapped));
         }
+
         let is_text = matches!(column.column_type, ColumnType::Text { .. });
-        match self.map_column(column) {
-            Ok(mapped) => Some(mapped),
-            Err(_)
-                if is_text
-                    && self
-                        .field(column)
-                        .is_none_or(|(_, field)| field.kind != Some(FieldKind::Json)) =>
-            {
-                self.derived_state(column)
-            }
-            Err(_) => None,
+        let is_object = self
+            .field(column)
+            .is_some_and(|(_, field)| field.kind == Some(FieldKind::Json));
+        let mapped = match self.map_column(column) {
+            Ok(mapped) => mapped,
+            Err(_) if is_text && !is_object => self.derived_state(column)?,
+            Err(_) => return None,
+        };
+        match self.own_words(column, &mapped) {
+            Some(question) => Some(question.with_likeliest()),
+            None => Some(self.against_namesake(column, mapped)),
         }
+    }
+
+    /// Asks about a state's column whose default shows that the application has words of its own, or another letter case.
+    fn own_words(&self, column: &TableColumn, mapped: &MappedColumn) -> Option<Question> {
+        let object = self.object;
+        let default = column
+            .default
+            .as_deref()?
+            .strip_prefix('\'')?
+            .split('\'')
+            .next()?;
+        let field = object.field_at(&mapped.from)?;
+        let all = object
+            .description
+            .as_ref()?
+            .values
+            .get(&field.name)
+            .into_iter()
+            .flatten();
+        let states: Vec<&String> = all
+            .chain(object.states.iter().flat_map(|known| &known.order))
+            .collect();
+        let is_state = |word: &str| states.iter().any(|state| matches_pattern(state, word));
+        if states.is_empty() || default.is_empty() || is_state(default) {
+            return None;
+        }
+
+        let translation = if is_state(&default.to_lowercase()) {
+            Some("ascii_upcase")
+        } else {
+            is_state(&default.to_uppercase()).then_some("ascii_downcase")
+        };
+        let in_own_case = translation
+            .filter(|_| field.path.starts_with('/'))
+            .map(|filter| MappedColumn {
+                translation: Some(filter.to_owned()),
+                ..mapped.clone()
+            });
+        let doubt = "has a default that is none of the provider's states, so your application may expect words of its own; a jq filter can translate them";
+        Some(Question::new(doubt).offering(in_own_case.into_iter().chain([mapped.clone()])))
+    }
+
+    /// Asks about a state that is computed from the event's type or action, if the event also has a field of the column's name.
+    fn against_namesake(
+        &self,
+        column: &TableColumn,
+        mapped: MappedColumn,
+    ) -> Result<MappedColumn, Unwritten> {
+        let is_derived = mapped.from == "event:type"
+            || self
+                .object
+                .computed
+                .values()
+                .any(|filter| *filter == mapped.from);
+        let is_namesake = |field: &&Field| {
+            let last = normalize(field.name.rsplit('/').next().unwrap_or_default());
+            field.kind != Some(FieldKind::Json) && ["status", "state"].contains(&&*last)
+        };
+        let namesakes: Vec<&Field> = self.object.fields.iter().filter(is_namesake).collect();
+        if !is_derived || namesakes.is_empty() {
+            return Ok(mapped);
+        }
+
+        let answers = namesakes.into_iter().map(|field| self.plain(column, field));
+        Question::new("gets its state from what the event reports, although a field has that name")
+            .offering([mapped].into_iter().chain(answers))
+            .with_likeliest()
     }
 
     /// Maps the state to a column that is not named as its field is.
     fn derived_state(&self, column: &TableColumn) -> Option<MappedColumn> {
         let object = self.object;
         let from = |path: &String| MappedColumn::new(&column.name, path);
-        let guess = |path: &str| MappedColumn {
-            guess: Some(format!(
+        let guess = |path: &str| {
+            MappedColumn::new(&column.name, path).doubted(format!(
                 "gets the state from {path}, but your application may have values of its own for it"
-            )),
-            ..MappedColumn::new(&column.name, path)
+            ))
         };
         let shown = object
             .description
@@ -107,22 +186,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// An enum gets the state if it has every value that the sample or the scenario shows.
-    fn state_in_enum(&self, column: &TableColumn, labels: &[String]) -> Option<MappedColumn> {
-        let seen = &self.object.seen_states;
-        if seen.is_empty() || !seen.iter().all(|state| labels.contains(state)) {
-            return None;
-        }
-        Some(MappedColumn {
-            guess: Some(
-                "is an enum, so an event with a state that it lacks becomes a dead letter"
-                    .to_owned(),
-            ),
-            ..self.derived_state(column)?
-        })
-    }
-
-    /// Makes the state's column show refunds, and marks a state that is not written.
+    /// Makes the state's column show refunds.
     ///
     /// A table of payment attempts keeps the provider's own status if another of its columns shows refunds.
     pub(super) fn finish_state(&self, map: &mut RowMap) {
@@ -135,7 +199,6 @@ impl Matcher<'_> {
                 .iter()
                 .any(|mapped| mapped.from.contains("refund"));
         let needs_filter = hides_refunds || states::attempt(object, &map.key).is_some();
-        let mut is_written = false;
         for mapped in &mut map.columns {
             // The provider's own field does not change with a refund.
             if let [filter] = known
@@ -146,21 +209,15 @@ impl Matcher<'_> {
                 filter.clone_into(&mut mapped.from);
             }
             mapped.is_state |= known.contains(&mapped.from) || status == Some(&mapped.from);
-            is_written |= mapped.is_state;
-        }
-        if let Some(column) = self.state_column()
-            && let Some(state) = self.derived_state(column)
-            && !is_written
-        {
-            map.guesses.push(format!(
-                "{} is never written, because its type does not fit the provider's states; to fill it, translate {} with a jq filter",
-                column.name, state.from
-            ));
         }
     }
 
     /// Describes the stored states that are the application's own, and that an event would overwrite.
-    pub(super) fn own_states(&self, column: &str, mut stored: Vec<String>) -> Option<String> {
+    pub(super) fn own_states(
+        &self,
+        mapped: &MappedColumn,
+        mut stored: Vec<String>,
+    ) -> Option<String> {
         const REPLACEABLE: [&str; 10] = [
             "",
             "new",
@@ -174,19 +231,15 @@ impl Matcher<'_> {
             "expired",
         ];
 
-        let default = self
-            .table
-            .columns
-            .iter()
-            .find(|own| own.name == column)?
-            .default
-            .as_deref();
+        let column = &mapped.column;
+        let default = self.column(column)?.default.as_deref();
         let theirs = self
             .object
             .states
             .iter()
             .flat_map(|known| &known.order)
             .chain(&self.object.seen_states)
+            .chain(mapped.words.iter().map(|(_, own)| own))
             .flat_map(|state| state.split(':'))
             .filter(|state| *state != "*");
         let patterns: Vec<String> = theirs.chain(REPLACEABLE).map(str::to_lowercase).collect();
@@ -197,7 +250,7 @@ impl Matcher<'_> {
                 && !default.is_some_and(|sql| sql.contains(&format!("'{value}'")))
         });
         let guess = format!(
-            "{column} has the values {stored:?}, which any event overwrites; list those that must stay in states.keep"
+            "{column} has the values {stored:?}, which an event overwrites in a row that was paid before Sekali; list those that must stay in states.keep"
         );
         (!stored.is_empty()).then_some(guess)
     }

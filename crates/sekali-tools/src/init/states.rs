@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use sekali_verify::PayloadStates;
+use sekali_engine::sources::effect::matches_pattern;
+use sekali_verify::{PayloadForm, PayloadObject, PayloadStates};
 
 use super::columns::{MappedColumn, RowMap, is_filter};
 use super::effects::{list, source};
@@ -34,8 +35,26 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
     } else {
         return text;
     }
+
+    // The guard knows a payment in the row only by the words in `paid`.
+    let mut paid = known.paid.clone();
+    let translated = map
+        .columns
+        .iter()
+        .filter(|mapped| mapped.is_state)
+        .flat_map(|mapped| &mapped.words);
+    for (theirs, own) in translated {
+        let is_paid = known
+            .paid
+            .iter()
+            .any(|pattern| matches_pattern(pattern, theirs));
+        let mut listed = paid.iter().chain(&known.refunded).chain(&known.failed);
+        if is_paid && !listed.any(|state| state == own) {
+            paid.push(own.clone());
+        }
+    }
     for (name, states) in [
-        ("paid", &known.paid),
+        ("paid", &paid),
         ("refunded", &known.refunded),
         ("failed", &known.failed),
     ] {
@@ -44,10 +63,20 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         }
     }
     if map.columns.iter().any(|mapped| mapped.is_state) {
-        text += "# If your application writes values of its own into the state's column, list them. Otherwise any event overwrites them.\n";
-        text += "# states.keep = [\"SHIPPED\"]\n";
+        text += "# After a payment, a value of your own in the state's column stays, until a refund, a chargeback or a void.\n";
+        text += "states.keep_after_payment = true\n";
+        text += "# For rows that were paid before Sekali, list those values.\n# states.keep = [\"SHIPPED\"]\n";
     }
     text
+}
+
+/// Returns an object's states with the one that its refund's form adds.
+pub(super) fn with_refund(form: &PayloadForm, object: &PayloadObject) -> Option<PayloadStates> {
+    let mut states = form.states(object)?;
+    let refunded = form.state.as_ref()?.strip_prefix("literal:")?;
+    states.order.push(refunded.to_owned());
+    states.refunded.push(refunded.to_owned());
+    Some(states)
 }
 
 /// Returns whether a column has enough of the state to tell a payment from its refund.

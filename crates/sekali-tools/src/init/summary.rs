@@ -5,16 +5,18 @@ use std::fmt::Write as _;
 use sekali_verify::{Preset, singular};
 
 use super::children::ListMap;
-use super::columns::{MappedColumn, RowMap};
+use super::columns::{MappedColumn, RowMap, Unwritten};
+use super::envelope::RECEIVED_AT;
+use super::events::EventReader;
 use super::finder::Finder;
 use super::forms::map_form;
 use super::plan::InitPlan;
+use super::sample::SamplePayload;
 use super::states;
 
 impl InitPlan {
-    /// Describes which columns events will write and which they leave unchanged.
+    /// Describes what becomes of each column.
     pub(super) fn summary(&self, finder: Finder<'_>) -> String {
-        let sample = finder.sample;
         let Self { table, object, .. } = self;
         let mut text = match (&self.schema, &self.similar) {
             (None, _) => String::new(),
@@ -25,44 +27,28 @@ impl InitPlan {
                 "warning: there is no such table: {table}. Did you mean {similar}? Then delete the new files and run init again.\n\n"
             ),
         };
-        match &self.map {
-            Some(map) if !map.has_fields() => {
-                let advice = if let Some(cause) = map.guesses.first() {
-                    cause
-                } else if sample.is_some() {
-                    "Name the path of each column there, as in `email = \"/data/contact/email\"`"
-                } else {
-                    "Delete it, and run init again with --sample event.json or --object NAME"
-                };
-                return format!(
-                    "{text}warning: no known field matches a column of {table}, so the effect is only a comment. {advice}.\n\n"
-                );
+
+        let of_preset = EventReader::new(finder.preset).examples(object);
+        let examples: Vec<&SamplePayload> = match finder.shown_sample() {
+            Some(sample) => vec![sample],
+            None => of_preset.iter().collect(),
+        };
+        let example = |path: &str| examples.iter().find_map(|event| event.value(path));
+
+        if let Some(map) = &self.map {
+            if map.is_complete() {
+                text += &self.describe_object(finder);
+            } else {
+                text += &self.describe_failure(finder, map);
             }
-            Some(map) if map.key.is_empty() => {
-                return format!(
-                    "{text}warning: no column of {table} is known to hold the provider's {}, so the effect is only a comment. \
- Delete it, and run init again with --key COLUMN.\n\n",
-                    object.id
-                );
+            if !self.rows_note.is_empty() {
+                let _ = writeln!(text, "{}", self.rows_note);
             }
-            Some(map) => {
-                text += &self.describe_object();
-                if !self.rivals.is_empty() {
-                    let _ = writeln!(
-                        text,
-                        "{table} could also hold {}; choose with --object",
-                        self.rivals.join(", or ")
-                    );
-                }
-                let _ = writeln!(
-                    text,
-                    "each event overwrites these columns of {table}; remove any that your application maintains:"
-                );
-                let read = |path: &str| sample.map(|sample| sample.value(path));
-                text += &self.describe(map, None, &read);
-                text += &self.caveats(map);
+            text += &self.describe(map, None, &example);
+            if !map.is_complete() {
+                return text;
             }
-            None => {}
+            text += &self.caveats(map);
         }
         for ListMap {
             table,
@@ -72,10 +58,28 @@ impl InitPlan {
         } in &self.lists
         {
             let _ = writeln!(text, "each element of {each} is a row of {table}:");
-            let read = |path: &str| {
-                sample.map(|sample| sample.value(&path.replace("item:", &format!("{each}/0"))))
-            };
-            text += &self.describe(map, Some(parent), &read);
+            let of_element = |path: &str| example(&path.replace("item:", &format!("{each}/0")));
+            text += &self.describe(map, Some(parent), &of_element);
+        }
+
+        if let Some(preset) = finder.preset
+            && object.description.is_some()
+            && !object.is_checked
+        {
+            let _ = writeln!(
+                text,
+                "no checked sample confirms the types and fields of {}'s {}; compare them with your events",
+                preset.title, object.name
+            );
+        }
+        for mapped in self.columns() {
+            if let Some(current) = &mapped.current {
+                let _ = writeln!(
+                    text,
+                    "edits and refunds do not change {}; {current} follows them",
+                    mapped.column
+                );
+            }
         }
         for other in &self.unwritten {
             let _ = writeln!(
@@ -96,9 +100,8 @@ impl InitPlan {
     fn caveats(&self, map: &RowMap) -> String {
         let object = &self.object;
         let mut text = String::new();
-        if map.is_update {
-            text += "the table has required columns that no event fills, so your application creates the rows, and an event waits for its row; \
-                the amount stays yours, and is not compared with the payment\n";
+        if map.is_update && object.is_payment() {
+            text += "your application creates the rows, so the amount stays yours, and is not compared with the payment\n";
         }
         if let Some(attempt) = states::attempt(object, &map.key) {
             let _ = writeln!(
@@ -126,7 +129,21 @@ impl InitPlan {
                 .iter()
                 .all(|states| states.refunded.is_empty())
         {
-            text += "these events do not report refunds, so a refunded payment stays paid; if you refund, keep refunds in a table of their own\n";
+            let has_effect = object.description.as_ref().is_some_and(|described| {
+                described
+                    .refund
+                    .as_ref()
+                    .is_some_and(|form| map_form(map, described, form).is_some())
+            });
+            let remedy = if has_effect {
+                "uncomment the file's effect for refunds"
+            } else {
+                "keep refunds in a table of their own"
+            };
+            let _ = writeln!(
+                text,
+                "these events do not report refunds, so a refunded payment stays paid; if you refund, {remedy}"
+            );
         }
         if !object.knows_currencies
             && map
@@ -146,22 +163,40 @@ impl InitPlan {
         text
     }
 
-    /// Lists the limits of the object, and those of the preset that name it or a mapped field. Any may concern an undescribed object.
+    /// Lists the limits of the object, and those of the preset that are not about other objects only.
     fn limits<'l>(&'l self, preset: &'l Preset) -> Vec<&'l String> {
         let object = &self.object;
+        let last_word =
+            |name: &str| singular(&name.rsplit('_').next().unwrap_or(name).to_lowercase());
+
+        // A plain word such as `created` or `id` occurs in sentences about other things.
         let fields = self
             .columns()
             .filter_map(|mapped| mapped.from.rsplit('/').next());
-        // A plain word such as `created` or `id` occurs in sentences about other things.
-        let names: Vec<String> = (fields
-            .filter(|field| field.contains(|letter: char| !letter.is_lowercase())))
-        .chain(object.name.rsplit('_').next())
-        .map(|name| singular(&name.to_lowercase()))
-        .collect();
+        let mut own_names: Vec<String> = fields
+            .filter(|field| field.contains(|letter: char| !letter.is_lowercase()))
+            .map(|field| singular(&field.to_lowercase()))
+            .collect();
+        own_names.push(last_word(&object.name));
+        own_names.extend(
+            object
+                .description
+                .iter()
+                .flat_map(|known| &known.names)
+                .map(|name| last_word(name)),
+        );
+        let all_names: Vec<String> = preset
+            .payloads()
+            .objects
+            .keys()
+            .map(|name| last_word(name))
+            .collect();
+
         let concerns_table = |limit: &&String| {
-            let mut words = limit.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            object.description.is_none()
-                || words.any(|word| names.contains(&singular(&word.to_lowercase())))
+            let words = limit.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            let words: Vec<String> = words.map(|word| singular(&word.to_lowercase())).collect();
+            let has_any = |names: &[String]| words.iter().any(|word| names.contains(word));
+            has_any(&own_names) || !has_any(&all_names)
         };
         let own = object.description.iter().flat_map(|known| &known.limits);
         own.chain(preset.limits.iter().filter(concerns_table))
@@ -169,80 +204,160 @@ impl InitPlan {
     }
 
     /// Says which object the table is taken to hold, since its name is only a hint.
-    fn describe_object(&self) -> String {
+    fn describe_object(&self, finder: Finder<'_>) -> String {
         let Self { table, object, .. } = self;
-        if object.changed.iter().all(|types| types == "*") {
-            return String::new();
+        let mut text = String::new();
+        if object.changed.iter().any(|types| types != "*") {
+            let advice = if finder.init.object.is_some() {
+                ""
+            } else {
+                "; if it holds something else, use --object"
+            };
+            let _ = writeln!(
+                text,
+                "{table} gets a row for each {} in the events {}{advice}",
+                object.name,
+                object.changed.join(", ")
+            );
         }
-        format!(
-            "{table} gets a row for each {} in the events {}; if it holds something else, use --object\n",
-            object.name,
-            object.changed.join(", ")
-        )
+        if !self.rivals.is_empty() {
+            let _ = writeln!(
+                text,
+                "{table} could also hold {}; choose with --object",
+                self.rivals.join(", or ")
+            );
+        }
+        text
     }
 
-    /// Lists a table's columns. `read` returns the sample's value at a path, or `None` if there is no sample.
+    /// Says why the effect is only a comment, and which of the options that were not given may help.
+    fn describe_failure(&self, finder: Finder<'_>, map: &RowMap) -> String {
+        let (table, init) = (&self.table, finder.init);
+        let (cause, options) = if map.has_fields() {
+            let cause = format!(
+                "no column of {table} is known to hold the provider's {}",
+                self.object.id
+            );
+            (cause, vec![(init.key.is_some(), "--key COLUMN")])
+        } else {
+            let options = vec![
+                (init.sample.is_some(), "--sample event.json"),
+                (init.object.is_some(), "--object NAME"),
+            ];
+            (
+                format!("no known field matches a column of {table}"),
+                options,
+            )
+        };
+
+        let mut text = format!(
+            "warning: {cause}, so the effect is only a comment. Answer its questions and uncomment it"
+        );
+        let missing: Vec<&str> = options
+            .into_iter()
+            .filter(|(is_given, _)| !is_given)
+            .map(|(_, option)| option)
+            .collect();
+        if !missing.is_empty() {
+            let _ = write!(
+                text,
+                ", or delete it and run init again with {}",
+                missing.join(" or ")
+            );
+        }
+        text + ".\n"
+    }
+
+    /// Writes a line for each column of a table. `example` returns a value for a path, if one is known and may be shown.
     fn describe<'s>(
         &self,
         map: &RowMap,
         parent: Option<&MappedColumn>,
-        read: &dyn Fn(&str) -> Option<Option<&'s str>>,
+        example: &dyn Fn(&str) -> Option<&'s str>,
     ) -> String {
-        let mut text = String::new();
-        for mapped in parent.into_iter().chain(&map.key).chain(&map.columns) {
-            let path = match self.object.path_of(&mapped.from) {
-                "" => "the whole body",
-                path => path,
+        let mut lines = vec![["column", "filled by", "example", "why"].map(str::to_owned)];
+        let keys = parent.into_iter().chain(&map.key);
+        let written = keys
+            .map(|mapped| (mapped, " (key)"))
+            .chain(map.columns.iter().map(|mapped| (mapped, "")));
+        for (mapped, role) in
+            written.chain(map.starting.iter().map(|mapped| (mapped, " (new rows)")))
+        {
+            let shown = MappedColumn {
+                from: self.object.path_of(&mapped.from).to_owned(),
+                ..mapped.clone()
             };
-            let before = mapped
-                .replaced_by
-                .as_ref()
-                .map(|path| format!("{path} or else "))
-                .unwrap_or_default();
-            let shown = if mapped.is_computed() {
-                format!("the filter {path}")
-            } else {
-                path.escape_debug().to_string()
+            let value = example(&shown.from).or_else(|| example(mapped.formerly.as_ref()?));
+            lines.push([
+                format!("{}{role}", mapped.column),
+                describe_source(&shown),
+                value.map_or(NOTHING.to_owned(), shorten),
+                reason(mapped),
+            ]);
+        }
+
+        for (column, why) in &map.unmapped {
+            let why = match why {
+                Unwritten::Own(reason) => reason,
+                Unwritten::Asked(_) | Unwritten::NoLikelyField => QUESTION,
+                Unwritten::SetAtCreation => "a new row needs it",
             };
-            let _ = write!(text, "  {:24} from {before}{shown}", mapped.column);
-            let is_in_body = path.starts_with('/') || path.starts_with("item:/");
-            let _ = match read(path).map(|value| value.or_else(|| read(mapped.formerly.as_ref()?)?))
-            {
-                _ if !is_in_body => Ok(()),
-                Some(Some(value)) => write!(text, " = {value:?}"),
-                Some(None) => write!(text, ", for which the sample has no value"),
-                None => Ok(()),
-            };
-            if let Some(lookup) = &mapped.lookup {
-                let _ = write!(text, ", looked up in {}.{}", lookup.table, lookup.by);
-            }
-            if let Some(current) = &mapped.current {
-                let _ = write!(
-                    text,
-                    ", which edits and refunds do not change; {current} follows them"
-                );
-            }
-            if let Some(number) = mapped.if_null.filter(|_| mapped.is_occasional) {
-                let _ = write!(text, ", or {number} if there is none");
-            }
-            if mapped.minor_units.is_some() {
-                text.push_str(", converted from minor units such as cents");
-            } else if mapped.is_minor {
-                text.push_str(", kept in minor units such as cents");
-            }
-            text.push('\n');
+            lines.push([column, "your application", NOTHING, why].map(str::to_owned));
         }
-        for mapped in &map.starting {
-            let _ = writeln!(
-                text,
-                "  {:24} from {}, only in a new row",
-                mapped.column, mapped.from
-            );
-        }
-        if !map.unmapped.is_empty() {
-            let names: Vec<&str> = map.unmapped.iter().map(|(name, _)| &**name).collect();
-            let _ = writeln!(text, "these keep their values: {}", names.join(", "));
-        }
-        text
+        format!("\n{}\n", align(&lines))
     }
+}
+
+const NOTHING: &str = "-";
+const QUESTION: &str = "a question";
+
+fn describe_source(mapped: &MappedColumn) -> String {
+    let mut text = mapped.source_name();
+    if let Some(newer) = &mapped.replaced_by {
+        text = format!("{newer} or else {text}");
+    }
+    if let Some(number) = mapped.if_null.filter(|_| mapped.is_occasional) {
+        let _ = write!(text, ", or {number} if there is none");
+    }
+    if mapped.is_minor && mapped.minor_units.is_none() && mapped.translation.is_none() {
+        text += " (kept in minor units)";
+    }
+    text
+}
+
+fn reason(mapped: &MappedColumn) -> String {
+    match (&mapped.question, &mapped.evidence) {
+        (Some(_), Some(evidence)) => format!("{QUESTION}: {evidence}"),
+        (Some(_), None) => QUESTION.to_owned(),
+        (None, Some(evidence)) => evidence.clone(),
+        (None, None) if mapped.from.starts_with("uuid:") => "it is your own key".to_owned(),
+        (None, None) if mapped.from == RECEIVED_AT => "it is the row's own time".to_owned(),
+        (None, None) => "its name".to_owned(),
+    }
+}
+
+fn shorten(value: &str) -> String {
+    const MAX_CHARS: usize = 24;
+    match value.char_indices().nth(MAX_CHARS) {
+        Some((end, _)) => format!("{}…", &value[..end]),
+        None => value.to_owned(),
+    }
+}
+
+/// Pads each cell to the width of its column.
+fn align(lines: &[[String; 4]]) -> String {
+    let width = |index: usize| {
+        lines
+            .iter()
+            .map(|line| line[index].chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let [first, second, third] = [0, 1, 2].map(width);
+    let mut text = String::new();
+    for [column, source, example, why] in lines {
+        let line = format!("  {column:first$}  {source:second$}  {example:third$}  {why}");
+        let _ = writeln!(text, "{}", line.replace(char::is_control, " "));
+    }
+    text
 }

@@ -163,6 +163,10 @@ pub struct PayloadObject {
     /// The events that report it with other fields.
     #[serde(rename = "form")]
     pub forms: Vec<PayloadForm>,
+    /// The events that report a refund of it, if they do not say whether all of it was refunded. Their `state` is a literal.
+    /// `init` writes their effect as a comment.
+    #[doc(hidden)]
+    pub refund: Option<PayloadForm>,
     /// Whether a table holds this object unless its name suggests another. That is implied if all events carry it.
     pub is_default: bool,
     /// The known limitations of a table of these objects: what it does not show.

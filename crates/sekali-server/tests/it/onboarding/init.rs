@@ -125,8 +125,8 @@ fn a_sample_does_the_same_for_any_provider(store: &TestStore) {
         "--sample event.json --table shipments",
         &event,
     );
-    assert_has(&printed, "from /data/address/city = \"Solo\"");
-    assert_has(&printed, "these keep their values: note");
+    assert_has(&printed, "/data/address/city  Solo");
+    assert_has(&printed, "no field is likely for shipments.note");
     assert_has(
         &send(&server, "provider", event.to_string(), &["--duplicates=1"]),
         "duplicate",

@@ -156,7 +156,7 @@ fn other_objects_that_fit_are_named() {
         &[r#"{"id":"a"}"#],
     );
     assert_has(&printed, "could also hold each invoice");
-    assert_has(&printed, "from /data/reference_id");
+    assert_has(&printed, "(key)  /data/reference_id");
 }
 
 #[test]

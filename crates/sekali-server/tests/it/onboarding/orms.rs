@@ -264,7 +264,7 @@ fn stripes_cents_are_converted_only_for_a_column_with_decimals() {
         &printed,
         "gets a row for each invoice in the events invoice.created",
     );
-    assert_has(&printed, "total, converted from minor units");
+    assert_has(&printed, "total (converted from minor units)");
     let server = serve(store, "stripe", &config);
     let invoice = json!({ "id": "in_1", "object": "invoice", "currency": "usd", "total": 1999, "amount_paid": 1999, "attempt_count": 2 });
     let event = json!({ "id": "evt_1", "type": "invoice.paid", "created": 1_790_000_000, "data": { "object": invoice } });

@@ -226,8 +226,8 @@ fn init_payments(store: &TestStore) -> (Server, String) {
 
 fn minor_units_are_converted_only_for_decimal_columns(store: &TestStore) {
     let (server, printed) = init_payments(store);
-    assert_has(&printed, "/amount, converted from minor units");
-    assert_has(&printed, "/amount_received, kept in minor units");
+    assert_has(&printed, "/amount (converted from minor units)");
+    assert_has(&printed, "/amount_received (kept in minor units)");
     send(&server, "stripe", payment(1, 1999, "usd", true), &[]);
     send(&server, "stripe", payment(2, 1999, "jpy", true), &[]);
     store.wait_applied();

@@ -58,7 +58,12 @@ fn the_orders_of_a_shop_are_updated_and_its_own_states_are_named(store: &TestSto
         &printed,
         "order_id = \"order-example-1\", status = \"refund\"\n",
     );
-    assert!(!setup.folder.read("sekali.toml").contains("upsert"));
+    assert!(
+        !setup
+            .folder
+            .read("sekali.toml")
+            .contains("\nkind = \"upsert\"")
+    );
     assert_eq!(store.query("select count(*) from orders"), "3");
 }
 
@@ -73,6 +78,7 @@ fn a_guess_concerns_only_the_test_of_its_source() {
     let printed = setup.init("--add --preset linear --table projects");
     assert_has(&printed, "no checked sample confirms");
     assert_has(&printed, "the effects were not tried");
+    assert!(!setup.folder.read("sekali.toml").contains("sekali-guess"));
     assert_eq!(
         setup
             .folder
@@ -86,36 +92,33 @@ fn a_guess_concerns_only_the_test_of_its_source() {
         .expect(0, &[]);
 }
 
-#[test]
-fn at_a_terminal_answers_take_the_place_of_marks() {
-    let store = TestStore::sqlite();
-    let setup = Setup::new(&store, CUSTOMERS);
-    setup.write("1.json", r#"{"id":"e1","type":"customer.created","timestamp":1767225600,"data":{"id":"c1","email":"a@example.com"}}"#);
+/// Runs `init` at a terminal, and types the answers.
+pub(super) fn at_terminal(setup: &Setup<'_>, options: &str, answers: &str) -> Ended {
     let mut child = Command::new("python3")
         .args([
             "-c",
             "import pty, sys; pty.spawn(sys.argv[1:])",
             env!("CARGO_BIN_EXE_sekali"),
-            "init",
         ])
-        .args([
-            "--store",
-            &store.url,
-            "--table",
-            "customers",
-            "--sample",
-            "1.json",
-        ])
+        .args(["init", "--store", &setup.store.url])
+        .args(options.split(' '))
         .current_dir(setup.folder.folder.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .expect("install the package python3");
-    let mut answers = child.stdin.take().unwrap();
-    answers
-        .write_all(b"customer.created, customer.changed\ntrue\n\n")
-        .unwrap();
-    Ended::from(child.wait_with_output().unwrap()).expect(0, &["is_active = 1"]);
+    let mut keyboard = child.stdin.take().unwrap();
+    keyboard.write_all(answers.as_bytes()).unwrap();
+    Ended::from(child.wait_with_output().unwrap())
+}
+
+#[test]
+fn at_a_terminal_answers_take_the_place_of_marks() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(&store, CUSTOMERS);
+    setup.write("1.json", r#"{"id":"e1","type":"customer.created","timestamp":1767225600,"data":{"id":"c1","email":"a@example.com"}}"#);
+    let answers = "customer.created, customer.changed\ntrue\n\n";
+    at_terminal(&setup, "--table customers --sample 1.json", answers).expect(0, &["is_active = 1"]);
     let written = setup.folder.read("sekali.toml");
     assert_has(
         &written,

@@ -52,8 +52,14 @@ fn every_object_of_a_checked_preset_passes_its_scenarios() {
 
 /// Defines a table that has a column for each field, so that `check` sees every path of the preset.
 fn with_all_fields(object: &PayloadObject) -> String {
-    let column =
-        |(name, _): (&str, _)| format!(", \"{}\" text", name.replace('/', "_").to_lowercase());
+    let column = |(name, kind): (&str, _)| {
+        let kind = if kind == sekali_verify::FieldKind::Json {
+            "json"
+        } else {
+            "text"
+        };
+        format!(", \"{}\" {kind}", name.replace('/', "_").to_lowercase())
+    };
     let columns: std::collections::BTreeSet<String> = object
         .fields()
         .filter(|(name, _)| ![&*object.id, "id"].contains(name))
@@ -78,6 +84,18 @@ fn play(preset: &Preset, object: &str, schema: &str, scenarios: &[&str]) {
         preset.name
     ));
     assert_has(&printed, "gives:\n  things:\n");
+    // These names mean something else in many tables, and the key is ours for every object.
+    let written = setup.folder.read("sekali.toml");
+    for mark in written
+        .lines()
+        .filter(|line| line.starts_with("# sekali-guess"))
+    {
+        assert!(
+            mark.contains("often means") || mark.contains("things.id is the key"),
+            "{mark}"
+        );
+    }
+    setup.folder.confirm_guesses("sekali.toml");
     setup.run("check --strict=all").expect(0, &[]);
     for scenario in scenarios {
         let report = setup

@@ -1,0 +1,217 @@
+//! `init` learns what each column holds from the rows that an earlier handler has written.
+
+use serde_json::{Value, json};
+
+use super::Setup;
+use super::guesses::at_terminal;
+use crate::support::{TestStore, assert_has, on_each_store};
+
+on_each_store! {
+    columns_without_telling_names_are_learned;
+}
+
+const TABLES: &str = "create table teams (id integer primary key, billing_ref varchar(64) unique);
+    create table memberships (id integer primary key, ref varchar(64) not null unique, team integer, good_until timestamp null,
+        chairs integer, fee decimal(10, 2), tier varchar(20), foreign key (team) references teams (id))";
+const OPTIONS: &str = "--preset stripe --environment any --table memberships --object subscription --sample events.jsonl";
+/// 2026-01-01, in seconds.
+const START: usize = 1_767_225_600;
+
+/// Returns a subscription as it was created, or after it has grown and was renewed.
+fn subscription(number: usize, is_renewed: bool) -> Value {
+    let step = usize::from(is_renewed);
+    json!({
+        "id": format!("sub_private{number}"), "object": "subscription", "customer": format!("cus_private{number}"), "status": "active",
+        "currency": "usd", "created": START,
+        "items": { "data": [{
+            "quantity": 1 + number % 5 + step,
+            "current_period_end": START + 86_400 * (1 + step) + 60 * (number % 60),
+            "price": { "id": format!("price_{}", number % 2), "unit_amount": 1050 + 100 * (number % 20), "currency": "usd" },
+        }] },
+    })
+}
+
+fn event(number: usize, is_renewed: bool) -> String {
+    let step = usize::from(is_renewed);
+    let object = subscription(number, is_renewed);
+    let event = json!({
+        "id": format!("evt_{number}_{step}"), "type": "customer.subscription.updated", "created": START + step, "data": { "object": object },
+    });
+    format!("{event}\n")
+}
+
+/// Fills the tables and the sample. The old handler has missed the renewals of the first two subscriptions.
+fn with_rows(store: &TestStore, rows: usize) -> Setup<'_> {
+    let setup = Setup::new(store, TABLES);
+    let row = |number: usize| {
+        let step = usize::from(number >= 2);
+        format!(
+            "({number}, 'sub_private{number}', {}, '2026-01-0{} 00:{:02}:00', {}, {}.5, '{}')",
+            1000 + number,
+            2 + step,
+            number % 60,
+            1 + number % 5 + step,
+            10 + number % 20,
+            ["basic", "pro"][number % 2]
+        )
+    };
+    let teams = Vec::from_iter(
+        (0..rows).map(|number| format!("({}, 'cus_private{number}')", 1000 + number)),
+    );
+    store.run(&format!("insert into teams values {}", teams.join(", ")));
+    store.run(&format!(
+        "insert into memberships values {}",
+        Vec::from_iter((0..rows).map(row)).join(", ")
+    ));
+
+    // The newer event comes first, as in an export from the provider.
+    let events = (0..rows).map(|number| event(number, true) + &event(number, false));
+    setup.write("events.jsonl", &events.collect::<String>());
+    setup
+}
+
+fn marks(setup: &Setup<'_>) -> String {
+    let file = setup.folder.read("sekali.toml");
+    file.split_inclusive('\n')
+        .filter(|line| line.starts_with("# sekali-guess:"))
+        .collect()
+}
+
+fn columns_without_telling_names_are_learned(store: &TestStore) {
+    let setup = with_rows(store, 120);
+    let printed = setup.init(OPTIONS);
+    assert_eq!(
+        printed
+            .matches("agrees in 118 of 120 rows; 2 rows look stale")
+            .count(),
+        5,
+        "{printed}"
+    );
+
+    let file = setup.folder.read("sekali.toml");
+    for line in [
+        r#"key = { ref = "/data/object/id" }"#,
+        r#"team = { from = "/data/object/customer", lookup = { table = "teams", by = "billing_ref", take = "id" }"#,
+        r#"good_until = { from = ["/data/object/items/data/0/current_period_end""#,
+        r#"chairs = { from = "/data/object/items/data/0/quantity""#,
+        r#"fee = { from = "/data/object/items/data/0/price/unit_amount", minor_units = "#,
+        r#"tier = { jq = '.data.object.items.data[0].price.id // empty | tostring as $word | {"price_0": "basic", "price_1": "pro"}"#,
+    ] {
+        assert_has(&file, &format!("\n{line}"));
+    }
+    let asked = marks(&setup);
+    assert!(
+        !["good_until", "chairs", "fee", ".team", ".ref"]
+            .iter()
+            .any(|column| asked.contains(column)),
+        "{asked}"
+    );
+    assert_has(&asked, "memberships.tier is translated");
+    assert!(!(file + &printed).contains("_private"), "{printed}");
+}
+
+#[test]
+fn what_was_learned_writes_new_events_and_refuses_an_unseen_word() {
+    let store = TestStore::sqlite();
+    let setup = with_rows(&store, 120);
+    setup.init(OPTIONS);
+    setup.folder.confirm_guesses("sekali.toml");
+    store.run("delete from memberships; delete from teams");
+    setup.write("before.sql", "insert into teams values (1, 'cus_private7')");
+
+    setup.write("1.json", &event(7, true));
+    setup.test("--before before.sql 1.json").expect(
+        0,
+        &[
+            "chairs = 4, fee = 17.5, good_until = \"2026-01-03 00:07:00\"",
+            "tier = \"pro\"",
+        ],
+    );
+    setup.write("1.json", &event(7, true).replace("price_1", "price_new"));
+    setup
+        .test("--before before.sql 1.json")
+        .expect(1, &["no translation for price_new"]);
+}
+
+#[test]
+fn with_few_rows_every_learned_column_is_a_question() {
+    let store = TestStore::sqlite();
+    let setup = with_rows(&store, 30);
+    assert_has(&setup.init(OPTIONS), "with fewer than 100 usable ones");
+    let asked = marks(&setup);
+    for column in ["ref", "team", "good_until", "chairs", "fee", "tier"] {
+        assert_has(&asked, &format!("memberships.{column}"));
+    }
+
+    // Only a terminal shows the user's values.
+    std::fs::remove_file(setup.folder.folder.path().join("sekali.toml")).unwrap();
+    at_terminal(&setup, OPTIONS, &"\n".repeat(12)).expect(0, &["such as \"cus_private"]);
+    assert!(!setup.folder.read("sekali.toml").contains("_private"));
+}
+
+#[test]
+fn a_sample_may_have_the_objects_as_an_api_lists_them() {
+    let objects = Vec::from_iter((0..120).map(|number| subscription(number, true)));
+    let lines = String::from_iter(objects.iter().map(|object| format!("{object}\r\n")));
+    let page = json!({ "object": "list", "data": objects, "has_more": false });
+    for sample in [
+        format!("\u{feff}{lines}"),
+        format!("{:#}", json!(objects)),
+        format!("{page:#}"),
+    ] {
+        let store = TestStore::sqlite();
+        let setup = with_rows(&store, 120);
+        setup.write("objects.json", &sample);
+        let printed = setup.init(&OPTIONS.replace("events.jsonl", "objects.json"));
+        assert_has(&printed, "agrees in 118 of 120 rows");
+    }
+}
+
+#[test]
+fn a_broken_line_and_objects_without_rows_are_named() {
+    let store = TestStore::sqlite();
+    let setup = with_rows(&store, 3);
+    setup.write(
+        "events.jsonl",
+        &(event(1, true) + &event(2, true) + "{\"id\": \"evt"),
+    );
+    setup
+        .run(&format!("init --store env:DATABASE_URL {OPTIONS}"))
+        .expect(1, &["events.jsonl:3"]);
+
+    setup.write("events.jsonl", &(event(8, true) + &event(9, true)));
+    assert_has(&setup.init(OPTIONS), "no row belongs to any of the objects");
+}
+
+#[test]
+fn a_value_that_the_application_has_sent_to_the_provider_is_not_written() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(
+        &store,
+        "create table users (id integer primary key, billing text not null unique, login text not null, secret text not null, owes integer)",
+    );
+    let mut events = String::new();
+    for n in 0..110 {
+        store.run(&format!(
+            "insert into users values ({n}, 'cus_{n}', 'u{n}@example.com', 'hash{n}', {})",
+            n % 7
+        ));
+        let customer = json!({ "id": format!("cus_{n}"), "email": format!("u{n}@example.com"), "balance": n % 7 });
+        events += &format!(
+            "{}\n",
+            json!({ "id": format!("evt_{n}"), "type": "customer.updated", "created": START, "data": { "object": customer } })
+        );
+    }
+    setup.write("events.jsonl", &events);
+    setup.init("--preset stripe --table users --object customer --sample events.jsonl");
+
+    let file = setup.folder.read("sekali.toml");
+    for text in [
+        "kind = \"update\"",
+        "users.login is not written",
+        "\n# login = ",
+        "\nowes = { from = \"/data/object/balance\"",
+    ] {
+        assert_has(&file, text);
+    }
+}

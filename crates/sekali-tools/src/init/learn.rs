@@ -1,0 +1,214 @@
+//! Learns from a table's rows which of the provider's fields each column holds.
+//!
+//! The handler that Sekali replaces has written those rows, so a column that equals a field in every row holds that field. This
+//! module only counts. It does no I/O, and knows no names. [`super::agreement`] decides what the counts are enough for.
+//!
+//! 1. [`find_keys`] pairs rows with objects.
+//! 2. [`learn`] sets aside the rows that are [`stale`], because the old handler has missed one of their events.
+//! 3. It counts in how many of the other rows each field agrees with each column, under each [`Conversion`].
+//!
+//! The second step is what makes the third safe. "Agrees in nearly all rows" is not enough, since a wrong field does that too:
+//! a customer's first address is her primary one in nearly all rows. Only with the stale rows gone can we demand all.
+//!
+//! To add a conversion, give it a variant of [`Conversion`], a comparison and a way to be proposed in [`conversion`], and its
+//! column options in [`super::agreement`].
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use sekali_db::ColumnType;
+
+pub(super) use self::conversion::Conversion;
+pub(super) use self::history::{EventValues, History};
+pub(super) use self::key::{KeyMatch, find_keys, identifying_values};
+use super::columns::Lookup;
+
+mod conversion;
+mod history;
+mod key;
+mod stale;
+#[cfg(test)]
+mod tests;
+
+/// With fewer usable rows, a field may agree by chance. Two fields that differ in 3 % of all objects are told apart 19 times in 20.
+pub(super) const ENOUGH_ROWS: usize = 100;
+
+/// The values of one column in the rows that were paired with an object.
+#[derive(Clone, Default)]
+pub(super) struct ColumnValues {
+    pub(super) name: String,
+    pub(super) column_type: ColumnType,
+    /// Set if `cells` are not the column's own, but the provider's ids in the rows that it refers to.
+    pub(super) lookup: Option<Lookup>,
+    pub(super) is_nullable: bool,
+    /// Its default, if that is a constant.
+    pub(super) default: Option<String>,
+    /// Whether every new row needs a value for it.
+    pub(super) is_required: bool,
+    /// One for each row, as the database writes it in text.
+    pub(super) cells: Vec<Option<String>>,
+}
+
+/// Rows, each with the events of its object.
+pub(super) struct PairedRows<'e> {
+    pub(super) columns: Vec<ColumnValues>,
+    /// One for each row.
+    pub(super) histories: Vec<History<'e>>,
+    /// The offset of the provider's local times, such as `+07:00`.
+    pub(super) time_offset: Option<&'e str>,
+}
+
+/// A way in which a field may fill a column.
+#[derive(Clone)]
+pub(super) struct Candidate {
+    /// A value source, or one of the preset's jq filters.
+    pub(super) path: String,
+    pub(super) conversion: Conversion,
+    pub(super) lookup: Option<Lookup>,
+    /// The number of rows in which it does not give the column's value.
+    pub(super) errors: usize,
+    /// The field's value for some row. It may be personal.
+    pub(super) real_value: Option<String>,
+}
+
+/// What the rows show about one column.
+#[derive(Default)]
+pub(super) struct ColumnFindings {
+    /// The number of rows in which it is not null.
+    pub(super) filled: usize,
+    /// The number of rows that differ from its commonest value. Only those can tell fields apart.
+    pub(super) unusual: usize,
+    /// The number of different values.
+    pub(super) distinct: usize,
+    /// The candidates that give at least half of its values, those with the fewest errors first.
+    pub(super) candidates: Vec<Candidate>,
+}
+
+/// What the rows show about a table.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The number of rows that were compared, without the stale ones.
+    pub(super) usable: usize,
+    pub(super) stale: usize,
+    pub(super) columns: BTreeMap<String, ColumnFindings>,
+}
+
+impl Findings {
+    /// Returns whether agreement alone can settle a column.
+    ///
+    /// If many rows look stale, the likelier cause is a wrong guess about a column. The rows that remain would only confirm it.
+    pub(super) fn is_conclusive(&self) -> bool {
+        self.usable >= ENOUGH_ROWS && self.stale * 4 <= self.usable
+    }
+}
+
+impl ColumnFindings {
+    /// Returns whether a candidate makes at most half the errors of always guessing the commonest value.
+    ///
+    /// Example: `cancel_at` is null in 180 of 200 rows. A field that is always null agrees in those 180, and explains nothing.
+    pub(super) fn is_explained_by(&self, candidate: &Candidate) -> bool {
+        self.unusual > 0 && candidate.errors * 2 <= self.unusual
+    }
+
+    /// Returns whether the column varies enough that agreement is no accident.
+    pub(super) fn varies(&self) -> bool {
+        self.unusual >= 3
+    }
+}
+
+/// Compares every column with every field.
+pub(super) fn learn(rows: &PairedRows<'_>) -> Findings {
+    let all: Vec<usize> = (0..rows.histories.len()).collect();
+    let stale = stale::find(rows, &compare(rows, &all));
+    let usable: Vec<usize> = all.into_iter().filter(|row| !stale.contains(row)).collect();
+
+    Findings {
+        usable: usable.len(),
+        stale: stale.len(),
+        columns: compare(rows, &usable),
+    }
+}
+
+/// Counts the errors of all candidates in the rows with these indexes.
+fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnFindings> {
+    let histories: Vec<History<'_>> = indexes.iter().map(|row| rows.histories[*row]).collect();
+    let paths: BTreeSet<&str> = histories
+        .iter()
+        .flat_map(|history| history.paths())
+        .collect();
+    let values_of = |path| {
+        histories
+            .iter()
+            .map(|history| history.value(path))
+            .collect()
+    };
+    let fields: conversion::Fields<'_> = paths
+        .into_iter()
+        .map(|path| (path, values_of(path)))
+        .collect();
+
+    let mut findings = BTreeMap::<String, ColumnFindings>::new();
+    for column in &rows.columns {
+        let cells: Vec<Option<&str>> = indexes
+            .iter()
+            .map(|row| column.cells[*row].as_deref())
+            .collect();
+        let found = findings.entry(column.name.clone()).or_default();
+        if column.lookup.is_none() {
+            found.count(&cells);
+        }
+
+        for (path, conversion) in conversion::propose(column, &cells, &fields) {
+            let mut candidate = Candidate {
+                path: path.to_owned(),
+                conversion,
+                lookup: column.lookup.clone(),
+                errors: 0,
+                real_value: fields[path]
+                    .iter()
+                    .flatten()
+                    .next()
+                    .map(|value| (*value).to_owned()),
+            };
+            let agreements = histories
+                .iter()
+                .zip(&cells)
+                .map(|(history, cell)| candidate.gives(*cell, *history, column, rows.time_offset));
+            if let Some(errors) = count_errors(&cells, agreements) {
+                candidate.errors = errors;
+                found.candidates.push(candidate);
+            }
+        }
+        found.candidates.sort_by_key(|candidate| candidate.errors);
+    }
+    findings
+}
+
+/// Counts the rows that disagree. Gives up, and returns `None`, once more than half of the cells with a value do.
+///
+/// Null cells do not count towards that. A column that was added last month is null in all older rows.
+fn count_errors(cells: &[Option<&str>], agreements: impl Iterator<Item = bool>) -> Option<usize> {
+    let mut allowed = cells.iter().flatten().count() / 2;
+    let mut errors = 0;
+    for (cell, agrees) in cells.iter().zip(agreements) {
+        if agrees {
+            continue;
+        }
+        errors += 1;
+        if cell.is_some() {
+            allowed = allowed.checked_sub(1)?;
+        }
+    }
+    Some(errors)
+}
+
+impl ColumnFindings {
+    fn count(&mut self, cells: &[Option<&str>]) {
+        let mut counts = HashMap::<Option<&str>, usize>::new();
+        for cell in cells {
+            *counts.entry(*cell).or_default() += 1;
+        }
+        self.filled = cells.iter().flatten().count();
+        self.unusual = cells.len() - counts.values().max().unwrap_or(&0);
+        self.distinct = counts.len();
+    }
+}

@@ -1,0 +1,165 @@
+//! What `init` cannot know. In the file, each question is a mark, followed by its answers as lines to uncomment.
+
+use std::fmt::Write as _;
+
+use sekali_node::config::GUESS_MARK;
+
+use super::columns::{MappedColumn, RowMap, Unwritten};
+
+const MAX_ANSWERS: usize = 3;
+
+/// An open point about one column.
+#[derive(Clone)]
+pub(super) struct Question {
+    /// What is open. The text follows `table.column`, and never has a value from the user's data.
+    pub(super) doubt: String,
+    /// The ways to fill the column, the likeliest first.
+    pub(super) answers: Vec<MappedColumn>,
+    /// Whether the answers only resemble the column.
+    pub(super) is_by_likeness: bool,
+}
+
+impl Question {
+    pub(super) fn new(doubt: impl Into<String>) -> Self {
+        Self {
+            doubt: doubt.into(),
+            answers: Vec::new(),
+            is_by_likeness: false,
+        }
+    }
+
+    /// Adds answers until there are three different ones.
+    pub(super) fn offering(mut self, answers: impl IntoIterator<Item = MappedColumn>) -> Self {
+        for answer in answers {
+            let is_new = self.answers.iter().all(|known| !known.is_same(&answer));
+            if is_new && self.answers.len() < MAX_ANSWERS {
+                self.answers.push(MappedColumn {
+                    question: None,
+                    ..answer
+                });
+            }
+        }
+        self
+    }
+
+    /// Writes the column with the first answer until the user decides. Without an answer, it stays unwritten.
+    pub(super) fn with_likeliest(self) -> Result<MappedColumn, Unwritten> {
+        match self.answers.first().cloned() {
+            Some(first) => Ok(MappedColumn {
+                question: Some(self),
+                ..first
+            }),
+            None => Err(Unwritten::Asked(self)),
+        }
+    }
+
+    /// Returns the question as one line, with its answers.
+    pub(super) fn text(&self, table: &str, column: &str) -> String {
+        let mut text = format!("{table}.{column} {}", self.doubt);
+        let answers: Vec<String> = self.answers.iter().map(MappedColumn::source_name).collect();
+        if !answers.is_empty() {
+            let _ = write!(text, "; it may hold {}", answers.join(" or "));
+        }
+        text
+    }
+}
+
+impl MappedColumn {
+    /// Returns whether two mappings write the same value.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.from == other.from
+            && self.lookup == other.lookup
+            && self.translation == other.translation
+            && self.minor_units == other.minor_units
+    }
+
+    /// Says in a few words where the value comes from.
+    pub(super) fn source_name(&self) -> String {
+        const MAX_FILTER_BYTES: usize = 70;
+        let mut text = match &*self.from {
+            "" => "the whole body".to_owned(),
+            filter if self.is_computed() && filter.len() > MAX_FILTER_BYTES => {
+                "a jq filter".to_owned()
+            }
+            filter if self.is_computed() => format!("the filter {filter}"),
+            path => path.to_owned(),
+        };
+        if let Some(lookup) = &self.lookup {
+            let _ = write!(text, " (looked up in {}.{})", lookup.table, lookup.by);
+        }
+        if self.translation.is_some() {
+            text += " (translated)";
+        }
+        if self.minor_units.is_some() {
+            text += " (converted from minor units)";
+        }
+        text
+    }
+}
+
+impl RowMap {
+    /// Returns the question about all columns for which no field is likely.
+    ///
+    /// They share one, because a table of users can have twenty, and the answer is nearly always that they are the application's.
+    pub(super) fn leftover_question(&self, table: &str) -> Option<String> {
+        let leftovers = self
+            .unmapped
+            .iter()
+            .filter(|(_, why)| matches!(why, Unwritten::NoLikelyField));
+        let names: Vec<String> = leftovers
+            .map(|(column, _)| format!("{table}.{column}"))
+            .collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "no field is likely for {}, so no event writes that; add a line for any that the provider should fill",
+                names.join(", ")
+            )
+        })
+    }
+
+    /// Lists the questions about single columns, each with its column's name.
+    pub(super) fn questions(&self) -> Vec<(&str, &Question)> {
+        let written = self.key.iter().chain(&self.columns).chain(&self.starting);
+        let unwritten = self.unmapped.iter().filter_map(|(column, why)| match why {
+            Unwritten::Asked(question) => Some((&**column, question)),
+            _ => None,
+        });
+        written
+            .filter_map(|mapped| Some((&*mapped.column, mapped.question.as_ref()?)))
+            .chain(unwritten)
+            .collect()
+    }
+}
+
+/// Writes a mark for each question about a whole table.
+pub(super) fn marks<'g>(table: &str, guesses: impl IntoIterator<Item = &'g String>) -> String {
+    guesses
+        .into_iter()
+        .map(|guess| mark(&format!("{table}: {guess}")))
+        .collect()
+}
+
+/// A question may quote the names in a sample, which must not end the comment.
+pub(super) fn mark(text: &str) -> String {
+    format!("{GUESS_MARK} {}\n", text.replace(char::is_control, " "))
+}
+
+/// Lists the marks in the text of some effects.
+pub(super) fn summary(effects: &str) -> String {
+    let mut questions = Vec::new();
+    for question in effects
+        .lines()
+        .filter_map(|line| line.strip_prefix(GUESS_MARK))
+    {
+        if !questions.contains(&question) {
+            questions.push(question);
+        }
+    }
+    if questions.is_empty() {
+        return String::new();
+    }
+    format!(
+        "these questions are open; `check --strict` and `test` fail until you delete their lines, which begin with `{GUESS_MARK}`\n {}\n\n",
+        questions.join("\n ")
+    )
+}
