@@ -434,7 +434,7 @@ warnings! {
     /// The file still has a mark by which `init` asks for a guess to be confirmed.
     Guess {
         strict: Always, found_by: Settings, shown_by: [Check, Serve],
-        meaning: "the file has [a mark of `init`](columns.md#guesses). It cannot be accepted",
+        meaning: "the file has [a mark of `init`](columns.md#questions). It cannot be accepted",
         remedy: "check the setting, and delete the mark",
     }
     /// A type in `when` is not in the provider's complete list.
