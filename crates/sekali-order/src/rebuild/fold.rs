@@ -306,9 +306,10 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             let columns = history.0.iter().flat_map(|update| update.columns.clone());
             return ProtectedColumns::PaymentColumns(columns.collect());
         }
+        let last_origin = stored.origins.of_column(&guard.column).map(AsRef::as_ref);
         let is_changed_after_payment = guard.keeps_after_payment(value)
             && computed != Some(value)
-            && history.continues_payment(&stored.payments);
+            && history.continues_payment(&stored.payments, last_origin);
         if !guard.keeps(value) && !is_changed_after_payment {
             return ProtectedColumns::Nothing;
         }

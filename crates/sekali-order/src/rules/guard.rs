@@ -8,8 +8,8 @@
 //! | a paid or refunded state, or a value of `keep` | is of an attempt that was never seen paid | nothing             |
 //! | a value of `keep`                              | is not a full refund, chargeback or void  | all but that column |
 //!
-//! With `keep_after_payment`, any value that is none of the provider's states is treated as in the second line, from the time that
-//! a payment was applied to the row. Before that, such a value is the shop's word for an open order, and the payment replaces it.
+//! With `keep_after_payment`, any value that is none of the provider's states also stays against all but a reversal, from
+//! the time that a payment was applied to the column. Before that, such a value is the shop's word for an open order, and the payment replaces it.
 //!
 //! Example: a clerk marks an order as PAID, and then its abandoned bank transfer expires. The row stays PAID.
 //!
@@ -31,7 +31,7 @@ pub struct Guard {
     pub refunded: Vec<String>,
     /// The application's own values, such as SHIPPED.
     pub keep: Vec<String>,
-    /// All of the provider's states, if any other value stays once a payment was applied. The setting is `keep_after_payment`.
+    /// All of the provider's states, which tell the application's values apart. `None` unless an effect has `keep_after_payment`.
     pub provider_states: Option<Vec<String>>,
 }
 
@@ -98,6 +98,12 @@ impl Guard {
         let Some(states) = &self.provider_states else {
             return false;
         };
-        !value.is_empty() && !is_among(states, value)
+
+        // `refund*` is there for `refund:accept`, and must not claim the shop's `refund_requested`. A longer state that a pattern
+        // does mean was written by an event, and the caller recognizes it by that.
+        let mut fields = states.iter().flat_map(|state| state.split(':'));
+        let is_state = fields.any(|field| field.trim_end_matches('*').eq_ignore_ascii_case(value))
+            || (value.contains(':') && is_among(states, value));
+        !value.is_empty() && !is_state
     }
 }

@@ -378,20 +378,24 @@ impl PaymentHistory {
         has_ended && self.was_paid(attempt) && !shop_has_money
     }
 
-    /// Returns whether the history `before` had a payment already, so that the application may have moved the order on since.
+    /// Returns whether a column still follows the payment that was applied to it, so that the application may have moved the order
+    /// on since. `before` is this history without the newest event, and `origin` is the event that last wrote the column.
     ///
-    /// An order that is paid anew starts again. Example: an order is refunded, and the shop sets it back to `unpaid`. The buyer
-    /// pays once more, and that payment must replace `unpaid`.
-    pub(crate) fn continues_payment(&self, before: &Self) -> bool {
+    /// It does not if only a pending event has written the column, or none. It also does not if the order is paid anew. Example: an
+    /// order is refunded, and the shop sets it back to `unpaid`. The buyer pays once more, and that must replace `unpaid`.
+    pub(crate) fn continues_payment(&self, before: &Self, origin: Option<&Origin>) -> bool {
+        let last_write = origin.and_then(|origin| before.find(origin));
+        let was_applied = last_write.is_some_and(|update| {
+            update.rank() != Some(PaymentRank::Pending) && before.was_paid(&update.attempt)
+        });
+
         let shop_has_money = |history: &Self| {
             let mut updates = history.0.iter();
             updates.any(|update| history.keeps_money(&update.attempt))
         };
-        let mut earlier = before.0.iter();
-        let was_paid = earlier.any(|update| before.was_paid(&update.attempt));
         let is_paid_anew = shop_has_money(self) && !shop_has_money(before);
 
-        was_paid && !is_paid_anew
+        was_applied && !is_paid_anew
     }
 
     /// Returns whether the shop still has money from a payment attempt. A refund is partial if its state's name has `part` in it.

@@ -7,7 +7,7 @@ use crate::ids::RowId;
 use crate::rules::guard::Guard;
 use crate::rules::payment_case::StateColumns;
 use crate::rules::row::RowChange;
-use crate::rules::states::PaymentUpdate;
+use crate::rules::states::{PaymentHistory, PaymentUpdate};
 use crate::snapshot::facts::known;
 use crate::snapshot::missing::MissingTableFact;
 use crate::stored::origin::Origin;
@@ -78,13 +78,21 @@ impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
 
 impl<'s> GuardedRow<'_, '_, 's> {
     /// Lists the columns whose value is none of the provider's states, and is not what their last event wrote.
+    /// `history` has the row's payments with the event that is being decided.
     ///
-    /// The second condition matters if a filter translates the states. Example: it turns `capture` into AUTHORIZED, and
+    /// The comparison with the last event matters if a filter translates the states. Example: it turns `capture` into AUTHORIZED, and
     /// `settlement` into SETTLED. The settlement must replace AUTHORIZED, but not SHIPPED.
-    pub(super) fn changed_after_payment(&self) -> Result<Vec<&'s str>> {
+    pub(super) fn changed_after_payment(&self, history: &PaymentHistory) -> Result<Vec<&'s str>> {
         let mut columns = Vec::new();
         for (index, guard) in self.guards.iter().enumerate() {
-            if guard.provider_states.is_none() {
+            let origin = self
+                .order
+                .origins
+                .of_column(&guard.column)
+                .map(AsRef::as_ref);
+            if guard.provider_states.is_none()
+                || !history.continues_payment(&self.order.payments, origin)
+            {
                 continue;
             }
             let value = self.decider.guarded_value(index)?;
@@ -92,7 +100,7 @@ impl<'s> GuardedRow<'_, '_, 's> {
                 continue;
             };
 
-            let is_from_event = match self.order.origins.of_column(&guard.column) {
+            let is_from_event = match origin {
                 Some(origin) => self.has_written(origin, &guard.column, value)?,
                 None => false,
             };

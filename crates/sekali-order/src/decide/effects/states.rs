@@ -242,9 +242,7 @@ fn values_to_keep<'p, 's>(
     let mut kept = KeptValues::default();
     if must_keep {
         kept.guards = &plan.guards;
-        if facts.history.continues_payment(facts.history_before) {
-            kept.changed_after_payment = row.changed_after_payment()?;
-        }
+        kept.changed_after_payment = row.changed_after_payment(facts.history)?;
     }
     Ok(kept)
 }

@@ -376,6 +376,10 @@ fn keeping_after_payment() -> String {
     PAYMENT
         .replace("keep = ['SHIPPED']", "keep_after_payment = true")
         .replace("'EXPIRED', 'PAID',", "'EXPIRED', 'PAID', 'SETTLED',")
+        .replace(
+            "'PARTIAL_REFUND', 'REFUND'], paid",
+            "'PARTIAL_REFUND', 'REFUND', 'pack*'], paid",
+        )
         .replace("paid = ['PAID']", "paid = ['SETTLED', 'PAID']")
 }
 
@@ -421,4 +425,25 @@ async fn a_translated_state_is_no_value_of_the_shop() {
     shop.set("open", "packed").await;
     shop.pay(3, "open", "a", "SETTLED").await;
     assert_eq!(shop.shows("open").await, "packed a");
+}
+
+#[tokio::test]
+async fn a_value_is_not_kept_until_a_payment_has_written_its_column() {
+    let only_settled = "status = { jq = '.status | select(. == \"SETTLED\")', missing = 'keep' }";
+    let effect = keeping_after_payment().replace("status = '/status'", only_settled);
+    let shop = Shop::open(TABLES, &effect).await;
+    shop.set("open", "in the cart").await;
+    shop.pay(1, "open", "a", "PAID").await;
+    shop.pay(2, "open", "a", "SETTLED").await;
+    assert_eq!(shop.shows("open").await, "SETTLED a");
+}
+
+#[tokio::test]
+async fn a_value_in_the_order_of_states_gives_way_to_a_second_payment() {
+    let shop = Shop::open(TABLES, &keeping_after_payment()).await;
+    shop.pay(1, "open", "a", "PAID").await;
+    shop.set("open", "unpaid").await;
+    shop.pay(3, "open", "b", "PAID").await;
+    shop.pay(2, "open", "a", "REFUND").await;
+    assert_eq!(shop.shows("open").await, "PAID b");
 }
