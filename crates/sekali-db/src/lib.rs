@@ -80,8 +80,8 @@ pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
 pub use statement_batch::StatementBatch;
 pub use tables::{
-    Check, CheckAll, ListTables, ReadTable, SampleRows, SampleValues, SampledColumn, Setup, Table,
-    TableColumn, UniqueIndex,
+    Check, CheckAll, ListTables, ReadTable, ReferredValue, SampleRows, SampleValues, SampledColumn,
+    Setup, Table, TableColumn, UniqueIndex,
 };
 pub use tables::{
     ChildFinder, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller, ReadRow, RowFinder,

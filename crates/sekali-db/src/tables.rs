@@ -48,7 +48,7 @@ pub use find::RowFinder;
 pub use policy::WritePolicy;
 pub use read::{ReadRow, has_values};
 pub use references::{ForeignKey, is_same_table, read_foreign_keys, read_referrers};
-pub use sample::{SampleRows, SampleValues, SampledColumn};
+pub use sample::{ReferredValue, SampleRows, SampleValues, SampledColumn};
 pub use setup::{CheckAll, Setup};
 pub use state::StateColumn;
 pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};

@@ -252,7 +252,7 @@ fn index() -> String {
         "described in [Describe a provider](own-provider.md). Some event types use different entities and times from those\n",
         "listed there; the `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name them.\n\n",
         "| checked | means |\n| --- | --- |\n",
-        "| envelope | Test vectors check the signature, the event id and the type. `init` marks its mapping of a table as a guess. |\n",
+        "| envelope | Test vectors check the signature, the event id and the type. `init` says that its mapping of a table is unchecked. |\n",
         "| tables | Also, each object that the page names has a scenario with a known ending, which passes on the table that `init` proposes. ",
         "A model shaped it after a public sample or SDK type. No live account was used. |\n\n",
         "| preset | provider | checked | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- | --- |\n",

@@ -45,9 +45,19 @@ impl Transaction for SampleValues {
 pub struct SampledColumn {
     /// The column.
     pub name: String,
-    /// If set, the column refers to another row, and a value of that row is read instead. This has the other table, the column
-    /// that is referred to, and the column to read.
-    pub through: Option<[String; 3]>,
+    /// If set, the column refers to another row, and a value of that row is read instead.
+    pub through: Option<ReferredValue>,
+}
+
+/// A value in the row that a column refers to.
+#[derive(Clone, Debug)]
+pub struct ReferredValue {
+    /// The other table.
+    pub table: String,
+    /// Its column that is referred to.
+    pub referred: String,
+    /// Its column to read.
+    pub read: String,
 }
 
 /// Reads some rows of a table. Each has one text or null for each of `columns`.
@@ -75,7 +85,8 @@ impl Transaction for SampleRows {
         for (index, column) in self.columns.iter().enumerate() {
             let mut value = format!("own.{}", identifier(&column.name));
             if let Some(through) = &column.through {
-                let [table, referred, read] = through.each_ref().map(identifier);
+                let [table, referred, read] =
+                    [&through.table, &through.referred, &through.read].map(identifier);
                 value = format!(
                     "(select other.{read} from {table} other where other.{referred} = {value} limit 1)"
                 );

@@ -2,7 +2,7 @@
 
 use sekali_db::{ColumnType, TableColumn};
 
-use super::columns::{MappedColumn, Matcher, OWN_TIME, RowMap, Unwritten};
+use super::columns::{MappedColumn, Matcher, OWN_TIME, RowMap, Unwritten, constant_default};
 use super::envelope::{RECEIVED_AT, is_time_of_change, is_time_of_creation};
 use super::names::normalize;
 use super::object::Field;
@@ -43,9 +43,12 @@ impl Matcher<'_> {
             }
         }
         for mapped in &mut map.columns {
-            mapped.is_required = self
-                .column(&mapped.column)
-                .is_some_and(|column| column.is_required_in(self.database));
+            let column = self.column(&mapped.column);
+            mapped.is_required = column.is_some_and(|column| column.is_required_in(self.database));
+            let default = column
+                .and_then(constant_default)
+                .filter(|text| text.contains(char::is_alphabetic));
+            mapped.default = default.map(str::to_owned);
         }
         self.finish_state(&mut map);
 
@@ -57,10 +60,10 @@ impl Matcher<'_> {
                  if events should create them, write kind = \"upsert\" and map what a new row needs"
             ));
             self.ask_about_own_key(&mut map);
-            self.withhold_echoes(&mut map);
+            self.leave_out_own_values(&mut map);
         }
         for (column, why) in unwritten {
-            self.leave(&mut map, column, why);
+            self.add_unwritten(&mut map, column, why);
         }
         map.guesses.extend(self.shared_subscription(&map));
 
@@ -97,13 +100,13 @@ impl Matcher<'_> {
                     .is_none_or(|start| start.question.is_some())
         };
         let required: Vec<&TableColumn> = unwritten.iter().filter(needs_value).copied().collect();
-        let has_no_default = |column: &&TableColumn| {
+        let takes_no_constant = |column: &&TableColumn| {
             self.start(column).is_none()
                 || self.is_unique(column)
                 || self.differs_in_most_rows(column)
         };
         if !required.is_empty()
-            && (self.object.is_payment() || may_lack_key || required.iter().any(has_no_default))
+            && (self.object.is_payment() || may_lack_key || required.iter().any(takes_no_constant))
         {
             let names: Vec<String> = required.into_iter().map(named).collect();
             return Some(format!("a new row needs {}", names.join(", ")));
@@ -142,7 +145,7 @@ impl Matcher<'_> {
             .and_then(|states| states.attempt.as_ref());
         mapped.is_state
             || mapped.from == RECEIVED_AT
-            || normalize(&mapped.column).contains(&normalize(self.provider))
+            || self.is_named_after_provider(mapped)
             || attempt == Some(&mapped.from)
             || (attempt.is_none() && mapped.from == object.id_path())
     }
@@ -151,7 +154,7 @@ impl Matcher<'_> {
     ///
     /// Example: a user's `email` equals that of her customer at Stripe, because the application has created that customer. Her
     /// login must not change when she edits her billing address. Neither may an order's total change with what was paid.
-    fn withhold_echoes(&self, map: &mut RowMap) {
+    fn leave_out_own_values(&self, map: &mut RowMap) {
         for mapped in std::mem::take(&mut map.columns) {
             let Some(column) = self.column(&mapped.column) else {
                 continue;
@@ -166,9 +169,17 @@ impl Matcher<'_> {
                 || column.column_type == ColumnType::Json
                 || self.is_unique(column)
                 || self.is_personal(&mapped)
-                || self.is_due(&mapped);
+                || self.is_amount_due(&mapped);
             if !is_set_first || self.is_providers(&mapped) || is_time_of_change(column) {
-                map.columns.push(mapped);
+                let is_unproven = self.is_constant_in_rows(column)
+                    && mapped.question.is_none()
+                    && !self.is_named_after_provider(&mapped)
+                    && mapped.from != RECEIVED_AT;
+                map.columns.push(if is_unproven {
+                    mapped.doubted("has one value in all rows that were compared, so they do not show whether it is the provider's")
+                } else {
+                    mapped
+                });
                 continue;
             }
 
@@ -185,12 +196,16 @@ impl Matcher<'_> {
         }
     }
 
+    fn is_named_after_provider(&self, mapped: &MappedColumn) -> bool {
+        normalize(&mapped.column).contains(&normalize(self.provider))
+    }
+
     fn is_personal(&self, mapped: &MappedColumn) -> bool {
         self.object.personal.contains(&mapped.from)
     }
 
     /// Returns whether a column holds the amount or the currency that an order asks for.
-    fn is_due(&self, mapped: &MappedColumn) -> bool {
+    fn is_amount_due(&self, mapped: &MappedColumn) -> bool {
         let object = self.object;
         let shown = object
             .description
@@ -208,7 +223,7 @@ impl Matcher<'_> {
     }
 
     /// Adds a column that no event fills.
-    fn leave(&self, map: &mut RowMap, column: &TableColumn, why: Unwritten) {
+    fn add_unwritten(&self, map: &mut RowMap, column: &TableColumn, why: Unwritten) {
         let why = match why {
             Unwritten::NoLikelyField if map.is_update && column.is_required_in(self.database) => {
                 Unwritten::SetAtCreation

@@ -2,18 +2,19 @@
 //!
 //! | the rows | result |
 //! | --- | --- |
-//! | all agree with the field of the column's name | written |
+//! | all agree with the field of the column's name, and no other is as well named | written |
 //! | are at least 100, vary, and all agree with exactly one field | written |
-//! | agree with a field, but are too few, or with several fields, or only in most | a question, and the best field is written |
-//! | agree only through a table of words | the same, since an unseen word cannot be translated |
+//! | agree with a field, but are too few, or with several fields, or only in nine of ten | a question, and the best field is written |
+//! | agree through a table of words | the same, since an unseen word cannot be translated |
 //! | contradict the field of the column's name, and agree with no other | a question, and nothing is written |
 //! | are constant or empty | they prove nothing, so the name decides |
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use sekali_db::{ColumnType, TableColumn};
 
-use super::columns::{MappedColumn, Matcher, Unwritten, is_filter};
+use super::columns::{MappedColumn, Matcher, Unwritten, constant_default, is_filter};
 use super::effects::jq_path;
 use super::envelope::{RECEIVED_AT, is_time_of_change, is_time_of_creation, is_writable};
 use super::learn::{Candidate, ColumnFindings, Conversion, Findings};
@@ -40,6 +41,11 @@ impl Matcher<'_> {
             .is_some_and(|(findings, found)| found.varies() && found.distinct * 2 > findings.usable)
     }
 
+    pub(super) fn is_constant_in_rows(&self, column: &TableColumn) -> bool {
+        self.findings_of(column)
+            .is_some_and(|(_, found)| found.unusual == 0)
+    }
+
     /// Confirms, replaces or doubts what a column's name suggests.
     pub(super) fn check_against_rows(
         &self,
@@ -52,119 +58,42 @@ impl Matcher<'_> {
         if column.is_primary || !is_writable(column) {
             return by_name;
         }
+        let check = ColumnCheck {
+            matcher: self,
+            column,
+            findings,
+            found,
+            ranked: self.ranked(column, found),
+        };
 
         // An object from an API has no event around it, so a value of the event cannot be checked.
         let is_checkable = |mapped: &&MappedColumn| {
             !mapped.from.starts_with("event:") && !mapped.from.starts_with('{')
         };
         let named = by_name.as_ref().ok().filter(is_checkable);
-        let named_errors = named.and_then(|named| {
-            let is_named = |candidate: &&Candidate| {
-                candidate.conversion != Conversion::UnixNumber
-                    && self.mapping_of(column, candidate).is_same(named)
-            };
-            found
-                .candidates
-                .iter()
-                .find(is_named)
-                .map(|candidate| candidate.errors)
-        });
-        let is_settling = findings.is_conclusive() && found.varies();
-        if let (Some(named), Some(0)) = (named, named_errors) {
-            return Ok(MappedColumn {
-                evidence: (found.unusual > 0).then(|| evidence(findings, 0)),
-                question: named
-                    .question
-                    .clone()
-                    .filter(|_| !is_settling || is_enum(column)),
-                ..named.clone()
-            });
+        if let Some(named) = named.filter(|named| check.errors_of(named) == Some(0)) {
+            return check.confirm(named);
+        }
+        if let Some(learned) = check.learn(named) {
+            return learned;
         }
 
-        let ranked = self.ranked(column, found);
-        let agreeing: Vec<&Candidate> = ranked
-            .iter()
-            .copied()
-            .take_while(|candidate| candidate.errors == 0)
-            .collect();
-        let answer = |candidate: &&Candidate| MappedColumn {
-            evidence: Some(evidence(findings, candidate.errors)),
-            ..self.mapping_of(column, candidate)
-        };
-        let is_words = ranked
-            .first()
-            .is_some_and(|best| matches!(best.conversion, Conversion::Words(_)));
-        let has_winner = match agreeing[..] {
-            [] => false,
-            [_] => true,
-            [best, second, ..] => {
-                self.has_exact_name(column, best) && !self.has_exact_name(column, second)
-            }
-        };
-        if is_settling && has_winner && !is_words {
-            return Ok(answer(&agreeing[0]));
-        }
-
-        // A handler's own clock is close to the provider's times, so only the strict rule above can take such a column from it.
+        // No field agrees. If the column is named like a time of the row itself, it has the old handler's own clock.
         if is_time_of_creation(column) || is_time_of_change(column) {
             return match by_name {
                 Ok(mapped) if found.filled == 0 || mapped.from == RECEIVED_AT => Ok(mapped),
                 _ => self.without_field(column, Unwritten::NoLikelyField),
             };
         }
-
-        // A field that misses more than a tenth of the rows is only offered. The application probably writes the others.
-        if let Some(best) = ranked
-            .first()
-            .filter(|best| best.errors * 10 <= findings.usable)
-        {
-            let doubt = if is_words {
-                "is translated by a table that was learned from its rows, so an event with another word becomes a dead letter; \
-                 check each word, and add those that are missing".to_owned()
-            } else if best.errors > 0 {
-                format!(
-                    "differs from its likeliest field in {} of {} rows",
-                    best.errors, findings.usable
-                )
-            } else if agreeing.len() > 1 {
-                format!("agrees with several fields in all {} rows", findings.usable)
-            } else {
-                format!(
-                    "agrees with a field in all {} rows, but too few of them differ to rule out chance",
-                    findings.usable
-                )
-            };
-            let answers = ranked.iter().map(answer).chain(named.cloned());
-            return Question::new(doubt).offering(answers).with_likeliest();
-        }
-
-        let partly_agreeing = ranked.iter().map(answer);
-        let Some(named) = named.cloned() else {
-            if by_name.is_ok() || ranked.is_empty() {
-                return by_name;
-            }
-            let question =
-                Question::new("is not written, because no field agrees with enough of its rows");
-            return Err(Unwritten::Asked(question.offering(partly_agreeing)));
-        };
-        match named_errors {
-            // No event has the field, and no row a value.
-            None if found.filled == 0 => Ok(named),
-            Some(errors) => {
-                let doubt = format!(
-                    "differs from the field of its name in {errors} of {} rows",
-                    findings.usable
+        match named {
+            Some(named) => check.contradict(named),
+            None if by_name.is_ok() || check.ranked.is_empty() => by_name,
+            None => {
+                let question = Question::new(
+                    "is not written, because no field agrees with its rows beyond doubt",
                 );
-                Question::new(doubt)
-                    .offering([named].into_iter().chain(partly_agreeing))
-                    .with_likeliest()
+                Err(Unwritten::Asked(question.offering(check.answers())))
             }
-            None => Err(Unwritten::Asked(
-                Question::new(
-                    "is not written, because most of its rows differ from the field of its name",
-                )
-                .offering(partly_agreeing.chain([named])),
-            )),
         }
     }
 
@@ -175,7 +104,7 @@ impl Matcher<'_> {
             let confirms_name = found.filled > 0
                 && candidate.errors == 0
                 && self.likeness(column, &candidate.path).is_similar();
-            found.is_explained_by(candidate) || confirms_name
+            found.is_explained_by(candidate) || found.has_values_of(candidate) || confirms_name
         };
         let mut ranked: Vec<&Candidate> = found.candidates.iter().filter(is_telling).collect();
 
@@ -191,6 +120,8 @@ impl Matcher<'_> {
         });
 
         let status = self.object.status().map(|field| &field.path);
+        // Fewer errors come first. Equals are told apart by the state's own field, a similar name, no conversion, a field that the
+        // preset knows, a field of the object itself, and a short path.
         ranked.sort_by_key(|candidate| {
             let likeness = self.likeness(column, &candidate.path);
             let is_described = self.object.description.iter().any(|known| {
@@ -256,6 +187,8 @@ impl Matcher<'_> {
                 Some(currency) => mapped.minor_units = Some(currency),
                 None => mapped.translation = Some("tonumber / 100".to_owned()),
             },
+            // With this zone, the time is not moved to UTC.
+            Conversion::LocalTime => mapped.translation = Some(r#". + " UTC""#.to_owned()),
             Conversion::UpperCase => mapped.translation = Some("ascii_upcase".to_owned()),
             Conversion::LowerCase => mapped.translation = Some("ascii_downcase".to_owned()),
             Conversion::Words(table) => {
@@ -267,6 +200,193 @@ impl Matcher<'_> {
             }
         }
         mapped
+    }
+}
+
+/// What the rows say about one column.
+struct ColumnCheck<'a> {
+    matcher: &'a Matcher<'a>,
+    column: &'a TableColumn,
+    findings: &'a Findings,
+    found: &'a ColumnFindings,
+    /// The candidates that say something about it, the best first.
+    ranked: Vec<&'a Candidate>,
+}
+
+impl ColumnCheck<'_> {
+    fn answer(&self, candidate: &Candidate) -> MappedColumn {
+        MappedColumn {
+            evidence: Some(evidence(self.findings, candidate.errors)),
+            ..self.matcher.mapping_of(self.column, candidate)
+        }
+    }
+
+    /// Lists the candidates as answers. If one agrees in all rows, those that do not are left out.
+    fn answers(&self) -> impl Iterator<Item = MappedColumn> {
+        let offered = if self.agreeing().is_empty() {
+            &self.ranked
+        } else {
+            self.agreeing()
+        };
+        offered.iter().map(|candidate| self.answer(candidate))
+    }
+
+    /// Returns the candidates that agree in all rows.
+    fn agreeing(&self) -> &[&Candidate] {
+        &self.ranked[..self
+            .ranked
+            .partition_point(|candidate| candidate.errors == 0)]
+    }
+
+    /// Returns `None` if the mapping gives less than half of the column's values, or no event has its field.
+    fn errors_of(&self, mapped: &MappedColumn) -> Option<usize> {
+        let is_it = |candidate: &&Candidate| {
+            candidate.conversion != Conversion::UnixNumber
+                && self
+                    .matcher
+                    .mapping_of(self.column, candidate)
+                    .is_same(mapped)
+        };
+        Some(self.found.candidates.iter().find(is_it)?.errors)
+    }
+
+    /// Returns whether there are enough rows with different values to rule out chance.
+    fn is_conclusive(&self) -> bool {
+        self.findings.is_conclusive() && self.found.varies()
+    }
+
+    /// Accepts the field of the column's name, which agrees in all rows.
+    fn confirm(&self, named: &MappedColumn) -> Result<MappedColumn, Unwritten> {
+        let (matcher, column) = (self.matcher, self.column);
+        let mut mapped = named.clone();
+        mapped.evidence = (self.found.unusual > 0).then(|| evidence(self.findings, 0));
+        if self.is_conclusive() && !is_enum(column) {
+            mapped.question = None;
+        }
+
+        // Example: Paddle's `details/adjusted_totals/total` equals `details/totals/total` until there is a refund.
+        let at = &matcher.object.at;
+        let is_nested = named
+            .from
+            .strip_prefix(at)
+            .is_some_and(|name| name.contains('/'));
+        let is_twin = |candidate: &&&Candidate| {
+            let name = candidate.path.strip_prefix(at);
+            candidate.path != named.from
+                && name.is_some_and(|name| name.contains('/'))
+                && matcher.likeness(column, &candidate.path).has_whole_name
+        };
+        let twins: Vec<MappedColumn> = self
+            .agreeing()
+            .iter()
+            .filter(is_twin)
+            .map(|twin| self.answer(twin))
+            .collect();
+        if !is_nested || twins.is_empty() {
+            return Ok(mapped);
+        }
+        Question::new("agrees with several fields of its name")
+            .offering([mapped].into_iter().chain(twins))
+            .with_likeliest()
+    }
+
+    /// Takes the best candidate, with a question unless the rows settle it. Returns `None` if it is not good enough to be written.
+    fn learn(&self, named: Option<&MappedColumn>) -> Option<Result<MappedColumn, Unwritten>> {
+        let (best, rows) = (*self.ranked.first()?, self.findings.usable);
+        let is_words = matches!(best.conversion, Conversion::Words(_));
+
+        let is_close = best.errors * 10 <= rows;
+        let is_good_enough = match &best.conversion {
+            Conversion::Words(table) => is_close && self.is_translation(best, table),
+            _ => is_close || (self.found.has_values_of(best) && self.found.filled * 2 >= rows),
+        };
+        if !is_good_enough {
+            return None;
+        }
+
+        let has_exact_name = |candidate| self.matcher.has_exact_name(self.column, candidate);
+        let is_tie = self
+            .agreeing()
+            .get(1)
+            .is_some_and(|second| !has_exact_name(best) || has_exact_name(second));
+        let doubt = if is_words {
+            "is translated by a table that was learned from its rows, so an event with another word becomes a dead letter; \
+             check each word, and add those that are missing"
+                .to_owned()
+        } else if best.errors > 0 {
+            format!(
+                "differs from its likeliest field in {} of {rows} rows",
+                best.errors
+            )
+        } else if is_tie {
+            format!("agrees with several fields in all {rows} rows")
+        } else if !self.is_conclusive() {
+            format!("agrees with a field in all {rows} usable rows, which is not enough to be sure")
+        } else {
+            return Some(Ok(self.answer(best)));
+        };
+        Some(
+            Question::new(doubt)
+                .offering(self.answers().chain(named.cloned()))
+                .with_likeliest(),
+        )
+    }
+
+    /// Returns whether a table of words is likely to be what the old handler did.
+    fn is_translation(&self, candidate: &Candidate, table: &BTreeMap<String, String>) -> bool {
+        // If nearly all paid orders say `shipped` and a few say `paid`, then `shipped` is no translation of `settlement`.
+        let is_accounted_for = |word: &String| {
+            table.values().any(|own| own == word) || constant_default(self.column) == Some(word)
+        };
+        let has_other_words =
+            self.found.words.is_empty() || !self.found.words.iter().all(is_accounted_for);
+
+        // An event's type only goes along with a state, until an event of that type changes something else.
+        let object = self.matcher.object;
+        let is_status = object
+            .status()
+            .is_some_and(|field| field.path == candidate.path);
+        let is_event_type = object.type_path.as_ref() == Some(&candidate.path) && !is_status;
+
+        !has_other_words && !is_event_type
+    }
+
+    /// Asks about the field of the column's name, from which some rows differ.
+    fn contradict(&self, named: &MappedColumn) -> Result<MappedColumn, Unwritten> {
+        let (errors, rows) = (self.errors_of(named), self.findings.usable);
+        if errors.is_none() && self.found.filled == 0 {
+            // No event has the field, and no row a value.
+            return Ok(named.clone());
+        }
+
+        // An order's column has the provider's states and the shop's own side by side, and `states` protects the latter.
+        let object = self.matcher.object;
+        let has_states = self
+            .found
+            .words
+            .iter()
+            .any(|word| object.seen_states.contains(word));
+        let is_shared = named.is_state && object.is_payment() && has_states;
+        let is_harmless = self.found.filled == 0 || is_shared;
+        let is_needed = errors.is_some() && self.column.is_required_in(self.matcher.database);
+        if is_harmless
+            || is_needed
+            || errors.is_some_and(|errors| errors <= 1 || errors * 10 <= rows)
+        {
+            let count = errors.map_or("most".to_owned(), |errors| errors.to_string());
+            return Question::new(format!(
+                "differs from the field of its name in {count} of {rows} rows"
+            ))
+            .offering([named.clone()].into_iter().chain(self.answers()))
+            .with_likeliest();
+        }
+
+        let question = Question::new(
+            "is not written, because too many of its values differ from the field of its name",
+        );
+        Err(Unwritten::Asked(
+            question.offering(self.answers().take(2).chain([named.clone()])),
+        ))
     }
 }
 

@@ -41,6 +41,12 @@ impl InitPlan {
             confirm_all(table, &mut map.guesses, ask)?;
             map.ask_about_columns(table, ask)?;
         }
+
+        // An answer may have given the state a column.
+        let status = object.status().map(|field| &field.path);
+        for mapped in self.map.iter_mut().flat_map(|map| &mut map.columns) {
+            mapped.is_state |= status == Some(&mapped.from);
+        }
         Ok(())
     }
 }

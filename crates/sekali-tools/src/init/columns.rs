@@ -42,6 +42,8 @@ pub(super) struct MappedColumn {
     pub(super) is_occasional: bool,
     /// Whether it holds the object's state.
     pub(super) is_state: bool,
+    /// The column's default, if that is a word.
+    pub(super) default: Option<String>,
     /// Whether a new row needs a value for it.
     pub(super) is_required: bool,
     /// Whether it needs `unix_time = "text"`, because that is not the default of its file.
@@ -216,7 +218,7 @@ impl Matcher<'_> {
         })
     }
 
-    /// Decides about a column that no field fills. `why` stands, unless the column is for a time of the row itself.
+    /// Decides about a column that no field fills. It stays unwritten for the reason `why`, unless it is for a time of the row itself.
     pub(super) fn without_field(
         &self,
         column: &TableColumn,
@@ -498,4 +500,13 @@ pub(super) fn is_constant(sql: &str) -> bool {
         Some((_, cast)) => cast.is_empty() || cast.starts_with("::"),
         None => sql.to_ascii_lowercase().parse::<bool>().is_ok() || sql.parse::<f64>().is_ok(),
     }
+}
+
+/// Returns a column's default as the column would show it, if that is a constant.
+pub(super) fn constant_default(column: &TableColumn) -> Option<&str> {
+    let sql = column.default.as_deref().filter(|sql| is_constant(sql))?;
+    let text = sql
+        .strip_prefix('\'')
+        .and_then(|rest| rest.rsplit_once('\''));
+    Some(text.map_or(sql, |(text, _)| text))
 }

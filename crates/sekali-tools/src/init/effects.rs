@@ -265,10 +265,7 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .collect();
 
     let jq = match &mapped.translation {
-        Some(translation) => {
-            let places: Vec<String> = paths.iter().filter_map(|path| jq_value(path)).collect();
-            Some(format!("{} // empty | {translation}", places.join(" // ")))
-        }
+        Some(translation) => Some(translated(&paths, translation, mapped.is_state)),
         None => mapped.is_computed().then(|| mapped.from.clone()),
     };
     let from = match &paths[..] {
@@ -281,6 +278,25 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         (None, "") => from,
         (None, keys) => format!("{{ from = {from}, {keys} }}"),
     }
+}
+
+/// Writes the jq filter that translates the first of `paths` that an event has. Without any, it has no output.
+///
+/// A null clears the column, as it does without a filter. A state is never null, so it gets the shorter form.
+fn translated(paths: &[String], translation: &str, is_state: bool) -> String {
+    if let ([path], false) = (paths, is_state)
+        && let Some((parent, name)) = path.rsplit_once('/')
+        && let Some((parent, member)) = jq_path(parent).zip(jq_path(&format!("/{name}")))
+        && name != "0"
+    {
+        let name = quoted(name);
+        return format!(
+            "{parent} | objects | select(has({name})) | {member} | if . == null then . else {translation} end"
+        );
+    }
+
+    let places: Vec<String> = paths.iter().filter_map(|path| jq_value(path)).collect();
+    format!("{} // empty | {translation}", places.join(" // "))
 }
 
 /// Writes a path, a literal or a filter as a jq expression.

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 
 use anyhow::Context as _;
-use sekali_db::{ColumnType, Database, SampleRows, SampledColumn, Sandbox, Store, TableColumn};
+use sekali_db::{
+    ColumnType, Database, ReferredValue, SampleRows, SampledColumn, Sandbox, Store, TableColumn,
+};
 use sekali_model::clock::Clock;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_terminal::output;
 
-use super::columns::{Lookup, MappedColumn, Matcher, is_constant};
+use super::columns::{Lookup, MappedColumn, Matcher, constant_default};
 use super::envelope::is_writable;
 use super::events::EventReader;
 use super::finder::Finder;
@@ -145,6 +147,7 @@ impl Evidence {
 
         let is_chosen = finder.init.key.is_some();
         let mut stored = Vec::new();
+        let mut nulls = HashMap::new();
         for column in &matcher.table.columns {
             let is_in_key = self.key.iter().any(|part| part.column == column.name);
             if is_in_key || (!is_chosen && matcher.may_be_key(column)) {
@@ -152,15 +155,19 @@ impl Evidence {
                     .column(&column.name, Some((column.clone(), values.clone())))
                     .await?;
                 stored.push((column.name.clone(), cells.into_iter().flatten().collect()));
+                let some = reader.column(&column.name, None).await?;
+                nulls.insert(
+                    column.name.clone(),
+                    some.iter().filter(|cell| cell.is_none()).count(),
+                );
             }
         }
 
         let matches = learn::find_keys(&fields, &stored);
-        let Some(best) = matcher.correct_key(&mut self.key, &matches) else {
+        let Some(best) = matcher.correct_key(&mut self.key, &matches, &nulls) else {
             return Ok(None);
         };
-        let cells = reader.column(&best.column, None).await?;
-        self.has_rows_without_key = cells.contains(&None);
+        self.has_rows_without_key = nulls[&best.column] > 0;
         Ok(matcher
             .column(&best.column)
             .map(|column| (column, best.path.clone())))
@@ -349,7 +356,11 @@ impl RowReader<'_> {
             through: column
                 .lookup
                 .clone()
-                .map(|Lookup { table, by, take }| [table, take, by]),
+                .map(|Lookup { table, by, take }| ReferredValue {
+                    table,
+                    referred: take,
+                    read: by,
+                }),
         };
         let mut rows = self
             .read(
@@ -375,12 +386,6 @@ impl RowReader<'_> {
     }
 
     fn without_cells(&self, column: &TableColumn, lookup: Option<Lookup>) -> ColumnValues {
-        let constant = |sql: &str| {
-            let text = sql
-                .strip_prefix('\'')
-                .and_then(|rest| rest.rsplit_once('\''));
-            text.map_or(sql, |(text, _)| text).to_owned()
-        };
         ColumnValues {
             name: column.name.clone(),
             column_type: if lookup.is_some() {
@@ -390,11 +395,7 @@ impl RowReader<'_> {
             },
             lookup,
             is_nullable: column.is_nullable,
-            default: column
-                .default
-                .as_deref()
-                .filter(|sql| is_constant(sql))
-                .map(constant),
+            default: constant_default(column).map(str::to_owned),
             is_required: column.is_required_in(self.matcher.database),
             cells: Vec::new(),
         }

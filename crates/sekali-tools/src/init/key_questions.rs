@@ -3,6 +3,7 @@
 //! A wrong key is the worst mistake that `init` can make. No event finds its row, or each one adds another.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use sekali_db::{ColumnType, TableColumn};
 use sekali_verify::FieldKind;
@@ -175,7 +176,7 @@ impl Matcher<'_> {
             let similar = self
                 .similar_fields(column)
                 .into_iter()
-                .filter(|(likeness, _)| likeness.has_whole_name);
+                .filter(|(likeness, field)| likeness.has_whole_name && self.is_id(&field.path));
             let answers = similar.map(|(_, field)| self.key_answer(column, &field.path));
             key_question(
                 format!(
@@ -202,42 +203,40 @@ impl Matcher<'_> {
     }
 
     /// Keeps the key if the rows confirm it, and else replaces it. Returns the match that pairs rows with objects.
+    ///
+    /// `nulls` has the number of rows that lack a value, for each column of `matches`.
     pub(super) fn correct_key<'m>(
         &self,
         key: &mut Vec<MappedColumn>,
         matches: &'m [KeyMatch],
+        nulls: &HashMap<String, usize>,
     ) -> Option<&'m KeyMatch> {
         let object = self.object;
-        let is_in_key = |found: &&KeyMatch| {
+        let is_in_key = |found: &KeyMatch| {
             let is_part = |part: &MappedColumn| {
                 found.path == part.from || found.path == object.path_of(&part.from)
             };
             key.iter()
                 .any(|part| part.column == found.column && is_part(part))
         };
-        let confirmed = matches.iter().find(is_in_key);
-        if confirmed.is_some() && key.len() > 1 {
-            return confirmed;
+        if key.len() > 1 {
+            return matches.iter().min_by_key(|found| !is_in_key(found));
         }
 
-        let is_id = |found: &KeyMatch| {
-            words(&found.path).last().is_some_and(|word| word == "id")
-                || object.aliases.iter().any(|(alias, name)| {
-                    alias.ends_with("_id") && found.path.strip_prefix(&object.at) == Some(name)
-                })
-        };
-        let best = confirmed.or_else(|| {
-            matches.iter().min_by_key(|found| {
-                (
-                    found.path != object.id_path(),
-                    !is_id(found),
-                    !found.path.starts_with(&object.at),
-                    found.path.len(),
-                )
-            })
+        // An id beats an address, which can change. Of two ids, the one that more rows have was there before the first event.
+        let best = matches.iter().min_by_key(|found| {
+            let is_key_by_name = is_in_key(found) && key[0].question.is_none();
+            (
+                !(is_key_by_name || self.is_id(&found.path)),
+                nulls.get(&found.column),
+                !is_in_key(found),
+                found.path != object.id_path(),
+                !found.path.starts_with(&object.at),
+                found.path.len(),
+            )
         })?;
-        let column = self.column(&best.column)?;
-        if confirmed.is_none() {
+        if !is_in_key(best) {
+            let column = self.column(&best.column)?;
             let mapped = self.key_answer(column, &best.path);
             let is_named = object
                 .field_at(&best.path)
@@ -250,13 +249,27 @@ impl Matcher<'_> {
         }
 
         // Example: a payment's id finds an order as well as the order's id does, until the order has a second attempt.
-        let rival = matches
-            .iter()
-            .find(|found| found.column != best.column && found.path != best.path && is_id(found));
-        if let Some(rival) = rival {
+        let is_rival = |found: &&KeyMatch| {
+            found.column != best.column && found.path != best.path && self.is_id(&found.path)
+        };
+        if let Some(rival) = matches.iter().find(is_rival) {
             key[0].question = Some(Question::new(rival_doubt(&rival.column, &rival.path)));
         }
         Some(best)
+    }
+
+    /// Returns whether a path is named like an id, or the preset knows it as one.
+    fn is_id(&self, path: &str) -> bool {
+        let object = self.object;
+        let field = object.field_at(path);
+        let is_reference = |field: &Field| {
+            object
+                .aliases
+                .iter()
+                .any(|(alias, name)| alias.ends_with("_id") && *name == field.name)
+        };
+        let is_known = field.is_some_and(|field| is_reference(field) || self.is_order_id(field));
+        is_known || path == object.id_path() || words(path).last().is_some_and(|word| word == "id")
     }
 }
 

@@ -1,7 +1,7 @@
 //! Learns from a table's rows which of the provider's fields each column holds.
 //!
 //! The handler that Sekali replaces has written those rows, so a column that equals a field in every row holds that field. This
-//! module only counts. It does no I/O, and knows no names. [`super::agreement`] decides what the counts are enough for.
+//! module only counts. It does no I/O. [`super::agreement`] decides what the counts are enough for.
 //!
 //! 1. [`find_keys`] pairs rows with objects.
 //! 2. [`learn`] sets aside the rows that are [`stale`], because the old handler has missed one of their events.
@@ -66,6 +66,8 @@ pub(super) struct Candidate {
     pub(super) lookup: Option<Lookup>,
     /// The number of rows in which it does not give the column's value.
     pub(super) errors: usize,
+    /// How many of those rows have null in the column.
+    pub(super) errors_in_nulls: usize,
     /// The field's value for some row. It may be personal.
     pub(super) real_value: Option<String>,
 }
@@ -79,6 +81,8 @@ pub(super) struct ColumnFindings {
     pub(super) unusual: usize,
     /// The number of different values.
     pub(super) distinct: usize,
+    /// Those values, if they are few.
+    pub(super) words: Vec<String>,
     /// The candidates that give at least half of its values, those with the fewest errors first.
     pub(super) candidates: Vec<Candidate>,
 }
@@ -95,9 +99,9 @@ pub(super) struct Findings {
 impl Findings {
     /// Returns whether agreement alone can settle a column.
     ///
-    /// If many rows look stale, the likelier cause is a wrong guess about a column. The rows that remain would only confirm it.
+    /// If more than a tenth look stale, the likelier cause is that the application edits a column. The rows that remain would hide that.
     pub(super) fn is_conclusive(&self) -> bool {
-        self.usable >= ENOUGH_ROWS && self.stale * 4 <= self.usable
+        self.usable >= ENOUGH_ROWS && self.stale * 9 <= self.usable
     }
 }
 
@@ -107,6 +111,13 @@ impl ColumnFindings {
     /// Example: `cancel_at` is null in 180 of 200 rows. A field that is always null agrees in those 180, and explains nothing.
     pub(super) fn is_explained_by(&self, candidate: &Candidate) -> bool {
         self.unusual > 0 && candidate.errors * 2 <= self.unusual
+    }
+
+    /// Returns whether a candidate gives every value of the column, which has several, but not its nulls.
+    ///
+    /// Example: the old handler has stored a payment's method only if the payment succeeded.
+    pub(super) fn has_values_of(&self, candidate: &Candidate) -> bool {
+        candidate.errors == candidate.errors_in_nulls && self.distinct > 2
     }
 
     /// Returns whether the column varies enough that agreement is no accident.
@@ -157,12 +168,15 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
             found.count(&cells);
         }
 
-        for (path, conversion) in conversion::propose(column, &cells, &fields) {
+        for (path, conversion) in
+            conversion::propose(column, &cells, &fields, rows.time_offset.is_some())
+        {
             let mut candidate = Candidate {
                 path: path.to_owned(),
                 conversion,
                 lookup: column.lookup.clone(),
                 errors: 0,
+                errors_in_nulls: 0,
                 real_value: fields[path]
                     .iter()
                     .flatten()
@@ -173,8 +187,9 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
                 .iter()
                 .zip(&cells)
                 .map(|(history, cell)| candidate.gives(*cell, *history, column, rows.time_offset));
-            if let Some(errors) = count_errors(&cells, agreements) {
-                candidate.errors = errors;
+            if let Some([in_values, in_nulls]) = count_errors(&cells, agreements) {
+                candidate.errors = in_values + in_nulls;
+                candidate.errors_in_nulls = in_nulls;
                 found.candidates.push(candidate);
             }
         }
@@ -183,22 +198,23 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
     findings
 }
 
-/// Counts the rows that disagree. Gives up, and returns `None`, once more than half of the cells with a value do.
+/// Counts the cells with a value that disagree, and the null cells that do. Gives up once more than half of the former disagree.
 ///
 /// Null cells do not count towards that. A column that was added last month is null in all older rows.
-fn count_errors(cells: &[Option<&str>], agreements: impl Iterator<Item = bool>) -> Option<usize> {
-    let mut allowed = cells.iter().flatten().count() / 2;
-    let mut errors = 0;
-    for (cell, agrees) in cells.iter().zip(agreements) {
-        if agrees {
-            continue;
-        }
-        errors += 1;
-        if cell.is_some() {
-            allowed = allowed.checked_sub(1)?;
+fn count_errors(
+    cells: &[Option<&str>],
+    agreements: impl Iterator<Item = bool>,
+) -> Option<[usize; 2]> {
+    let allowed = cells.iter().flatten().count() / 2;
+    let (mut in_values, mut in_nulls) = (0, 0);
+    for (cell, _) in cells.iter().zip(agreements).filter(|(_, agrees)| !agrees) {
+        match cell {
+            Some(_) if in_values == allowed => return None,
+            Some(_) => in_values += 1,
+            None => in_nulls += 1,
         }
     }
-    Some(errors)
+    Some([in_values, in_nulls])
 }
 
 impl ColumnFindings {
@@ -210,5 +226,8 @@ impl ColumnFindings {
         self.filled = cells.iter().flatten().count();
         self.unusual = cells.len() - counts.values().max().unwrap_or(&0);
         self.distinct = counts.len();
+        if counts.len() <= conversion::MAX_WORDS {
+            self.words = counts.into_keys().flatten().map(str::to_owned).collect();
+        }
     }
 }

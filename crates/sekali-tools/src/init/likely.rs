@@ -328,10 +328,12 @@ impl Matcher<'_> {
             return Some(object.paid_types.clone());
         }
 
+        // `pending_update_expired` does not say that the object has expired.
+        let context = self.context_words();
         let is_named = |name: &&String| {
-            words(name)
-                .last()
-                .is_some_and(|word| is_same_word(word, &last))
+            let mut action = words(name.rsplit(['.', '/', ':']).next().unwrap_or(name));
+            action.retain(|word| !is_short_for(word, &context));
+            matches!(&action[..], [only] if is_same_word(only, &last))
         };
         let types: Vec<String> = object.types.iter().filter(is_named).cloned().collect();
         (!types.is_empty()).then_some(types)

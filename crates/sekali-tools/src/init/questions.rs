@@ -15,7 +15,7 @@ pub(super) struct Question {
     pub(super) doubt: String,
     /// The ways to fill the column, the likeliest first.
     pub(super) answers: Vec<MappedColumn>,
-    /// Whether the answers only resemble the column.
+    /// Whether it is asked only because no name matches. Such a column says nothing about which object the table holds.
     pub(super) is_by_likeness: bool,
 }
 
@@ -75,11 +75,14 @@ impl MappedColumn {
 
     /// Says in a few words where the value comes from.
     pub(super) fn source_name(&self) -> String {
-        const MAX_FILTER_BYTES: usize = 70;
+        const MAX_FILTER_CHARS: usize = 64;
         let mut text = match &*self.from {
             "" => "the whole body".to_owned(),
-            filter if self.is_computed() && filter.len() > MAX_FILTER_BYTES => {
-                "a jq filter".to_owned()
+            filter if self.is_computed() && filter.chars().count() > MAX_FILTER_CHARS => {
+                format!(
+                    "the filter {}…",
+                    String::from_iter(filter.chars().take(MAX_FILTER_CHARS))
+                )
             }
             filter if self.is_computed() => format!("the filter {filter}"),
             path => path.to_owned(),
@@ -87,8 +90,10 @@ impl MappedColumn {
         if let Some(lookup) = &self.lookup {
             let _ = write!(text, " (looked up in {}.{})", lookup.table, lookup.by);
         }
-        if self.translation.is_some() {
-            text += " (translated)";
+        match &self.translation {
+            Some(_) if !self.words.is_empty() => text += " (translated)",
+            Some(filter) => text += &format!(" ({filter})"),
+            None => {}
         }
         if self.minor_units.is_some() {
             text += " (converted from minor units)";

@@ -118,11 +118,10 @@ impl SamplePayload {
             Json::Array(items) => items.iter().take(1).map(|first| ("0", first)).collect(),
             _ => return,
         };
-        // Braces and `*` are special characters in a path.
-        for (name, json) in members
-            .into_iter()
-            .filter(|(name, _)| !name.contains(['{', '*']))
-        {
+        // Braces and `*` are special characters in a path. A name with an address in it is data, which must not reach the file.
+        for (name, json) in members.into_iter().filter(|(name, _)| {
+            !name.contains(['{', '*']) && !name.trim_start_matches('@').contains('@')
+        }) {
             let pointer = format!("{parent}{}", name.replace('~', "~0").replace('/', "~1"));
             if !matches!(json, Json::Null | Json::Array(_) | Json::Object(_)) {
                 self.scalars

@@ -74,7 +74,6 @@ fn split_list(sample: Sample, object: Option<&Object>) -> Vec<Sample> {
         Some(Json::Object(members))
             if object.is_some_and(|object| object.description.is_some()) =>
         {
-            let is_paging = |json: &Json<'_>| !matches!(json, Json::Array(_));
             let has_id = members.iter().any(|(name, _)| {
                 name.as_str().is_some_and(|name| {
                     normalize(name).ends_with("id") || name == "event" || name == "type"
@@ -83,7 +82,7 @@ fn split_list(sample: Sample, object: Option<&Object>) -> Vec<Sample> {
             let mut lists = members
                 .iter()
                 .map(|(_, json)| json)
-                .filter(|json| !is_paging(json));
+                .filter(|json| matches!(json, Json::Array(_)));
             lists
                 .next()
                 .filter(is_object_list)

@@ -4,7 +4,7 @@ use sekali_db::{ColumnType, TableColumn};
 use sekali_engine::sources::effect::matches_pattern;
 use sekali_verify::FieldKind;
 
-use super::columns::{MappedColumn, Matcher, RowMap, Unwritten, is_filter};
+use super::columns::{MappedColumn, Matcher, RowMap, Unwritten, constant_default, is_filter};
 use super::envelope::is_writable;
 use super::names::normalize;
 use super::object::Field;
@@ -82,19 +82,14 @@ impl Matcher<'_> {
         };
         match self.own_words(column, &mapped) {
             Some(question) => Some(question.with_likeliest()),
-            None => Some(self.against_namesake(column, mapped)),
+            None => Some(self.ask_if_field_has_name(column, mapped)),
         }
     }
 
     /// Asks about a state's column whose default shows that the application has words of its own, or another letter case.
     fn own_words(&self, column: &TableColumn, mapped: &MappedColumn) -> Option<Question> {
         let object = self.object;
-        let default = column
-            .default
-            .as_deref()?
-            .strip_prefix('\'')?
-            .split('\'')
-            .next()?;
+        let default = constant_default(column)?;
         let field = object.field_at(&mapped.from)?;
         let all = object
             .description
@@ -127,7 +122,7 @@ impl Matcher<'_> {
     }
 
     /// Asks about a state that is computed from the event's type or action, if the event also has a field of the column's name.
-    fn against_namesake(
+    fn ask_if_field_has_name(
         &self,
         column: &TableColumn,
         mapped: MappedColumn,

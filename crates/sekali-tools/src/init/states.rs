@@ -23,9 +23,20 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         [one] => source(one),
         several => list(several),
     };
+
+    // The word for an open order is no value to keep. If the shop resets an order to it, the next payment must replace it.
+    let state_column = map.columns.iter().find(|mapped| mapped.is_state);
+    let open = state_column
+        .and_then(|mapped| mapped.default.as_ref())
+        .filter(|word| {
+            let mut states = known.order.iter();
+            object.has_paid_states()
+                && !states.any(|state| state.trim_end_matches('*').eq_ignore_ascii_case(word))
+        });
+    let order: Vec<String> = open.into_iter().chain(&known.order).cloned().collect();
     let mut text = format!(
         "# If times are equal or absent, the state that is later in `order` wins.\nstates.state = {state}\nstates.order = {}\n",
-        list(&known.order)
+        list(&order)
     );
     if let Some(own) = attempt(object, &map.key).and(known.attempt.as_ref()) {
         text += "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\n";
@@ -62,7 +73,7 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
             let _ = writeln!(text, "states.{name} = {}", list(states));
         }
     }
-    if map.columns.iter().any(|mapped| mapped.is_state) {
+    if state_column.is_some() {
         text += "# After a payment, a value of your own in the state's column stays, until a refund, a chargeback or a void.\n";
         text += "states.keep_after_payment = true\n";
         text += "# For rows that were paid before Sekali, list those values.\n# states.keep = [\"SHIPPED\"]\n";

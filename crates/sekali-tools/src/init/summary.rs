@@ -208,6 +208,12 @@ impl InitPlan {
         let Self { table, object, .. } = self;
         let mut text = String::new();
         if object.changed.iter().any(|types| types != "*") {
+            let is_update = self.map.as_ref().is_some_and(|map| map.is_update);
+            let verb = if is_update {
+                "is updated for"
+            } else {
+                "gets a row for"
+            };
             let advice = if finder.init.object.is_some() {
                 ""
             } else {
@@ -215,7 +221,7 @@ impl InitPlan {
             };
             let _ = writeln!(
                 text,
-                "{table} gets a row for each {} in the events {}{advice}",
+                "{table} {verb} each {} in the events {}{advice}",
                 object.name,
                 object.changed.join(", ")
             );
@@ -245,7 +251,7 @@ impl InitPlan {
                 (init.object.is_some(), "--object NAME"),
             ];
             (
-                format!("no known field matches a column of {table}"),
+                format!("no field is known to fill a column of {table}"),
                 options,
             )
         };

@@ -95,7 +95,7 @@ fn columns_without_telling_names_are_learned(store: &TestStore) {
         r#"good_until = { from = ["/data/object/items/data/0/current_period_end""#,
         r#"chairs = { from = "/data/object/items/data/0/quantity""#,
         r#"fee = { from = "/data/object/items/data/0/price/unit_amount", minor_units = "#,
-        r#"tier = { jq = '.data.object.items.data[0].price.id // empty | tostring as $word | {"price_0": "basic", "price_1": "pro"}"#,
+        r#"tier = { jq = '.data.object.items.data[0].price | objects | select(has("id")) | .id | "#,
     ] {
         assert_has(&file, &format!("\n{line}"));
     }
@@ -214,4 +214,44 @@ fn a_value_that_the_application_has_sent_to_the_provider_is_not_written() {
     ] {
         assert_has(&file, text);
     }
+}
+
+#[test]
+fn a_shops_orders_keep_their_key_their_local_times_and_their_own_states() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(
+        &store,
+        "create table orders (id integer primary key, midtrans_transaction_id text unique, code text unique, status text default 'unpaid',
+            paid datetime)",
+    );
+    store.run("insert into orders (code) values ('not paid yet')");
+    let mut events = String::new();
+    for n in 0..110 {
+        let time = format!("2026-01-01 10:{:02}:{:02}", n / 60, n % 60);
+        let status = if n % 20 == 0 { "settlement" } else { "shipped" };
+        store.run(&format!(
+            "insert into orders values (null, 't{n}', 'o{n}', '{status}', '{time}')"
+        ));
+        let event = json!({ "order_id": format!("o{n}"), "transaction_id": format!("t{n}"), "transaction_status": "settlement", "settlement_time": time });
+        events += &format!("{event}\n");
+    }
+    setup.write("events.jsonl", &events);
+    setup.init("--preset midtrans --table orders --sample events.jsonl");
+    let file = setup.folder.read("sekali.toml");
+    for text in [
+        "\nkey = { code = ",
+        "midtrans_transaction_id could find the rows too",
+        "\nstatus = { from = ",
+        "states.order = [\"unpaid\", ",
+    ] {
+        assert_has(&file, text);
+    }
+
+    setup.folder.confirm_guesses("sekali.toml");
+    store.run("delete from orders");
+    setup.write("before.sql", "insert into orders (code) values ('o0')");
+    setup.write("1.json", events.lines().next().unwrap());
+    setup
+        .test("--before before.sql 1.json")
+        .expect(0, &["paid = \"2026-01-01 10:00:00\""]);
 }

@@ -22,23 +22,29 @@ type Question = (&'static str, &'static str, usize, &'static [&'static str]);
 const QUESTIONS: &[Question] = &[
     (
         "--preset stripe --table plans --object subscription",
-        "create table plans (stripe_id text primary key, periodEnd datetime, active boolean, expires datetime, colour text, mood text)",
+        "create table plans (stripe_id text primary key, periodEnd datetime, active boolean, renewal datetime, colour text, mood text)",
         4,
         &[
             "plans.periodEnd has no field of its name; it may hold /data/object/items/data/0/current_period_end or",
             "\nperiodEnd = { from = [\"/data/object/items/data/0/current_period_end\"",
             "\n# periodEnd = { from = \"/data/object/ended_at\"",
             "\n# active = { jq = '.data.object.status // empty | . == \"active\"'",
-            "plans.expires has no field of a similar name, and is not written; it may hold",
+            "plans.renewal has no field of a similar name, and is not written; it may hold",
             "no field is likely for plans.colour, plans.mood,",
         ],
     ),
     (
         "--preset stripe --table subscriptions",
-        "create table subscriptions (id text primary key, status text, picture blob, ended_at datetime default current_timestamp,
+        "create table subscriptions (id text primary key, status text, ended_at datetime default current_timestamp,
             created_at datetime default current_timestamp, updated_at datetime default current_timestamp)",
         0,
         &["\nended_at = { from = \"/data/object/ended_at\""],
+    ),
+    (
+        "--preset stripe --table products",
+        "create table products (id text primary key, name text, rank integer)",
+        0,
+        &["\nname = "],
     ),
     (
         "--preset resend --table emails",

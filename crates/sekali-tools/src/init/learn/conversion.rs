@@ -3,19 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::ColumnType;
-use sekali_verify::{NumberUnit, parse_any};
+use sekali_verify::{NumberUnit, parse_any, parse_time};
 
 use super::{Candidate, ColumnValues, History};
+use crate::init::names;
 
 /// The value of each field in each row, by the field's path.
 pub(super) type Fields<'e> = BTreeMap<&'e str, Vec<Option<&'e str>>>;
 
 /// With fewer rows, almost any column looks like a translation of the state.
 const ROWS_FOR_WORDS: usize = 50;
-const MAX_WORDS: usize = 12;
-/// Only the words of a state or a plan may be written into the config file. A field has those if its path has one of these.
-const FIELDS_WITH_WORDS: [&str; 9] = [
-    "status", "state", "type", "action", "plan", "price", "product", "variant", "interval",
+pub(super) const MAX_WORDS: usize = 12;
+/// Only the words of a state or a plan may be written into the config file. So the name of a field, and that of a column for any
+/// text, must have one of these. A sales person who goes along with a product would otherwise be written there too.
+const NAMES_OF_WORDS: [&str; 11] = [
+    "status", "state", "type", "action", "plan", "tier", "level", "price", "product", "variant",
+    "interval",
 ];
 
 /// What happens to a field's value on its way into a column.
@@ -26,6 +29,8 @@ pub(in crate::init) enum Conversion {
     Plain,
     /// A Unix time stays a number in a column for times, which SQLite allows.
     UnixNumber,
+    /// The provider's local time stays as it is, and does not become UTC.
+    LocalTime,
     /// Cents become whole units.
     MinorUnits,
     UpperCase,
@@ -41,6 +46,7 @@ pub(super) fn propose<'e>(
     column: &ColumnValues,
     cells: &[Option<&str>],
     fields: &Fields<'e>,
+    has_local_times: bool,
 ) -> Vec<(&'e str, Conversion)> {
     let is_text = matches!(
         column.column_type,
@@ -68,6 +74,9 @@ pub(super) fn propose<'e>(
                     .flatten()
                     .any(|value| value.contains(is_letter))
             };
+            if is_time && has_local_times {
+                conversions.push(Conversion::LocalTime);
+            }
             if column.column_type.is_numeric() {
                 conversions.push(Conversion::MinorUnits);
             }
@@ -95,19 +104,20 @@ fn words(
     path: &str,
     values: &[Option<&str>],
 ) -> Option<Conversion> {
-    let may_hold_words = matches!(
-        column.column_type,
-        ColumnType::Text { .. }
-            | ColumnType::Enum(_)
-            | ColumnType::Boolean
-            | ColumnType::Flag(_)
-            | ColumnType::Integer(_)
-    );
-    let lower_path = path.to_lowercase();
-    let has_words = FIELDS_WITH_WORDS
-        .iter()
-        .any(|name| lower_path.contains(name));
-    if !may_hold_words || !has_words || cells.len() < ROWS_FOR_WORDS {
+    let names_words = |name: &str| {
+        names::words(name)
+            .iter()
+            .any(|word| NAMES_OF_WORDS.contains(&&**word))
+    };
+    let may_hold_words = match column.column_type {
+        ColumnType::Enum(_)
+        | ColumnType::Boolean
+        | ColumnType::Flag(_)
+        | ColumnType::Integer(_) => true,
+        ColumnType::Text { .. } => names_words(&column.name),
+        _ => false,
+    };
+    if !may_hold_words || !names_words(path) || cells.len() < ROWS_FOR_WORDS {
         return None;
     }
 
@@ -209,6 +219,10 @@ impl Candidate {
         match &self.conversion {
             Conversion::Plain => is_stored_as(value, cell, &column.column_type, time_offset),
             Conversion::UnixNumber => value == cell,
+            Conversion::LocalTime => {
+                let is_local = parse_any(value, NumberUnit::Auto, None).is_none();
+                is_local && is_stored_as(value, cell, &column.column_type, None)
+            }
             Conversion::MinorUnits => {
                 let numbers = value.parse::<f64>().ok().zip(cell.parse::<f64>().ok());
                 numbers.is_some_and(|(cents, whole)| (cents - whole * 100.0).abs() < 0.01)
@@ -228,15 +242,13 @@ fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Optio
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
     let time = |text: &str, offset| parse_any(text, NumberUnit::Auto, offset);
 
-    if value == cell {
-        return true;
-    }
     match column {
         // The old handler may have cut off the fraction of a second. A time that is only close is the handler's own clock.
         ColumnType::Timestamp { .. } => {
             let times = time(value, time_offset.or(UTC)).zip(time(cell, UTC));
             times.is_some_and(|(sent, stored)| sent.abs_diff(stored) < SECOND_NS)
         }
+        _ if value == cell => true,
         ColumnType::Date => {
             let in_utc =
                 time(value, UTC).and_then(|at| jiff::Timestamp::from_nanosecond(at.into()).ok());
@@ -255,6 +267,13 @@ fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Optio
                     .to_lowercase()
             };
             letters(value) == letters(cell)
+        }
+        // Text may have a time with more or fewer digits than the event.
+        _ if parse_time(value)
+            .zip(parse_time(cell))
+            .is_some_and(|(sent, stored)| sent.abs_diff(stored) < SECOND_NS) =>
+        {
+            true
         }
         _ => {
             value.starts_with(['{', '['])

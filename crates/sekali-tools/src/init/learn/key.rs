@@ -22,7 +22,7 @@ pub(in crate::init) struct KeyMatch {
 
 /// Lists the fields that could name a row, each with its values in some objects. `id` is the path of the provider's own id.
 ///
-/// Such a field has a value of its own for most objects. A currency or a plan does not.
+/// Such a field has a value of its own for many objects. A currency or a plan does not.
 pub(in crate::init) fn identifying_values<'e>(
     events: &'e [EventValues],
     id: &str,
@@ -42,7 +42,7 @@ pub(in crate::init) fn identifying_values<'e>(
     }
 
     let mut fields: Vec<_> = values.into_iter().collect();
-    fields.retain(|(_, values)| values.len() * 2 > probed.len());
+    fields.retain(|(_, values)| values.len() * 4 > probed.len());
     fields.sort_by_key(|(path, values)| (*path != id, values.first().map(|value| value.len())));
     fields.into_iter().take(MAX_FIELDS).collect()
 }

@@ -62,6 +62,9 @@ fn each_conversion_is_found() {
             column("ends", time.clone(), 60, |row| {
                 format!("2026-01-01 00:00:{row:02}+00")
             }),
+            column("local", time.clone(), 60, |row| {
+                format!("2026-01-01 10:00:{row:02}")
+            }),
             column("near", time.clone(), 60, |row| {
                 format!("2026-01-01 00:01:{row:02}")
             }),
@@ -84,6 +87,7 @@ fn each_conversion_is_found() {
     for (column, expected) in [
         ("paid", "/local Plain"),
         ("ends", "/end Plain"),
+        ("local", "/local LocalTime"),
         ("near", ""),
         ("unix", "/end UnixNumber"),
         ("total", "/cents MinorUnits"),
@@ -159,14 +163,12 @@ fn a_field_that_is_always_null_does_not_explain_a_sparse_column() {
 
 #[test]
 fn only_a_state_or_a_plan_becomes_a_table_of_words() {
-    let owner = column("owner", TEXT, 60, |row| {
-        format!("user{}@example.com", row % 2)
-    });
-    let team = column("team", TEXT, 60, |row| format!("team{}", row % 3));
+    let owner = column("owner", TEXT, 60, |row| format!("Seller {}", row % 2));
+    let team = column("tier", TEXT, 60, |row| format!("team{}", row % 3));
     let found = findings(vec![owner, team], |row| {
         format!("/plan=p{} /login=l{}", row % 2, row % 3)
     });
-    assert!(agreeing(&found, "owner").is_empty() && agreeing(&found, "team").is_empty());
+    assert!(agreeing(&found, "owner").is_empty() && agreeing(&found, "tier").is_empty());
 }
 
 #[test]
@@ -190,4 +192,19 @@ fn a_key_is_a_field_that_differs_between_objects() {
         .map(|key| (&*key.column, &*key.path, key.found))
         .collect();
     assert_eq!(pairs, [("code", "/order", 9)]);
+}
+
+#[test]
+fn a_column_that_only_some_events_fill_has_the_values_of_its_field() {
+    let method = column("method", TEXT, 100, |row| {
+        if row % 3 == 0 {
+            "null".into()
+        } else {
+            format!("m{}", row % 2)
+        }
+    });
+    let found = findings(vec![method], |row| format!("/method=m{}", row % 2));
+    let method = &found.columns["method"];
+    assert_eq!(method.candidates[0].errors, 34);
+    assert!(method.has_values_of(&method.candidates[0]));
 }
