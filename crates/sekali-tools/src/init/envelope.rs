@@ -14,7 +14,11 @@ pub(super) const TENANT: &str = "event:scope";
 fn is_named_after(column: &TableColumn, verbs: &[&str]) -> bool {
     let mut own = words(&column.name);
     own.retain(|word| word != "last");
-    matches!(&own[..], [only] if verbs.iter().any(|verb| only.starts_with(verb)))
+    let is_flag = matches!(
+        column.column_type,
+        ColumnType::Boolean | ColumnType::Flag(_)
+    );
+    !is_flag && matches!(&own[..], [only] if verbs.iter().any(|verb| only.starts_with(verb)))
 }
 
 /// Returns whether a column is for the time at which its row was created. `order_created_at` is not.

@@ -178,7 +178,7 @@ fn init_knows_the_columns_of_a_table() {
         "key = { number = \"/issue/number\" }",
         "title = { from = \"/issue/title\"",
         "state = { from = \"/issue/state\", missing = \"keep\" }",
-        "# n is not written",
+        "no field is likely for issues.n,",
     ] {
         assert!(written.contains(line), "{line} is not in:\n{written}");
     }
