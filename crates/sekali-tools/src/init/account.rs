@@ -171,15 +171,7 @@ impl Matcher<'_> {
                 || self.is_personal(&mapped)
                 || self.is_amount_due(&mapped);
             if !is_set_first || self.is_providers(&mapped) || is_time_of_change(column) {
-                let is_unproven = self.is_constant_in_rows(column)
-                    && mapped.question.is_none()
-                    && !self.is_named_after_provider(&mapped)
-                    && mapped.from != RECEIVED_AT;
-                map.columns.push(if is_unproven {
-                    mapped.doubted("has one value in all rows that were compared, so they do not show whether it is the provider's")
-                } else {
-                    mapped
-                });
+                map.columns.push(mapped);
                 continue;
             }
 
@@ -196,7 +188,7 @@ impl Matcher<'_> {
         }
     }
 
-    fn is_named_after_provider(&self, mapped: &MappedColumn) -> bool {
+    pub(super) fn is_named_after_provider(&self, mapped: &MappedColumn) -> bool {
         normalize(&mapped.column).contains(&normalize(self.provider))
     }
 

@@ -7,7 +7,7 @@
 //! | agree with a field, but are too few, or with several fields, or only in nine of ten | a question, and the best field is written |
 //! | agree through a table of words | the same, since an unseen word cannot be translated |
 //! | contradict the field of the column's name, and agree with no other | a question, and nothing is written |
-//! | are constant or empty | they prove nothing, so the name decides |
+//! | are constant or empty | they prove nothing, so it is a question, and the field of its name is written |
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,11 +39,6 @@ impl Matcher<'_> {
     pub(super) fn differs_in_most_rows(&self, column: &TableColumn) -> bool {
         self.findings_of(column)
             .is_some_and(|(findings, found)| found.varies() && found.distinct * 2 > findings.usable)
-    }
-
-    pub(super) fn is_constant_in_rows(&self, column: &TableColumn) -> bool {
-        self.findings_of(column)
-            .is_some_and(|(_, found)| found.unusual == 0)
     }
 
     /// Confirms, replaces or doubts what a column's name suggests.
@@ -264,6 +259,12 @@ impl ColumnCheck<'_> {
             mapped.question = None;
         }
 
+        // The application's own `locked` is false in every row, and so is GitHub's.
+        if self.found.unusual == 0 && !matcher.is_named_after_provider(named) {
+            let doubt = "has one value or none in all rows that were compared, so they do not show who writes it";
+            mapped.question.get_or_insert(Question::new(doubt));
+        }
+
         // Example: Paddle's `details/adjusted_totals/total` equals `details/totals/total` until there is a refund.
         let at = &matcher.object.at;
         let is_nested = named
@@ -356,7 +357,7 @@ impl ColumnCheck<'_> {
         let (errors, rows) = (self.errors_of(named), self.findings.usable);
         if errors.is_none() && self.found.filled == 0 {
             // No event has the field, and no row a value.
-            return Ok(named.clone());
+            return self.confirm(named);
         }
 
         // An order's column has the provider's states and the shop's own side by side, and `states` protects the latter.

@@ -188,15 +188,15 @@ fn a_value_that_the_application_has_sent_to_the_provider_is_not_written() {
     let store = TestStore::sqlite();
     let setup = Setup::new(
         &store,
-        "create table users (id integer primary key, billing text not null unique, login text not null, secret text not null, owes integer)",
+        "create table users (id integer primary key, billing text not null unique, login text not null, secret text not null, owes integer, delinquent boolean)",
     );
     let mut events = String::new();
     for n in 0..110 {
         store.run(&format!(
-            "insert into users values ({n}, 'cus_{n}', 'u{n}@example.com', 'hash{n}', {})",
+            "insert into users values ({n}, 'cus_{n}', 'u{n}@example.com', 'hash{n}', {}, 0)",
             n % 7
         ));
-        let customer = json!({ "id": format!("cus_{n}"), "email": format!("u{n}@example.com"), "balance": n % 7 });
+        let customer = json!({ "id": format!("cus_{n}"), "email": format!("u{n}@example.com"), "balance": n % 7, "delinquent": false });
         events += &format!(
             "{}\n",
             json!({ "id": format!("evt_{n}"), "type": "customer.updated", "created": START, "data": { "object": customer } })
@@ -209,6 +209,7 @@ fn a_value_that_the_application_has_sent_to_the_provider_is_not_written() {
     for text in [
         "kind = \"update\"",
         "users.login is not written",
+        "users.delinquent has one value or none",
         "\n# login = ",
         "\nowes = { from = \"/data/object/balance\"",
     ] {
