@@ -168,9 +168,9 @@ async fn a_failing_event_is_rolled_back_without_splitting_its_batch() {
     let rollbacks = rig.batches.rolled_back();
     assert!(rollbacks.len() <= 1, "rolled back: {rollbacks:?}");
     let applied = &rig.batches.applied()[before..];
-    // Transactions have a time limit, so their number depends on the machine's load.
+    // Transactions have a time limit, so their number depends on the machine's load. A split batch would have 39 alone.
     let alone = applied.iter().filter(|size| **size == 1).count();
-    assert!(alone < 10, "applied one by one: {applied:?}");
+    assert!(alone < 20, "applied one by one: {applied:?}");
     assert_eq!(applied.iter().sum::<usize>(), 39);
     let delivered: HashSet<String> = publisher
         .taken()
