@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use sekali::db::{Conn, Transaction};
+use sekali::store::{Cursor, Erase, Prune, Retention};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -446,4 +447,78 @@ async fn a_value_in_the_order_of_states_gives_way_to_a_second_payment() {
     shop.pay(3, "open", "b", "PAID").await;
     shop.pay(2, "open", "a", "REFUND").await;
     assert_eq!(shop.shows("open").await, "PAID b");
+}
+
+#[tokio::test]
+async fn a_value_is_kept_after_a_payment_that_waited_for_its_order_on_any_node() {
+    let effect = keeping_after_payment().replace("'upsert'", "'update'");
+    let shop = Shop::open(TABLES, &effect).await;
+    let _other = match store_name().as_str() {
+        "sqlite" => None,
+        _ => Some(shop.rig.second_node(app(&effect)).await),
+    };
+    let capture = shop.pay(1, "late", "a", "PAID").await;
+    assert_eq!(shop.state(&capture).await, "received waiting_for_row");
+    shop.rig
+        .script("insert into orders values ('late', 'in the cart', 'before')")
+        .await
+        .unwrap();
+    shop.retry().await;
+    assert_eq!(shop.shows("late").await, "PAID a");
+
+    shop.set("late", "packed").await;
+    shop.pay(2, "late", "a", "SETTLED").await;
+    assert_eq!(shop.shows("late").await, "packed a");
+}
+
+#[tokio::test]
+async fn a_value_is_kept_after_a_payment_from_before_the_setting() {
+    let effect = keeping_after_payment();
+    let without = effect.replace("keep_after_payment = true", "keep_after_payment = false");
+    let shop = Shop::open(TABLES, &without).await;
+    shop.pay(1, "open", "a", "PAID").await;
+    shop.set("open", "packed").await;
+
+    let shop = shop.reconfigure(|| app(&effect)).await;
+    shop.pay(2, "open", "a", "SETTLED").await;
+    assert_eq!(shop.shows("open").await, "packed a");
+}
+
+#[tokio::test]
+async fn a_value_is_kept_after_a_payment_whose_payload_is_pruned() {
+    let shop = Shop::open(TABLES, &keeping_after_payment()).await;
+    shop.pay(1, "open", "a", "PAID").await;
+    shop.set("open", "packed").await;
+
+    shop.rig.clock.advance(10_000);
+    let prune = Prune {
+        retention: Retention {
+            payloads_ms: Some(5_000),
+            audit_ms: None,
+            keys_ms: None,
+        },
+        of_sources: Default::default(),
+        batch_len: 100,
+        from: Cursor::default(),
+    };
+    let (pruned, _) = shop.rig.engine.store().write(prune).await.unwrap();
+    assert_eq!(pruned.payloads, 1);
+
+    let settlement = shop.pay(2, "open", "a", "SETTLED").await;
+    assert_eq!(shop.rig.event(&settlement).await.status, "processed");
+    assert_eq!(shop.shows("open").await, "packed a");
+    shop.pay(3, "open", "a", "REFUND").await;
+    assert_eq!(shop.shows("open").await, "REFUND a");
+}
+
+#[tokio::test]
+async fn a_value_is_kept_after_a_payment_that_was_erased() {
+    let shop = Shop::open(TABLES, &keeping_after_payment()).await;
+    let capture = shop.pay(1, "open", "a", "PAID").await;
+    shop.set("open", "packed").await;
+    let seq = shop.rig.event(&capture).await.seq;
+    shop.rig.engine.store().write(Erase { seq }).await.unwrap();
+
+    shop.pay(2, "open", "a", "SETTLED").await;
+    assert_eq!(shop.shows("open").await, "packed a");
 }
