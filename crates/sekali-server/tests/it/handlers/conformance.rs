@@ -60,6 +60,10 @@ fn on_mysql() -> TestStore {
 
 fn conforms(stack: Stack, database: &TestStore) {
     let nests = matches!(stack.1, "prisma" | "drizzle" | "mysql2");
+    if database.kind.is_none() && matches!(stack.1, "prisma" | "drizzle") {
+        // Otherwise libsql's commit fails while this test reads the file, and the driver then keeps its lock.
+        assert_eq!(database.query("pragma journal_mode = wal"), "wal");
+    }
     database.run(SCHEMA);
     let app = App::start(stack, &database.url);
     let sekali = receiver(&config(app.port)).serve();
