@@ -10,15 +10,15 @@ use super::questions::Question;
 pub(super) const RECEIVED_AT: &str = "event:received_at";
 pub(super) const TENANT: &str = "event:scope";
 
-/// Returns whether a column's whole name is one of these verbs, as that of `lastModified` is `modif`.
-fn is_named_after(column: &TableColumn, verbs: &[&str]) -> bool {
+/// Returns whether a column's name has only one of these words. `lastModified` has only `modified`, but `modified_by` has more.
+fn is_named_after(column: &TableColumn, names: &[&str]) -> bool {
     let mut own = words(&column.name);
     own.retain(|word| word != "last");
     let is_flag = matches!(
         column.column_type,
         ColumnType::Boolean | ColumnType::Flag(_)
     );
-    !is_flag && matches!(&own[..], [only] if verbs.iter().any(|verb| only.starts_with(verb)))
+    !is_flag && matches!(&own[..], [only] if names.contains(&only.as_str()))
 }
 
 /// Returns whether a column is for the time at which its row was created. `order_created_at` is not.
@@ -27,7 +27,7 @@ pub(super) fn is_time_of_creation(column: &TableColumn) -> bool {
 }
 
 pub(super) fn is_time_of_change(column: &TableColumn) -> bool {
-    is_named_after(column, &["update", "modifi"])
+    is_named_after(column, &["update", "updated", "modified", "modification"])
 }
 
 /// Maps a column such as `updated_at`. An ORM sets it whenever it saves a row, and the database does not.

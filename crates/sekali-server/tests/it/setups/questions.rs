@@ -42,6 +42,12 @@ const QUESTIONS: &[Question] = &[
     ),
     (
         "--preset stripe --table products",
+        "create table products (id text primary key, name text, updater text, modifier text, modified_on datetime)",
+        1,
+        &["no field is likely for products.updater, products.modifier,", "\nmodified_on = \"event:received_at\""],
+    ),
+    (
+        "--preset stripe --table products",
         "create table products (id text primary key, name text, rank integer)",
         0,
         &["\nname = "],
