@@ -378,11 +378,14 @@ impl PaymentHistory {
         has_ended && self.was_paid(attempt) && !shop_has_money
     }
 
-    /// Returns whether a column still follows the payment that was applied to it, so that the application may have moved the order
-    /// on since. `before` is this history without the newest event, and `origin` is the event that last wrote the column.
+    /// Returns whether a payment has already written a column, and the newest event does not pay the order again. In that case,
+    /// the application's own value in the column must stay.
     ///
-    /// It does not if only a pending event has written the column, or none. It also does not if the order is paid anew. Example: an
-    /// order is refunded, and the shop sets it back to `unpaid`. The buyer pays once more, and that must replace `unpaid`.
+    /// `before` is this history without the newest event. `origin` is the event that last wrote the column. A pending event does
+    /// not count as a payment.
+    ///
+    /// Example: an order is refunded, and the shop sets it back to `unpaid`. The buyer pays again. This returns false for that
+    /// payment, so it replaces `unpaid`.
     pub(crate) fn continues_payment(&self, before: &Self, origin: Option<&Origin>) -> bool {
         let last_write = origin.and_then(|origin| before.find(origin));
         let was_applied = last_write.is_some_and(|update| {
@@ -393,9 +396,9 @@ impl PaymentHistory {
             let mut updates = history.0.iter();
             updates.any(|update| history.keeps_money(&update.attempt))
         };
-        let is_paid_anew = shop_has_money(self) && !shop_has_money(before);
+        let is_paid_again = shop_has_money(self) && !shop_has_money(before);
 
-        was_applied && !is_paid_anew
+        was_applied && !is_paid_again
     }
 
     /// Returns whether the shop still has money from a payment attempt. A refund is partial if its state's name has `part` in it.

@@ -9,6 +9,8 @@ use super::object::Field;
 use super::questions::Question;
 
 impl Matcher<'_> {
+    /// Decides what fills each column of the table.
+    ///
     /// `key` has the names of the key's columns, separated by commas, if the user has chosen them.
     pub(super) fn map(&self, key: Option<&str>) -> anyhow::Result<RowMap> {
         let key = match self.evidence {
@@ -136,7 +138,7 @@ impl Matcher<'_> {
             .map(|column| format!("a row can have its {} before its {}", column.name, key.name))
     }
 
-    /// Returns whether only the provider can have made up a column's value.
+    /// Returns whether a column's value originates at the provider, so that the application cannot have set it first.
     fn is_providers(&self, mapped: &MappedColumn) -> bool {
         let object = self.object;
         let attempt = object

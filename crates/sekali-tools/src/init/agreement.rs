@@ -1,4 +1,5 @@
-//! Decides what the rows of a table are enough for. [`super::learn`] has counted in how many of them each field agrees.
+//! Decides for each column whether its rows identify its field, or leave a question. [`super::learn`] has counted the rows in
+//! which each field agrees.
 //!
 //! | the rows | result |
 //! | --- | --- |
@@ -103,7 +104,7 @@ impl Matcher<'_> {
         };
         let mut ranked: Vec<&Candidate> = found.candidates.iter().filter(is_telling).collect();
 
-        // A table of words can be made for any field that goes along with the right one.
+        // A table of words fits any field that correlates with the right one, so it counts only if it has fewer errors.
         let is_words = |candidate: &Candidate| matches!(candidate.conversion, Conversion::Words(_));
         let fewest_errors = ranked
             .iter()
@@ -259,7 +260,7 @@ impl ColumnCheck<'_> {
             mapped.question = None;
         }
 
-        // The application's own `locked` is false in every row, and so is GitHub's.
+        // A constant column proves nothing. Example: the application's own `locked` is false in every row, and so is GitHub's.
         if self.found.unusual == 0 && !matcher.is_named_after_provider(named) {
             let doubt = "has one value or none in all rows that were compared, so they do not show who writes it";
             mapped.question.get_or_insert(Question::new(doubt));
@@ -342,7 +343,7 @@ impl ColumnCheck<'_> {
         let has_other_words =
             self.found.words.is_empty() || !self.found.words.iter().all(is_accounted_for);
 
-        // An event's type only goes along with a state, until an event of that type changes something else.
+        // An event's type may correlate with the state in these rows, but a later event of that type can have any state.
         let object = self.matcher.object;
         let is_status = object
             .status()

@@ -23,6 +23,8 @@ pub(super) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
         let reference = matcher.catalogue.reference(matcher.table, column)?;
         (is_same_table(reference.name, parent) && !column.is_primary).then_some((column, reference))
     })?;
+
+    // Map the column that refers to the parent's row.
     let object = matcher.object;
     let of_parent = Matcher {
         name: reference.name,
@@ -46,6 +48,8 @@ pub(super) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
         lookup: (by.name != reference.column.name).then(|| Lookup::new(&reference, by)),
         ..MappedColumn::new(&column.name, from)
     };
+
+    // Find the list that the table is named after, and map the other columns to its element.
     let (each, element) = object
         .lists()
         .into_iter()
@@ -63,6 +67,8 @@ pub(super) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
     map.columns.retain(|mapped| mapped.column != column.name);
     map.starting.retain(|mapped| mapped.column != column.name);
     map.unmapped.retain(|(other, _)| *other != column.name);
+
+    // The element's id is the key, if it has one.
     let key = match map
         .key
         .pop()

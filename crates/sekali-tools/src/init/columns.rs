@@ -71,7 +71,7 @@ pub(super) enum Unwritten {
     Asked(Question),
     /// No field is likely. One question names all such columns of a table.
     NoLikelyField,
-    /// A new row needs it. The question who creates the rows names it.
+    /// A new row needs it. The question about `kind = "update"` names it.
     SetAtCreation,
 }
 
@@ -425,10 +425,6 @@ impl Matcher<'_> {
             return mapped;
         }
 
-        let is_flag = matches!(
-            column.column_type,
-            ColumnType::Boolean | ColumnType::Flag(_)
-        );
         let is_it = |(name, _): &(&String, _)| normalize(name) == normalize(&column.name);
         let computed = self
             .object
@@ -436,12 +432,12 @@ impl Matcher<'_> {
             .iter()
             .find(is_it)
             .map(|(_, filter)| filter)
-            .filter(|_| !is_flag && !column.column_type.is_numeric());
+            .filter(|_| !is_flag(column) && !column.column_type.is_numeric());
         if let Some(filter) = self
             .object
             .flags
             .get(&column.name)
-            .filter(|_| is_flag)
+            .filter(|_| is_flag(column))
             .or(computed)
         {
             return Ok(self.compute(column, filter));
@@ -500,6 +496,20 @@ pub(super) fn is_constant(sql: &str) -> bool {
         Some((_, cast)) => cast.is_empty() || cast.starts_with("::"),
         None => sql.to_ascii_lowercase().parse::<bool>().is_ok() || sql.parse::<f64>().is_ok(),
     }
+}
+
+pub(super) fn is_flag(column: &TableColumn) -> bool {
+    matches!(
+        column.column_type,
+        ColumnType::Boolean | ColumnType::Flag(_)
+    )
+}
+
+pub(super) fn holds_times(column: &TableColumn) -> bool {
+    matches!(
+        column.column_type,
+        ColumnType::Timestamp { .. } | ColumnType::Date
+    )
 }
 
 /// Returns a column's default as the column would show it, if that is a constant.

@@ -3,7 +3,7 @@
 use sekali_db::{ColumnType, TableColumn};
 use sekali_verify::FieldKind;
 
-use super::columns::{Lookup, MappedColumn, Matcher, Unwritten, is_constant};
+use super::columns::{Lookup, MappedColumn, Matcher, Unwritten, holds_times, is_constant};
 use super::names::{normalize, words};
 use super::object::Field;
 use super::questions::Question;
@@ -203,11 +203,7 @@ impl Matcher<'_> {
         let is_too_fine =
             value.len() > DIGITS_OF_MILLISECONDS && value.bytes().all(|byte| byte.is_ascii_digit());
         let is_placeholder = value.starts_with("000");
-        let holds_times = matches!(
-            column.column_type,
-            ColumnType::Timestamp { .. } | ColumnType::Date
-        );
-        (holds_times && (is_too_fine || is_placeholder)).then(|| {
+        (holds_times(column) && (is_too_fine || is_placeholder)).then(|| {
             format!(
                 "gets {}, which is no usable time in the sample; convert it with a jq filter",
                 field.path

@@ -30,6 +30,8 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
             .chain(&object.guesses)
             .chain(&map.guesses),
     );
+
+    // Each answer to a question about the key is a whole `key` line.
     for part in &map.key {
         let with_answer = |answer: &MappedColumn| {
             let parts = map.key.iter().map(|other| {
@@ -50,6 +52,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         );
     }
     text += &key(object, &map.key);
+
     text.extend(
         object
             .states
@@ -58,6 +61,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     );
     text += &columns(table, map, object.missing);
     text += &form_effects(table, object, map, has_order);
+
     // The end of one payment attempt is not the end of its order.
     if !object.ended.is_empty() && states::attempt(object, &map.key).is_none() {
         let delete = head("delete", table, &object.ended, None, has_order) + &key(object, &map.key);
@@ -72,6 +76,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
             );
         }
     }
+
     if !map.is_complete() {
         return format!(
             "\n{}# Complete this effect, then uncomment it:\n{}",

@@ -3,7 +3,7 @@
 use sekali_db::{ColumnType, TableColumn};
 use sekali_engine::sources::effect::check_name;
 
-use super::columns::{Lookup, MappedColumn, Matcher};
+use super::columns::{Lookup, MappedColumn, Matcher, is_flag};
 use super::names::{normalize, words};
 use super::questions::Question;
 
@@ -14,11 +14,7 @@ pub(super) const TENANT: &str = "event:scope";
 fn is_named_after(column: &TableColumn, names: &[&str]) -> bool {
     let mut own = words(&column.name);
     own.retain(|word| word != "last");
-    let is_flag = matches!(
-        column.column_type,
-        ColumnType::Boolean | ColumnType::Flag(_)
-    );
-    !is_flag && matches!(&own[..], [only] if names.contains(&only.as_str()))
+    !is_flag(column) && matches!(&own[..], [only] if names.contains(&only.as_str()))
 }
 
 /// Returns whether a column is for the time at which its row was created. `order_created_at` is not.

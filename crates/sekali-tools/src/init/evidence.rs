@@ -41,7 +41,7 @@ struct RowReader<'a> {
 }
 
 impl Evidence {
-    /// Compares rows and objects. If that is not possible, the note says why, and the names have to do.
+    /// Compares rows and objects. If that is not possible, the note says why, and `init` uses only names.
     pub(super) async fn gather(
         finder: Finder<'_>,
         config: &Config,
@@ -369,7 +369,7 @@ impl RowReader<'_> {
             )
             .await?;
 
-        // An id that several rows have, as in a key with a tenant, does not say which of them is its object's.
+        // Several rows can share an id if the key also has a tenant. We cannot tell which one belongs to the object, so all are skipped.
         let mut counts: HashMap<String, usize> = ids.into_iter().map(|id| (id, 0)).collect();
         for id in rows.iter().filter_map(|row| row[0].as_ref()) {
             counts.entry(id.clone()).and_modify(|count| *count += 1);

@@ -141,6 +141,8 @@ impl Finder<'_> {
         let by_name = Object::undescribed(preset, name);
         let identity = Identity::read(preset, sample, &by_name);
         let event_type = identity.event_type.as_deref();
+
+        // Find the object in the sample, with the help of the preset's entity id.
         let mut entity_paths = id_paths(preset, name);
         if entity_paths.iter().all(|path| sample.value(path).is_none())
             && let Some(id) = &identity.entity_id
@@ -155,6 +157,8 @@ impl Finder<'_> {
         let mut object = sample
             .object(name, table, self.init.key.as_deref(), &entity_paths)?
             .of_preset(preset);
+
+        // Use the event types that the table's name suggests, if the sample is one of them.
         if event_type.is_none_or(|own| {
             by_name
                 .changed
@@ -167,6 +171,7 @@ impl Finder<'_> {
         if identity.entity_id.as_deref() != sample.value(&id) {
             (object.key, object.entity_template) = (Some(id.clone()), None);
         }
+
         if identity.lacks_order {
             // A source's own map replaces the preset's for all its events.
             let may_map = !self.init.add
@@ -184,6 +189,7 @@ impl Finder<'_> {
                 _ => object.has_order = false,
             }
         }
+
         guess_from_sample(&mut object, sample, event_type);
         Ok(object)
     }

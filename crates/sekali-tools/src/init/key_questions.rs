@@ -95,7 +95,7 @@ impl Matcher<'_> {
             .into_iter()
             .partition(|(likeness, _)| likeness.has_whole_name);
 
-        // A plain `id` is the table's key for whatever the provider's entity is, so that stays the likeliest.
+        // A column named just `id` most likely holds the provider's own id, so that answer stays first.
         let plain = |other: &Field| self.key_answer(column, &other.path);
         let stays_first = normalize(&column.name) == "id";
         let answers = (stays_first.then(|| plain(field)).into_iter())

@@ -249,6 +249,8 @@ impl Matcher<'_> {
                 .iter()
                 .any(|index| index.columns == [&*column.name])
         };
+
+        // Give each column the best reason that it has to be the key.
         let ranked = self.table.columns.iter().filter_map(|column| {
             if column.is_generated
                 || check_name(&column.name).is_err()
@@ -256,6 +258,7 @@ impl Matcher<'_> {
             {
                 return None;
             }
+
             let name = normalize(&column.name);
             let field = self.field(column).map(|(_, field)| &*field.path);
             let attempt = self
@@ -263,6 +266,7 @@ impl Matcher<'_> {
                 .states
                 .as_ref()
                 .and_then(|states| states.attempt.as_deref());
+
             let kind = match self.names_id(column) {
                 // An order exists before its payment attempts, whose column may be unique too.
                 None if self.holds_orders
@@ -305,6 +309,7 @@ impl Matcher<'_> {
             };
             Some((kind, column))
         });
+
         ranked
             .min_by_key(|(kind, _)| *kind)
             .map(|(_, column)| column)

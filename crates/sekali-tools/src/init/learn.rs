@@ -1,7 +1,7 @@
 //! Learns from a table's rows which of the provider's fields each column holds.
 //!
 //! The handler that Sekali replaces has written those rows, so a column that equals a field in every row holds that field. This
-//! module only counts. It does no I/O. [`super::agreement`] decides what the counts are enough for.
+//! module only counts. It does no I/O. [`super::agreement`] turns the counts into mappings and questions.
 //!
 //! 1. [`find_keys`] pairs rows with objects.
 //! 2. [`learn`] sets aside the rows that are [`stale`], because the old handler has missed one of their events.

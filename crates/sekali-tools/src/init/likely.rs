@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use sekali_db::{ColumnType, TableColumn};
 use sekali_verify::FieldKind;
 
-use super::columns::{MappedColumn, Matcher, RowMap, Unwritten, fits};
+use super::columns::{MappedColumn, Matcher, RowMap, Unwritten, fits, holds_times, is_flag};
 use super::effects::jq_path;
 use super::names::{has_word, is_same_word, is_short_for, words};
 use super::object::Field;
@@ -101,7 +101,7 @@ impl Matcher<'_> {
                 continue;
             }
 
-            // Without a known type, or beside the object under a one-word name, a field is too unsure to be written at once.
+            // Two kinds of field are only offered, never written: one of unknown type, and one outside the object that matches a single word.
             let is_known = object.field_at(&field.path).is_some()
                 || (is_outside && words(&column.name).len() > 1);
             if likeness.is_similar() && self.may_hold(column, &field) {
@@ -217,14 +217,10 @@ impl Matcher<'_> {
             return Err(Unwritten::NoLikelyField);
         }
         // A time's name often shares a word with the wrong field, as `ends_at` does with a trial's end.
-        let holds_times = matches!(
-            column.column_type,
-            ColumnType::Timestamp { .. } | ColumnType::Date
-        );
         let other_times = self
             .fields_of_type(column, map)
             .into_iter()
-            .filter(|_| holds_times && !disagrees);
+            .filter(|_| holds_times(column) && !disagrees);
         Err(Unwritten::Asked(question.offering(other_times)))
     }
 
@@ -258,12 +254,8 @@ impl Matcher<'_> {
         }
 
         // An object has few times, so three of them probably include the right one. Three of its texts or numbers are only noise.
-        let holds_times = matches!(
-            column.column_type,
-            ColumnType::Timestamp { .. } | ColumnType::Date
-        );
         let is_short_list =
-            holds_times && !fitting.is_empty() && (!map.is_update || fitting.len() <= 3);
+            holds_times(column) && !fitting.is_empty() && (!map.is_update || fitting.len() <= 3);
         if !is_short_list || self.has_unexplained_values(column) {
             return Unwritten::NoLikelyField;
         }
@@ -316,13 +308,7 @@ impl Matcher<'_> {
     /// Finds the event types after which a time or a flag is named, as `bounced_at` is after `email.bounced`.
     fn event_types(&self, column: &TableColumn) -> Option<Vec<String>> {
         let object = self.object;
-        let is_time_or_flag = matches!(
-            column.column_type,
-            ColumnType::Timestamp { .. }
-                | ColumnType::Date
-                | ColumnType::Boolean
-                | ColumnType::Flag(_)
-        );
+        let is_time_or_flag = holds_times(column) || is_flag(column);
         let last = words(&column.name).pop().filter(|_| is_time_or_flag)?;
         if last == "paid" && !object.paid_types.is_empty() {
             return Some(object.paid_types.clone());
@@ -357,10 +343,7 @@ impl Matcher<'_> {
     /// Returns the answer for a flag that is named after a state, such as `active`.
     fn by_state(&self, column: &TableColumn) -> Option<MappedColumn> {
         let object = self.object;
-        if !matches!(
-            column.column_type,
-            ColumnType::Boolean | ColumnType::Flag(_)
-        ) {
+        if !is_flag(column) {
             return None;
         }
         let status = object.status()?;

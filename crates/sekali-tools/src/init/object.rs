@@ -239,6 +239,7 @@ impl Object {
                 });
             }
         }
+
         let element = |list: &str, fields: Vec<Field>| {
             // `price/unit_amount` can fill `unit_amount`, and `price/product` can fill `product_id`.
             let last = |field: &Field| field.name.rsplit('/').next().unwrap_or_default().to_owned();
@@ -248,6 +249,7 @@ impl Object {
             let aliases = short.flat_map(|field| {
                 [last(field), last(field) + "_id"].map(|alias| (alias, field.name.clone()))
             });
+
             let name = list
                 .trim_end_matches("/data")
                 .rsplit('/')
@@ -261,6 +263,7 @@ impl Object {
                     .filter_map(|(one, other)| within(one).zip(within(other)))
                     .collect()
             };
+
             Self {
                 occasional: self.occasional.iter().filter_map(within).collect(),
                 outer_currency: self.currency_above(list),
@@ -283,6 +286,7 @@ impl Object {
                 ..Self::default()
             }
         };
+
         lists
             .into_iter()
             .map(|(list, fields)| (format!("{}{list}", self.at), element(list, fields)))

@@ -54,6 +54,8 @@ impl InitPlan {
         let table = catalogue.get(name);
         let mut others = finder.objects(name, table)?;
         let object = others.remove(0);
+
+        // Start with the table that `init` would create.
         let whole = NewTable::whole(&object);
         let proposed = match table {
             None if finder.sample.is_some() => NewTable::by_field(&object),
@@ -75,11 +77,14 @@ impl InitPlan {
             rows_note: String::new(),
             unfinished_query: None,
         };
+
+        // If the user has a different table, map that one.
         if let Some(table) = table.filter(|table| !proposed.matches(table)) {
             plan.match_table(finder, config, catalogue, table, others)
                 .await?;
             plan.scratch_schema = scratch::copy_tables(&plan, catalogue);
         }
+
         if finder.init.may_ask {
             plan.ask(&mut |question| {
                 prompt(

@@ -116,7 +116,7 @@ impl RowMap {
             .collect();
         (!names.is_empty()).then(|| {
             format!(
-                "no field is likely for {}, so no event writes that; add a line for any that the provider should fill",
+                "no field is likely for {}, so no event writes that; add a line for each column that the provider should fill",
                 names.join(", ")
             )
         })

@@ -236,6 +236,8 @@ impl SamplePayload {
     ) -> anyhow::Result<Object> {
         let columns = table.map_or(&[][..], |table| &table.columns);
         let names = id_names(name, table, key);
+
+        // Find the id of each object in the sample, and take the object with the best score.
         let find_id = |parent: &str| {
             let named = || names.iter().filter_map(|name| self.find(parent, &[name]));
             let is_entity = |member: &&SampleMember| {
@@ -248,6 +250,7 @@ impl SamplePayload {
                 .or_else(|| named().next())
                 .or_else(|| self.members.iter().find(is_entity))
         };
+
         let likelihood = |id: &&SampleMember| {
             let has_field = |column: &&TableColumn| {
                 let mut parents = WRAPPERS
@@ -267,6 +270,7 @@ impl SamplePayload {
                 + 3 * usize::from(is_content);
             (score, Reverse(id.parent.len()))
         };
+
         let Some(id) = self.objects().filter_map(find_id).max_by_key(likelihood) else {
             let advice = if key.is_some() {
                 "use a sample that has the id of a row"
@@ -278,6 +282,8 @@ impl SamplePayload {
                 names.join(" or ")
             );
         };
+
+        // Collect its fields, and the other names that a column may have for them.
         let fields: Vec<_> = self.fields(&id.parent).collect();
         let mut aliases = BTreeMap::new();
         for field in &fields {
@@ -298,6 +304,7 @@ impl SamplePayload {
                 }
             }
         }
+
         Ok(Object {
             name: name.to_owned(),
             at: id.parent.clone(),

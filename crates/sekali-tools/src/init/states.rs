@@ -24,7 +24,7 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         several => list(several),
     };
 
-    // The word for an open order is no value to keep. If the shop resets an order to it, the next payment must replace it.
+    // The column's default, such as `unpaid`, goes first in `order`. If the shop resets an order to it, the next payment then replaces it.
     let state_column = map.columns.iter().find(|mapped| mapped.is_state);
     let open = state_column
         .and_then(|mapped| mapped.default.as_ref())

@@ -109,6 +109,7 @@ impl InitPlan {
                 "a row can have several payment attempts ({attempt}), and shows the best: paid, refunded, pending, failed"
             );
         }
+
         if let Some(described) = &object.description {
             for form in &described.forms {
                 let result = match map_form(map, described, form) {
@@ -123,6 +124,7 @@ impl InitPlan {
                 );
             }
         }
+
         if object.has_paid_states()
             && object
                 .states
@@ -145,6 +147,7 @@ impl InitPlan {
                 "these events do not report refunds, so a refunded payment stays paid; if you refund, {remedy}"
             );
         }
+
         if !object.knows_currencies
             && map
                 .columns
@@ -153,6 +156,7 @@ impl InitPlan {
         {
             text += "amounts follow ISO 4217, so JPY is not divided; that is unconfirmed for this provider, so check your first amount in such a currency\n";
         }
+
         if !map.is_mirror && !object.ended.is_empty() {
             let _ = writeln!(
                 text,

@@ -257,7 +257,7 @@ impl WrittenTable {
             }
         }
 
-        // If one effect asks for `keep_after_payment`, the states of the others are no values of the application either.
+        // `keep_after_payment` needs the states of every effect on the column. Otherwise it would keep another provider's state.
         for rule in self.rows().filter_map(|row| row.states.as_ref()) {
             for column in &rule.guarded_columns {
                 let known = guards

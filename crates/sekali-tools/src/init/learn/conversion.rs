@@ -14,8 +14,9 @@ pub(super) type Fields<'e> = BTreeMap<&'e str, Vec<Option<&'e str>>>;
 /// With fewer rows, almost any column looks like a translation of the state.
 const ROWS_FOR_WORDS: usize = 50;
 pub(super) const MAX_WORDS: usize = 12;
-/// Only the words of a state or a plan may be written into the config file. So the name of a field, and that of a column for any
-/// text, must have one of these. A sales person who goes along with a product would otherwise be written there too.
+/// Only the words of a state or a plan may be written into the config file. So a table of words is learned only if the field's
+/// name has one of these, and for a text column also the column's name. Otherwise a column `seller` with one person for each
+/// product would put people's names into the file.
 const NAMES_OF_WORDS: [&str; 11] = [
     "status", "state", "type", "action", "plan", "tier", "level", "price", "product", "variant",
     "interval",
