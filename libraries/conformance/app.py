@@ -298,6 +298,37 @@ async def mail(event, text):
         file.write(f"{event.id} {text} {event.key}\n")
 
 
+@in_stack
+async def record(event, *rest):
+    await sql(f"insert into ledger values ('{event.id}')", rest)
+
+
+@in_stack
+async def attach(event, *rest):
+    if await sql(f"update balances set amount = amount + {event.payload['amount']} where id = '{event.entity}'", rest):
+        return
+    if event.waited < event.json["patience"]:
+        raise Wait("the balance is not there yet")
+    await pause("gave-up", event)
+
+
+@in_stack
+async def fetch_remote(event):
+    text = Path(f"remote-{event.payload['owner']}").read_text()
+    with open("prepared", "a") as file:
+        file.write(f"{event.id}\n")
+    count = Path("prepared").read_text().splitlines().count(event.id)
+    await pause(f"fetch{count}", event)
+    return text
+
+
+@in_stack
+async def refresh(event, *rest):
+    await pause("inside", event)
+    await sql(f"update states set state = '{rest[-1]}' where id = '{event.payload['owner']}'", rest)
+    await sql(f"insert into ledger values ('{event.id}')", rest)
+
+
 def call_mail(event, field):
     for text in event.payload.get(field) or []:
         event.after(mail, text)
@@ -318,4 +349,7 @@ for source in ("shop", "sync"):
         webhooks.each(source, "save", lock=lambda event: event.payload.get("owner"))(save)
     if Path("with-bonus").exists():
         webhooks.each(source, "save", lock=lambda event: event.payload.get("second_owner"))(bonus)
+    webhooks.each(source, "invoice")(record)
+    webhooks.each(source, "invoice")(attach)
+    webhooks.each(source, "refresh", lock=lambda event: event.payload.get("owner"), prepare=fetch_remote)(refresh)
 stack.serve()

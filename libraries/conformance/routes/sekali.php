@@ -117,6 +117,34 @@ $bonus = function (Event $event, object $db) use ($sql, $pause, $mailEach): void
     $mailEach($event, 'bonus_mails');
 };
 
+$record = function (Event $event, object $db) use ($sql): void {
+    $sql($db, "insert into ledger values ('$event->id')");
+};
+
+$attach = function (Event $event, object $db) use ($sql, $pause): void {
+    if ($sql($db, "update balances set amount = amount + {$event->payload['amount']} where id = '$event->entity'")) {
+        return;
+    }
+    if ($event->waited < $event->payload['patience']) {
+        throw new Wait('the balance is not there yet');
+    }
+    $pause('gave-up', $event);
+};
+
+$fetchRemote = function (Event $event) use ($pause): string {
+    $text = file_get_contents("remote-{$event->payload['owner']}");
+    file_put_contents('prepared', "$event->id\n", FILE_APPEND);
+    $count = count(array_keys(file('prepared', FILE_IGNORE_NEW_LINES), $event->id, true));
+    $pause("fetch$count", $event);
+    return $text;
+};
+
+$refresh = function (Event $event, object $db, string $text) use ($sql, $pause): void {
+    $pause('inside', $event);
+    $sql($db, "update states set state = '$text' where id = '{$event->payload['owner']}'");
+    $sql($db, "insert into ledger values ('$event->id')");
+};
+
 if (!file_exists('without-mail')) {
     $webhooks->task('mail', function (Event $event, string $text) use ($pause): void {
         $pause('task', $event);
@@ -140,4 +168,7 @@ foreach (['shop', 'sync'] as $source) {
     if (file_exists('with-bonus')) {
         $webhooks->each($source, 'save', $bonus, name: 'bonus', lock: $field('second_owner'));
     }
+    $webhooks->each($source, 'invoice', $record, name: 'record');
+    $webhooks->each($source, 'invoice', $attach, name: 'attach');
+    $webhooks->each($source, 'refresh', $refresh, prepare: $fetchRemote, name: 'refresh', lock: $field('owner'));
 }

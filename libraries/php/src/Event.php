@@ -23,6 +23,8 @@ final class Event
     public readonly ?DateTimeImmutable $time;
     public readonly DateTimeImmutable $receivedAt;
     public readonly int $attempt;
+    /** The seconds since a handler first threw `Wait` for this event, or 0. */
+    public readonly float $waited;
     /** An idempotency key for other systems. It is the same on every retry. Each call of a task has its own. */
     public readonly string $key;
     /** @var array<string, string> */
@@ -46,6 +48,7 @@ final class Event
         $this->time = $fields['time'] === null ? null : new DateTimeImmutable($fields['time']);
         $this->receivedAt = new DateTimeImmutable($fields['received_at']);
         $this->attempt = $fields['attempt'];
+        $this->waited = ($fields['waited_ms'] ?? 0) / 1000.0;
         $this->key = $key ?? $fields['key'];
         $this->headers = $fields['headers'];
         try {

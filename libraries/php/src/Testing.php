@@ -17,10 +17,12 @@ final class Testing
      *
      * By default, events with the same type and payload have the same id, all events are about one entity, and each is
      * newer than the one before. With `forward`, a handler's return value becomes the outcome's `response`.
+     * `waited` is in seconds.
      *
      * @param array<mixed>|string $payload a string is the raw body
      * @param array{
-     *     id?: string, entity?: string, time?: DateTimeInterface, version?: int, tenant?: string, forward?: bool
+     *     id?: string, entity?: string, time?: DateTimeInterface, version?: int, tenant?: string, forward?: bool,
+     *     waited?: int|float
      * } $options
      */
     public static function deliver(
@@ -54,6 +56,7 @@ final class Testing
             'time' => $time,
             'received_at' => $write(new DateTimeImmutable()),
             'attempt' => 1,
+            'waited_ms' => (int) round(($options['waited'] ?? 0) * 1000),
             'headers' => [],
             'order' => [
                 'entity' => hash('sha256', "$source\n$tenant\n$entity"),

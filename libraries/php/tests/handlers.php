@@ -124,6 +124,7 @@ $same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php'));
 $same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php --days 1'));
 
 require __DIR__ . '/options.php';
+require __DIR__ . '/waiting.php';
 require __DIR__ . '/tasks.php';
 require __DIR__ . '/origins.php';
 require __DIR__ . '/statements.php';

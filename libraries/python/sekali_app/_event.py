@@ -53,6 +53,8 @@ class Event:
     payload: Any = field(repr=False)
     """The parsed JSON or form, or None. Numbers with a fraction are `Decimal`."""
     body: bytes = field(repr=False)
+    waited: float = field(default=0.0, kw_only=True)
+    """The seconds since a handler first raised `Wait` for this event, or 0."""
 
     @cached_property
     def json(self) -> Any:
@@ -80,6 +82,7 @@ def read_event(head: Mapping[str, Any], body: bytes) -> Event:
         received_at=_parse_time(head["received_at"]),
         payload=payload,
         body=body,
+        waited=(head.get("waited_ms") or 0) / 1000,
     )
 
 

@@ -65,6 +65,7 @@ class BaseHandlers(ABC):
         """Runs the function once for every event, late ones too. In a type, `*` matches any text.
 
         It skips an event for which `when` is false. Events with one key from `lock` run one after another.
+        If another one commits while `prepare` runs, `prepare` runs again.
         """
         return lambda function: self._add(function, Handler("each", "", function, source, types, when, prepare, lock))
 

@@ -35,8 +35,18 @@ class Plan:
     skipped: list[str] = field(default_factory=list)
     positions: dict[str, str] = field(default_factory=dict)
     locks: set[str] = field(default_factory=set)
+    watched_locks: dict[str, str] = field(default_factory=dict)
+    """The locks of handlers that have a `prepare`, each with the name of the first such handler."""
     errors: dict[str, Exception] = field(default_factory=dict)
     """The errors of `when`, `by` and `lock`, by handler. They count only if that handler still has to run."""
+
+    def add_lock(self, handler: Handler, key: object) -> None:
+        if key is None:
+            return
+        lock = _lock_id(key)
+        self.locks.add(lock)
+        if handler.prepare:
+            self.watched_locks.setdefault(lock, handler.name)
 
     def repeat(self, key: str, stored: str) -> Outcome:
         """Returns the outcome for an event that has a receipt."""
@@ -71,7 +81,7 @@ async def make_plan(request: Request, matching: Sequence[Handler]) -> Plan:
             if handler.kind == "latest" and request.action != "inspect":
                 plan.positions[handler.name] = await _position(request, handler)
             if handler.lock and request.action != "inspect":
-                plan.locks |= _lock_ids(await request.call(handler.name, handler.lock, request.event))
+                plan.add_lock(handler, await request.call(handler.name, handler.lock, request.event))
         except Exception as error:
             plan.errors[handler.name] = error
         chosen[handler.name] = handler
@@ -91,11 +101,9 @@ async def _position(request: Request, handler: Handler) -> str:
     return position_key(request.head, handler.group or DEFAULT_GROUP, None if by is None else str(by))
 
 
-def _lock_ids(key: object) -> set[str]:
-    if key is None:
-        return set()
+def _lock_id(key: object) -> str:
     if isinstance(key, str) and key:
-        return {digest("lock", key)}
+        return digest("lock", key)
     if isinstance(key, int | UUID) and not isinstance(key, bool):
-        return {digest("lock", str(int(key) if isinstance(key, int) else key))}
+        return digest("lock", str(int(key) if isinstance(key, int) else key))
     raise ValueError("lock= must return a text that is not empty, an integer, a UUID or None")

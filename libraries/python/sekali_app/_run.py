@@ -14,6 +14,7 @@ from typing import TypeVar
 from . import _store as store
 from ._attempt import Attempt
 from ._calls import Call, pending_calls
+from ._event import Wait
 from ._plan import Handler, Plan, make_plan
 from ._protocol import Unavailable, digest
 from ._request import Outcome, Request
@@ -22,10 +23,20 @@ T = TypeVar("T")
 MAX_TRIES = 8
 LOCK_SECONDS = 10
 """How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait for its lock."""
+MAX_PREPARES = 2
+"""How often a request runs `prepare`. Each run may call a provider, so further ones are left to Sekali's backoff."""
 
 
 class _RollBack(Exception):
     """Ends the transaction of a `rollback` request."""
+
+
+class _Overtaken(Exception):
+    """Ends the transaction, because another event has committed under a handler's lock since its `prepare` began."""
+
+    def __init__(self, handler: str) -> None:
+        super().__init__(handler)
+        self.handler = handler
 
 
 class Run:
@@ -36,15 +47,35 @@ class Run:
         self.pending: list[Call] = []
         self.finished_tasks: list[str] = []
         self._is_locking = False
+        self._seen_tokens: dict[str, str | None] = {}
+        """The token that each watched lock had before `prepare`."""
 
     async def finish(self) -> Outcome:
         await self.database.end_reads()
         self.plan = await make_plan(self.request, self.matching)
         await self.database.release()
-        if await self._has_work():
-            await self._commit(await self._prepare())
+        await self._settle()
         await self._follow_up()
         return replace(self.outcome, skipped=self.plan.skipped, tasks=self.finished_tasks)
+
+    async def _settle(self) -> None:
+        """Finds the outcome of the `each` and `latest` handlers: the stored one, or that of running them.
+
+        `prepare` runs before the locks are taken, so its result may be out of date by then. Say event 1 fetches the
+        plan "basic", and the answer is slow. Event 2 fetches "pro" and commits, which changes the lock's token.
+        Event 1 finds the new token, rolls back, and fetches again.
+
+        The other event may have been a twin of this one, so every round begins with the receipt.
+        """
+        overtaken: list[str] = []
+        while await self._has_work():
+            if len(overtaken) == MAX_PREPARES:
+                raise Wait(f"other events with the same lock kept committing while prepare of {overtaken[-1]} ran")
+            try:
+                await self._commit(await self._prepare())
+                return
+            except _Overtaken as end:
+                overtaken.append(end.handler)
 
     async def _has_work(self) -> bool:
         """Looks for the receipt first, unless the transaction can find a duplicate at no further cost."""
@@ -65,6 +96,7 @@ class Run:
     async def _read_receipt(self, tx: store.Transaction) -> Outcome | None:
         stored = await store.read_receipt(tx, self.event.key)
         self.pending = await pending_calls(tx, self.request.base)
+        self._seen_tokens = {key: await store.read_lock(tx, key) for key in self.plan.watched_locks}
         self.request.has_reached_tables = stored is not None
         return None if stored is None else self.plan.repeat(self.event.key, stored)
 
@@ -77,11 +109,7 @@ class Run:
 
     async def _commit(self, prepared: dict[str, object]) -> None:
         async def work(tx: store.Transaction) -> Outcome:
-            self._is_locking = True
-            # In sorted order, so that two events cannot wait for each other, and before a read takes its snapshot.
-            for key in sorted(self.plan.locks):
-                await store.take_lock(tx, key)
-            self._is_locking = False
+            await self._take_locks(tx)
             attempt = Attempt(self.request, self.plan, prepared, tx)
             outcome = await (attempt.run_missed() if self.request.action == "only" else attempt.run_all())
             if self.request.action == "rollback":
@@ -96,6 +124,17 @@ class Run:
             self.outcome = await self._transact(work)
         except _RollBack as end:
             self.outcome = end.args[0]
+
+    async def _take_locks(self, tx: store.Transaction) -> None:
+        self._is_locking = True
+        # In sorted order, so that two events cannot wait for each other, and before a read takes its snapshot.
+        for key in sorted(self.plan.locks):
+            if key not in self.plan.watched_locks:
+                await store.take_lock(tx, key)
+            elif not await store.take_unchanged_lock(tx, key, self._seen_tokens[key]):
+                self._is_locking = False
+                raise _Overtaken(self.plan.watched_locks[key])
+        self._is_locking = False
 
     async def _follow_up(self) -> None:
         """Runs the pending calls, and then the `after` handlers. One that fails does not hold up the others."""

@@ -9,7 +9,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal, Protocol
 
 Dialect = Literal["postgresql", "mysql", "sqlite"]
-_INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)"
+_POSITION = "into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)"
+_INSERT_POSITION = f"insert {_POSITION}"
 
 
 class Transaction(Protocol):
@@ -99,6 +100,24 @@ async def take_lock(tx: Transaction, key: str) -> None:
     token = secrets.token_hex(16)
     conflict = "on duplicate key update" if tx.dialect == "mysql" else "on conflict (id) do update set"
     await tx.execute(f"{_INSERT_POSITION} {conflict} token = ?", [key, token, "", "", "", token])
+
+
+async def read_lock(tx: Transaction, key: str) -> str | None:
+    """Returns the token of the lock's last holder that has committed, if there was one."""
+    rows = await tx.fetch("select token from sekali_positions where id = ?", [key])
+    return str(rows[0][0]) if rows else None
+
+
+async def take_unchanged_lock(tx: Transaction, key: str, seen: str | None) -> bool:
+    """Takes the lock, unless another event has committed under it since `read_lock` returned `seen`."""
+    token = secrets.token_hex(16)
+    if seen is not None:
+        sql = "update sekali_positions set token = ? where id = ? and token = ?"
+        return await tx.execute(sql, [token, key, seen]) == 1
+
+    # With `on duplicate key update`, some MySQL drivers would count an existing row too.
+    sql = f"insert ignore {_POSITION}" if tx.dialect == "mysql" else f"insert {_POSITION} on conflict do nothing"
+    return await tx.execute(sql, [key, token, "", "", ""]) == 1
 
 
 async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str]) -> bool:

@@ -26,6 +26,8 @@ class Options(TypedDict, total=False):
     """By default, each event is newer than the one before."""
     version: int
     tenant: str
+    waited: float
+    """The event's `waited`, in seconds."""
     forward: bool
     """Whether a handler's return value becomes `Outcome.response`."""
 
@@ -67,6 +69,7 @@ def _start(handlers: BaseHandlers, source: str, type: str, payload: object, opti
         "time": at,
         "received_at": now.isoformat(),
         "attempt": 1,
+        "waited_ms": round(options.get("waited", 0) * 1000),
         "headers": {},
         "order": {"entity": digest(source, tenant, entity), "position": f"{version or 0:019}{at}", "time": at + entity},
     }

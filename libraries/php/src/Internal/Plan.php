@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Sekali\App\Internal;
 
 use Sekali\App\Event;
+use Sekali\App\Outcome;
 use Throwable;
 
 /** The handlers that want an event, and their keys. It keeps their errors, which a duplicate need not report. */
@@ -22,6 +23,8 @@ final class Plan
     public array $positions = [];
     /** @var list<string> */
     public array $locks = [];
+    /** @var array<string, string> The locks of handlers that have a `prepare`, each with the first such handler. */
+    public array $watchedLocks = [];
     /** @var array<Throwable> By name, what a handler's `when`, `by` or `lock` threw. */
     public array $errors = [];
 
@@ -35,6 +38,17 @@ final class Plan
                 $this->consider($handler);
             }
         }
+    }
+
+    /**
+     * Returns the `each` and `latest` handlers that an outcome does not name, if it names any.
+     *
+     * @return list<string>
+     */
+    public function findMissed(Outcome $outcome): array
+    {
+        $known = [...$outcome->ran, ...$outcome->late];
+        return $known === [] ? [] : array_values(array_diff(array_column($this->inside, 'name'), $known));
     }
 
     private function consider(Handler $handler): void
@@ -64,8 +78,12 @@ final class Plan
             $this->positions[$handler->name] = $position;
         }
         $lock = $handler->lockId($this->event);
-        if ($lock !== null) {
-            $this->locks[] = $lock;
+        if ($lock === null) {
+            return;
+        }
+        $this->locks[] = $lock;
+        if ($handler->prepare !== null) {
+            $this->watchedLocks += [$lock => $handler->name];
         }
     }
 }

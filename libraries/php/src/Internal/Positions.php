@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Sekali\App\Internal;
 
+use PDO;
+
 /**
  * The positions and locks in `sekali_positions`.
  *
@@ -11,8 +13,8 @@ namespace Sekali\App\Internal;
  */
 final class Positions
 {
-    private const INSERT = 'insert into sekali_positions (id, token, entity, entity_order, time_order) '
-        . 'values (?, ?, ?, ?, ?)';
+    private const INTO = 'into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)';
+    private const INSERT = 'insert ' . self::INTO;
 
     public function __construct(private readonly Store $store)
     {
@@ -23,6 +25,40 @@ final class Positions
     {
         $update = $this->store->driver() === 'mysql' ? 'on duplicate key update' : 'on conflict (id) do update set';
         $this->store->run(self::INSERT . " $update token = ?", [$id, $token, '', '', '', $token]);
+    }
+
+    /**
+     * Returns the token that each lock's last holder has committed. A lock that has had no holder is left out.
+     *
+     * @param list<string> $ids
+     * @return array<string, string>
+     */
+    public function readLocks(array $ids): array
+    {
+        $tokens = [];
+        foreach ($ids as $id) {
+            $sql = 'select token from sekali_positions where id = ?';
+            /** @var list<string> $rows */
+            $rows = $this->store->run($sql, [$id])->fetchAll(PDO::FETCH_COLUMN);
+            if ($rows !== []) {
+                $tokens[$id] = $rows[0];
+            }
+        }
+        return $tokens;
+    }
+
+    /** Takes a lock, and returns true, unless another event has committed under it since its token was `$seen`. */
+    public function lockIfUnchanged(string $id, string $token, ?string $seen): bool
+    {
+        if ($seen !== null) {
+            $sql = 'update sekali_positions set token = ? where id = ? and token = ?';
+            return $this->store->run($sql, [$token, $id, $seen])->rowCount() === 1;
+        }
+
+        // With `on duplicate key update` and MYSQL_ATTR_FOUND_ROWS, an existing row would count too.
+        $isMysql = $this->store->driver() === 'mysql';
+        $sql = $isMysql ? 'insert ignore ' . self::INTO : self::INSERT . ' on conflict do nothing';
+        return $this->store->run($sql, [$id, $token, '', '', ''])->rowCount() === 1;
     }
 
     /**

@@ -6,6 +6,7 @@ namespace Sekali\App\Internal;
 
 use Sekali\App\Event;
 use Sekali\App\Outcome;
+use Sekali\App\Wait;
 use Throwable;
 
 /** Handles one request: what comes before the event's transaction, its retries, and what comes after it. */
@@ -14,6 +15,8 @@ final class Run
     private const MAX_TRIES = 8;
     /** How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait. */
     private const LOCK_SECONDS = 10;
+    /** How often a request runs `prepare`. Each run may call a provider, so Sekali's backoff spaces further ones. */
+    private const MAX_PREPARES = 2;
 
     public Outcome $outcome;
     public readonly Report $report;
@@ -21,6 +24,8 @@ final class Run
     private readonly Calls $calls;
     /** @var ?array{string, Throwable} The first task or `after` handler that failed. It does not hold up the others. */
     private ?array $failure = null;
+    /** @var array<string, string> The tokens that the watched locks had before `prepare`. */
+    private array $seenTokens = [];
 
     /** @param list<Handler> $matching */
     public function __construct(
@@ -45,7 +50,7 @@ final class Run
         $this->outcome->skipped = $plan->skipped;
         $this->outcome = $this->settle($plan);
         $this->outcome->skipped = $plan->skipped;
-        $this->outcome->missed = self::findMissed($plan, $this->outcome);
+        $this->outcome->missed = $plan->findMissed($this->outcome);
         $this->followUp($plan);
         $this->report->running = $this->failure[0] ?? null;
         if ($this->failure !== null) {
@@ -57,20 +62,35 @@ final class Run
         return $this->outcome;
     }
 
-    /** @return list<string> */
-    private static function findMissed(Plan $plan, Outcome $outcome): array
-    {
-        $known = [...$outcome->ran, ...$outcome->late];
-        return $known === [] ? [] : array_values(array_diff(array_column($plan->inside, 'name'), $known));
-    }
-
-    /** Returns the outcome of the `each` and `latest` handlers: the stored one, or that of running them. */
+    /**
+     * Returns the outcome of the `each` and `latest` handlers: the stored one, or that of running them.
+     *
+     * `prepare` runs before the locks are taken, so its result may be out of date by then. Say event 1 fetches the
+     * plan "basic", and the answer is slow. Event 2 fetches "pro" and commits, which changes the lock's token.
+     * Event 1 finds the new token, rolls back, and fetches again.
+     *
+     * The other event may have been a twin of this one, so every round begins with the receipt.
+     */
     private function settle(Plan $plan): Outcome
     {
+        $handler = '';
+        for ($round = 0; $round < self::MAX_PREPARES; $round++) {
+            try {
+                return $this->findSettled($plan) ?? $this->commit($plan);
+            } catch (Overtaken $overtaken) {
+                $handler = $overtaken->handler;
+            }
+        }
+        return $this->findSettled($plan)
+            ?? throw new Wait("other events with the same lock kept committing while prepare of $handler ran");
+    }
+
+    /** Returns the outcome if no `each` or `latest` handler has to run, and otherwise null. */
+    private function findSettled(Plan $plan): ?Outcome
+    {
         $action = $this->head->action;
-        $stored = $this->needsReceiptFirst($plan) ? $this->readReceipt() : null;
-        $isSettled = $action === Action::Only ? self::findMissed($plan, $stored ?? new Outcome()) === []
-            : $stored !== null;
+        $stored = $this->needsReceiptFirst($plan) ? $this->readReceiptAndLocks($plan) : null;
+        $isSettled = $action === Action::Only ? $plan->findMissed($stored ?? new Outcome()) === [] : $stored !== null;
         if ($isSettled) {
             return $stored ?? new Outcome();
         }
@@ -78,7 +98,7 @@ final class Run
             $this->report->running = (string) $name;
             throw $error;
         }
-        return $plan->inside === [] || $action === Action::Inspect ? new Outcome() : $this->commit($plan);
+        return $plan->inside === [] || $action === Action::Inspect ? new Outcome() : null;
     }
 
     /** A usual event finds its receipt by inserting it, which saves a read. */
@@ -88,9 +108,12 @@ final class Run
             || array_filter(array_column($plan->inside, 'prepare')) !== [];
     }
 
-    private function readReceipt(): ?Outcome
+    private function readReceiptAndLocks(Plan $plan): ?Outcome
     {
-        return $this->store->transaction(fn (): ?Outcome => $this->receipts->read($this->event->key));
+        return $this->store->transaction(function () use ($plan): ?Outcome {
+            $this->seenTokens = (new Positions($this->store))->readLocks(array_keys($plan->watchedLocks));
+            return $this->receipts->read($this->event->key);
+        });
     }
 
     /** @return array<string, list<mixed>> each handler's last argument, if it has a `prepare` */
@@ -112,7 +135,7 @@ final class Run
             $this->report->running = null;
             $work = new Transaction($this->store, $this->settings, $plan, $this->head, $this->event, $this->report);
             try {
-                return $this->store->transaction(static fn (): Outcome => $work->apply($prepared));
+                return $this->store->transaction(fn (): Outcome => $work->apply($prepared, $this->seenTokens));
             } catch (Rehearsed $rehearsed) {
                 return $rehearsed->outcome;
             } catch (Throwable $error) {

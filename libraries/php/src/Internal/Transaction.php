@@ -36,10 +36,13 @@ final class Transaction
         $this->outcome = new Outcome();
     }
 
-    /** @param array<string, list<mixed>> $prepared */
-    public function apply(array $prepared): Outcome
+    /**
+     * @param array<string, list<mixed>> $prepared
+     * @param array<string, string> $seenTokens the tokens that the watched locks had before `prepare`
+     */
+    public function apply(array $prepared, array $seenTokens): Outcome
     {
-        $this->lock();
+        $this->lock($seenTokens);
         $this->hasLocks = true;
         $outcome = $this->head->action === Action::Only ? $this->runMissed($prepared) : $this->runOnce($prepared);
         $this->report->hasReachedTables = true;
@@ -59,11 +62,17 @@ final class Transaction
         return $ids;
     }
 
-    private function lock(): void
+    /** @param array<string, string> $seenTokens */
+    private function lock(array $seenTokens): void
     {
         try {
             foreach (self::sorted($this->plan->locks) as $id) {
-                $this->positions->lock($id, $this->token);
+                $watcher = $this->plan->watchedLocks[$id] ?? null;
+                if ($watcher === null) {
+                    $this->positions->lock($id, $this->token);
+                } elseif (!$this->positions->lockIfUnchanged($id, $this->token, $seenTokens[$id] ?? null)) {
+                    throw new Overtaken($watcher);
+                }
             }
         } catch (PDOException $error) {
             // One busy key must not pause the destination.
