@@ -1,6 +1,6 @@
 // The conformance application in Node. README.md describes it.
 import { execFileSync } from "node:child_process";
-import { appendFileSync, existsSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Handlers, outside, Reject, Wait } from "sekali-app";
 
@@ -159,6 +159,36 @@ async function mail(event, text) {
   appendFileSync("mailed", `${event.id} ${text} ${event.key}\n`);
 }
 
+async function record(event, tx) {
+  await sql(tx, `insert into ledger values ('${event.id}')`);
+}
+
+async function attach(event, tx) {
+  const { amount, patience } = event.payload;
+  const balances = await database.query(tx, `select id from balances where id = '${event.entity}'`, []);
+  if (balances.length > 0) {
+    await sql(tx, `update balances set amount = amount + ${amount} where id = '${event.entity}'`);
+    return;
+  }
+
+  if (event.waited < Number(patience)) throw new Wait("the balance is not there yet");
+  await pause("gave-up", event);
+}
+
+async function fetchRemote(event) {
+  const text = readFileSync(`remote-${event.payload.owner}`, "utf8");
+  appendFileSync("prepared", `${event.id}\n`);
+  const fetches = readFileSync("prepared", "utf8").split("\n").filter((line) => line === event.id).length;
+  await pause(`fetch${fetches}`, event);
+  return text;
+}
+
+async function refresh(event, tx, text) {
+  await pause("inside", event);
+  await sql(tx, `update states set state = '${text}' where id = '${event.payload.owner}'`);
+  await sql(tx, `insert into ledger values ('${event.id}')`);
+}
+
 if (!existsSync("without-mail")) webhooks.task("mail", mail);
 for (const source of ["shop", "sync"]) {
   webhooks.each(source, "pay", { prepare }, credit);
@@ -167,6 +197,9 @@ for (const source of ["shop", "sync"]) {
   webhooks.after(source, "pay", notify);
   if (!existsSync("without-save")) webhooks.each(source, "save", { lock: (event) => event.payload.owner }, save);
   if (existsSync("with-bonus")) webhooks.each(source, "save", { lock: (event) => event.payload.second_owner }, bonus);
+  webhooks.each(source, "invoice", record);
+  webhooks.each(source, "invoice", attach);
+  webhooks.each(source, "refresh", { lock: (event) => event.payload.owner, prepare: fetchRemote }, refresh);
 }
 
 /** A page of the application's own. */

@@ -27,6 +27,13 @@ export interface Event<Payload = any> {
   time: Date | null;
   receivedAt: Date;
   attempt: number;
+  /**
+   * The seconds since a handler first threw `Wait` for this event, or 0. Handlers always get a `number`.
+   *
+   * It is optional so that an event that a test builds by hand can leave it out. Only as `any` can it then be compared without a check for undefined.
+   */
+  // biome-ignore lint/suspicious/noExplicitAny: see above
+  waited?: any;
   /** An idempotency key for other systems. It is the same on every retry. */
   key: string;
   headers: Record<string, string>;
@@ -56,6 +63,7 @@ export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | 
   entity_type: string | null;
   time: string | null;
   received_at: string;
+  waited_ms?: number;
   order: { entity: string; position: string; time: string };
   document?: unknown;
 }
@@ -69,7 +77,8 @@ export function readEvent(head: Head, body: Uint8Array, after: Event["after"]): 
     if (!(error instanceof SyntaxError)) throw error;
   }
   const [time, receivedAt] = [head.time === null ? null : new Date(head.time), new Date(head.received_at)];
-  const event = { source, tenant, id, type, entityType: head.entity_type, entity, version, time, receivedAt, attempt, key, headers, payload, body };
+  const waited = (head.waited_ms ?? 0) / 1000;
+  const event = { source, tenant, id, type, entityType: head.entity_type, entity, version, time, receivedAt, attempt, waited, key, headers, payload, body };
   let json: unknown;
   const readJson = (): unknown => {
     json ??= payload === null ? null : JSON.parse(head.document ? JSON.stringify(head.document, withoutBigints) : UTF8.decode(body));

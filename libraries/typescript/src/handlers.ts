@@ -43,7 +43,7 @@ export interface AfterOptions {
 export interface Options<Prepared> extends AfterOptions {
   /** Events with one key run one after another, across handlers and sources. Null and undefined take no lock. */
   lock?: (event: Event) => Key | null | undefined | Promise<Key | null | undefined>;
-  /** Runs before the transaction. The handler gets its result. */
+  /** Runs before the transaction. The handler gets its result. It runs again if another event commits under the handler's `lock` meanwhile. */
   prepare?: (event: Event) => Prepared | Promise<Prepared>;
 }
 

@@ -9,11 +9,13 @@ import { type Event, type Head, Reject, readEvent, type Task, Wait } from "./eve
 import { type Plan, planFor, type Registered, sortedIds } from "./plan.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
 import { currentScope, type Notes, Scope } from "./scope.js";
-import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, openAndAdvance, openReceipt, readReceipt, wasForwarded } from "./store.js";
+import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, lockIfUnchanged, openAndAdvance, openReceipt, readLockToken, readReceipt, wasForwarded } from "./store.js";
 
 const MAX_TRIES = 8;
 /** How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait for its lock. */
 const LOCK_MS = 10_000;
+/** How often one request runs `prepare` while other events keep committing under its lock. */
+const MAX_PREPARES = 2;
 
 /** What the handlers did with an event. The lists hold their names. */
 export interface Outcome {
@@ -44,6 +46,20 @@ export interface Setup<Tx extends object> {
 /** Ends the transaction of a request that only tries the handlers. */
 class RolledBack extends Error {}
 
+/** Ends the transaction because another event has committed under a handler's lock since its `prepare` began. */
+class StalePrepare extends Error {
+  constructor(readonly handler: string) {
+    super(`the result of prepare of ${handler} is stale`);
+  }
+}
+
+/** The lock of a handler that also has a `prepare`. */
+interface WatchedLock {
+  handler: string;
+  /** The lock's token before `prepare` began, or null if it had no row. */
+  seenToken: string | null;
+}
+
 const nothing = (): Outcome => ({ ran: [], late: [], skipped: [], missed: [], tasks: [], duplicate: false, response: null });
 const parseReceipt = (stored: string | undefined): Receipt => ({ ran: [], late: [], response: null, ...JSON.parse(stored || "{}") });
 const namesIn = ({ ran, late }: Receipt): string[] => [...ran, ...late];
@@ -62,6 +78,8 @@ export class Run<Tx extends object> {
   private readonly base: string;
   /** The `each` and `latest` handlers that want the event. */
   private inside: Plan<Tx>[] = [];
+  /** The watched locks by their ids. */
+  private readonly watchedLocks = new Map<string, WatchedLock>();
   /** The tasks that the handlers have called in each try, with the handlers' names. */
   private readonly calls = new Map<Transaction<object>, { handler: string; task: string }[]>();
 
@@ -82,14 +100,39 @@ export class Run<Tx extends object> {
     for (const handler of this.handlers) plans.push(await planFor(handler, this.head, this.event));
     const wanted = plans.filter((plan) => !plan.isSkipped);
     this.inside = wanted.filter(({ handler }) => handler.kind !== "after");
-    if (await this.hasWork()) {
-      for (const plan of this.inside) await this.blame(plan.handler.name, () => this.prepare(plan));
-      this.outcome = await this.commit();
-    }
+    await this.prepareAndCommit();
     this.outcome.skipped = plans.filter((plan) => plan.isSkipped).map(({ handler }) => handler.name);
     if (action === "inspect" || action === "rollback" || action === "import") return this.outcome;
     await this.followUp(action ? [] : wanted.filter(({ handler }) => handler.kind === "after"));
     return this.outcome;
+  }
+
+  /**
+   * Runs each `prepare` and then the transaction, unless the event is a duplicate.
+   *
+   * `prepare` runs before the lock is taken, so that a slow call holds no connection. Its result may therefore be stale.
+   * Example: event A fetches a subscription as "active", and the answer is slow. Event B fetches it as "canceled", and commits.
+   * A now finds that the lock's token has changed. It fetches again, and saves "canceled" too.
+   */
+  private async prepareAndCommit(): Promise<void> {
+    const staleHandlers: string[] = [];
+
+    // The other event may have been a twin of this one, so every round looks for the receipt.
+    while (await this.hasWork()) {
+      if (staleHandlers.length === MAX_PREPARES) {
+        throw new Wait(`other events with the same lock kept committing while prepare of ${staleHandlers.at(-1)} ran`);
+      }
+
+      for (const plan of this.inside) await this.blame(plan.handler.name, () => this.prepare(plan));
+
+      try {
+        this.outcome = await this.commit();
+        return;
+      } catch (error) {
+        if (!(error instanceof StalePrepare)) throw error;
+        staleHandlers.push(error.handler);
+      }
+    }
   }
 
   /** Returns whether the transaction is needed. Looks for the receipt first, unless the transaction's own insert will do. */
@@ -97,10 +140,22 @@ export class Run<Tx extends object> {
     const { action, key } = this.head;
     const mayRun = action !== "inspect" && this.inside.length > 0;
     if (mayRun && !this.inside.some(({ handler, failure }) => handler.prepare || failure)) return true;
-    const found = await this.setup.begin(async (tx) => this.repeat(tx, key, await readReceipt(tx, key)));
+    const found = await this.setup.begin(async (tx) => {
+      if (mayRun) await this.watchLocks(tx);
+      return this.repeat(tx, key, await readReceipt(tx, key));
+    });
     const hasWork = mayRun && (action === "only" ? found.missed.length > 0 : !found.duplicate);
     if (!hasWork) this.outcome = found;
     return hasWork;
+  }
+
+  /** Reads the token of each lock whose handler has a `prepare`. */
+  private async watchLocks(tx: Transaction<Tx>): Promise<void> {
+    this.watchedLocks.clear();
+    for (const { handler, lock: id } of this.inside) {
+      if (!handler.prepare || id === undefined || this.watchedLocks.has(id)) continue;
+      this.watchedLocks.set(id, { handler: handler.name, seenToken: await readLockToken(tx, id) });
+    }
   }
 
   private async prepare(plan: Plan<Tx>): Promise<void> {
@@ -141,11 +196,19 @@ export class Run<Tx extends object> {
   private async takeLocks(tx: Transaction<Tx>, token: string): Promise<void> {
     for (const id of sortedIds(this.inside, "lock")) {
       this.isOwnFault = true;
-      await lock(tx, id, token).catch((error) => {
+      await this.takeLock(tx, id, token).catch((error) => {
         this.isOwnFault = isConflict(error);
         throw error;
       });
     }
+  }
+
+  private async takeLock(tx: Transaction<Tx>, id: string, token: string): Promise<void> {
+    const watched = this.watchedLocks.get(id);
+    if (!watched) return lock(tx, id, token);
+
+    const isUnchanged = await lockIfUnchanged(tx, id, token, watched.seenToken);
+    if (!isUnchanged) throw new StalePrepare(watched.handler);
   }
 
   private async apply(tx: Transaction<Tx>, token: string): Promise<Outcome> {

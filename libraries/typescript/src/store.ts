@@ -7,7 +7,8 @@ import type { Head } from "./event.js";
 export type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
 
 const INTO_RECEIPTS = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
-const INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order)";
+const INTO_POSITIONS = "into sekali_positions (id, token, entity, entity_order, time_order)";
+const INSERT_POSITION = `insert ${INTO_POSITIONS}`;
 
 /** The token of a call that has not run yet. */
 export const PENDING = "pending";
@@ -89,6 +90,24 @@ export async function wasForwarded(tx: Tx, table: string, onceKey: string): Prom
 export async function lock(tx: Tx, id: string, token: string): Promise<void> {
   const orUpdate = tx.dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
   await tx.execute(`${INSERT_POSITION} values (?, ?, '', '', '') ${orUpdate} token = ?`, [id, token, token]);
+}
+
+/** Returns the token of the last event that committed under a lock, or null if none has. */
+export async function readLockToken(tx: Tx, id: string): Promise<string | null> {
+  const [row] = await tx.query("select token from sekali_positions where id = ?", [id]);
+  return row ? String(Object.values(row)[0]) : null;
+}
+
+/** Takes a lock as `lock` does. Returns false if another event has committed under it since `readLockToken` returned `seen`. */
+export async function lockIfUnchanged(tx: Tx, id: string, token: string, seen: string | null): Promise<boolean> {
+  if (seen !== null) {
+    return (await tx.execute("update sekali_positions set token = ? where id = ? and token = ?", [token, id, seen])) === 1;
+  }
+
+  // With `on duplicate key update`, MySQL's drivers would count a row that was only found.
+  const into = `${INTO_POSITIONS} values (?, ?, '', '', '')`;
+  const sql = tx.dialect === "mysql" ? `insert ignore ${into}` : `insert ${into} on conflict do nothing`;
+  return (await tx.execute(sql, [id, token])) === 1;
 }
 
 /** Moves a position to this event and locks it. Returns false if a newer event has it. */

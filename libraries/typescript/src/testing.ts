@@ -14,6 +14,8 @@ export interface DeliverOptions<Tx> {
   time?: Date;
   version?: number;
   tenant?: string;
+  /** The seconds that handlers get as `event.waited`. By default it is 0. */
+  waited?: number;
   /** Whether a handler's return value becomes the outcome's `response`. */
   forward?: boolean;
   /** A transaction of the test. The handlers run in a savepoint of it. */
@@ -43,6 +45,7 @@ export async function deliver<Tx extends object>(handlers: Handlers<Tx>, source:
     time,
     received_at: now,
     attempt: 1,
+    waited_ms: Math.round((options.waited ?? 0) * 1000),
     headers: {},
     order: { entity: digest(source, tenant, entity), position: String(version ?? 0).padStart(19, "0") + time, time: time + entity },
   };

@@ -14,6 +14,7 @@ import { withPg } from "sekali-app/pg";
 import { withPrisma } from "sekali-app/prisma";
 import { deliver } from "sekali-app/testing";
 import { expect, test } from "vitest";
+import { ask } from "./requests.js";
 
 const secret = "fake-app-secret-for-tests";
 const count = () => {};
@@ -105,6 +106,29 @@ test("a duplicate is not prepared, and gets the stored response", async () => {
     expect(await deliver(webhooks, "shop", "paid", {}, { forward: true })).toMatchObject({ duplicate, response: { status: 201, body: btoa("1") } });
   }
   expect(calls).toBe(1);
+});
+
+test("a handler that has waited enough lets the others commit", async () => {
+  const { webhooks, rows } = await setUp();
+  webhooks.each("shop", "*", { name: "record" }, (event, tx) => tx.run(sql`insert into ledger values (${event.id})`));
+  webhooks.each("shop", "*", { name: "attach" }, (event) => {
+    if (event.waited < 600) throw new Wait(`only ${event.waited} s`);
+  });
+  await expect(deliver(webhooks, "shop", "paid", {})).rejects.toThrow("only 0 s");
+  await expect(deliver(webhooks, "shop", "paid", {}, { waited: 599.5 })).rejects.toThrow("only 599.5 s");
+  expect(await rows()).toBe(0);
+  expect(await deliver(webhooks, "shop", "paid", {}, { waited: 600 })).toMatchObject({ ran: ["record", "attach"] });
+  expect(await rows()).toBe(1);
+});
+
+test("waited is in seconds, and 0 if the request does not have it", async () => {
+  const { webhooks } = await setUp();
+  const seen = [];
+  const mail = webhooks.task("mail", (event) => seen.push(event.waited));
+  webhooks.each("shop", "*", (event) => seen.push(event.waited) && event.after(mail));
+  await ask(webhooks, { id: "fresh" });
+  await ask(webhooks, { id: "waiting", waited_ms: 1250 });
+  expect(seen).toEqual([0, 0, 1.25, 1.25]);
 });
 
 test("only an unmarked after runs again", async () => {

@@ -1,5 +1,6 @@
 // The application's own client inside a handler. DATABASE_URL chooses the database, and so the adapters.
 import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Handlers, outside, Wait } from "sekali-app";
@@ -195,6 +196,82 @@ describe.each(stacks)("%s", (name, connect) => {
     await expect(send("pay")).rejects.toThrow("took over 2000 ms");
     // It needs the pool's one connection.
     await expect(Promise.race([count(), sleep(15_000, "the connection is still held", { ref: false })])).resolves.toBe(0);
+  });
+
+  /** Adds a handler with `prepare` and `lock` for the source `remote`. Each run of `prepare` first calls the next of the event's `meanwhile`. */
+  async function setUpRefresh() {
+    const { webhooks, add, count } = await setUp({});
+    const owner = randomUUID();
+    const meanwhile = {};
+    const fetches = [];
+    const saved = [];
+    const prepare = async (event) => {
+      const number = fetches.push(event.id);
+      await meanwhile[event.id]?.shift()?.();
+      return number;
+    };
+    webhooks.each("remote", "*", { name: "refresh", prepare, lock: (event) => `${owner} ${event.payload.key}` }, async (event, _tx, number) => {
+      await add(`${event.id} ${number}`);
+      saved.push(`${event.id} ${number}`);
+    });
+    const refresh = (id, key = "one") => ask(webhooks, { source: "remote", id, payload: { key } });
+    return { webhooks, owner, meanwhile, fetches, saved, refresh, count };
+  }
+
+  test("prepare runs again if another event has committed under its lock, with or without a row for the lock", async () => {
+    const { meanwhile, saved, refresh, count } = await setUpRefresh();
+    meanwhile.slow = [() => refresh("fast")];
+    meanwhile.slower = [() => refresh("faster")];
+    expect(await refresh("slow")).toMatchObject({ result: "done", ran: ["refresh"] });
+    expect(await refresh("slower")).toMatchObject({ result: "done", ran: ["refresh"] });
+    expect(saved).toEqual(["fast 2", "slow 3", "faster 5", "slower 6"]);
+    expect(await count()).toBe(4);
+  });
+
+  test("prepare runs once if the other event has another lock, or rolls back", async () => {
+    const { webhooks, owner, meanwhile, fetches, refresh } = await setUpRefresh();
+    webhooks.each("other", "*", { lock: () => `${owner} one` }, () => Promise.reject(new Wait("not yet")));
+    meanwhile.first = [() => refresh("elsewhere", "two")];
+    meanwhile.second = [() => ask(webhooks, { source: "other", id: "waiting" })];
+    await refresh("first");
+    await refresh("second");
+    expect(fetches).toEqual(["first", "elsewhere", "second"]);
+  });
+
+  test("an event whose prepare is overtaken twice waits, and blames no handler", async () => {
+    const { webhooks, owner, meanwhile, saved, refresh } = await setUpRefresh();
+    webhooks.each("other", "*", { lock: () => `${owner} one` }, ignore);
+    meanwhile.slow = [() => refresh("fast"), () => ask(webhooks, { source: "other", id: "without prepare" })];
+    const message = "other events with the same lock kept committing while prepare of refresh ran";
+    expect(await refresh("slow")).toMatchObject({ result: "wait", ran: [], error: { handler: null, message } });
+    expect(saved).toEqual(["fast 2"]);
+    expect(await refresh("slow")).toMatchObject({ result: "done", duplicate: false });
+    expect(saved).toEqual(["fast 2", "slow 4"]);
+  });
+
+  test("an event that its twin overtakes is a duplicate, in either round", async () => {
+    const { meanwhile, saved, refresh } = await setUpRefresh();
+    meanwhile.early = [() => refresh("early")];
+    meanwhile.late = [() => refresh("fast"), () => refresh("late")];
+    expect(await refresh("early")).toMatchObject({ result: "done", duplicate: true });
+    expect(await refresh("late")).toMatchObject({ result: "done", duplicate: true });
+    expect(saved).toEqual(["early 2", "fast 4", "late 6"]);
+  });
+
+  onServers.each([false, true])("prepare runs again if it ran while another event held the lock, with an earlier row: %s", async (hasRow) => {
+    const { webhooks, owner, meanwhile, fetches, refresh } = await setUpRefresh();
+    if (hasRow) await refresh("earlier");
+    const [holding, release] = [gate(), gate()];
+    webhooks.each("other", "*", { lock: () => `${owner} one` }, async () => {
+      holding.open();
+      await release.opened;
+    });
+    const holder = ask(webhooks, { source: "other", id: "holder" });
+    await holding.opened;
+    meanwhile.slow = [release.open];
+    expect(await refresh("slow")).toMatchObject({ result: "done" });
+    expect(await holder).toMatchObject({ result: "done" });
+    expect(fetches.filter((id) => id === "slow")).toHaveLength(2);
   });
 
   test("strict handlers are unavailable if the hook is gone", async () => {
