@@ -6,14 +6,20 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic
 
 from ._scope import add_call
 
 if TYPE_CHECKING:
-    from typing_extensions import TypeVarTuple, Unpack
+    from typing_extensions import TypeVar, TypeVarTuple, Unpack
 
     Arguments = TypeVarTuple("Arguments")
+    Payload_co = TypeVar("Payload_co", covariant=True, default=Any)
+else:
+    # Only a type checker needs the default, which `typing` lacks before Python 3.13.
+    from typing import TypeVar
+
+    Payload_co = TypeVar("Payload_co", covariant=True)
 
 
 class Wait(Exception):
@@ -34,8 +40,8 @@ class Response:
 
 
 @dataclass(frozen=True)
-class Event:
-    """An event whose signature Sekali has verified."""
+class _Fields:
+    """The fields of `Event`. They are not generic, so that `Event(payload={"a": 1}, …)` has an untyped payload too."""
 
     source: str
     tenant: str
@@ -51,10 +57,23 @@ class Event:
     """An idempotency key for other systems. It is the same on every retry. Each call of a task has its own."""
     headers: Mapping[str, str] = field(repr=False)
     payload: Any = field(repr=False)
-    """The parsed JSON or form, or None. Numbers with a fraction are `Decimal`."""
     body: bytes = field(repr=False)
     waited: float = field(default=0.0, kw_only=True)
     """The seconds since a handler first raised `Wait` for this event, or 0."""
+
+
+class Event(_Fields, Generic[Payload_co]):
+    """An event whose signature Sekali has verified.
+
+    `Event[T]` tells a type checker that the payload is a `T`, such as a `TypedDict`. Nothing is checked or converted
+    at run time. The payload of a bare `Event` is `Any`.
+    """
+
+    if TYPE_CHECKING:
+
+        @property
+        def payload(self) -> Payload_co:
+            """The parsed JSON or form, or None. Numbers with a fraction are `Decimal`."""
 
     @cached_property
     def json(self) -> Any:
