@@ -4,10 +4,12 @@ declare(strict_types=1);
 
 namespace Sekali\App;
 
+use Closure;
 use InvalidArgumentException;
 use PDO;
 use Psr\Http\Message\ResponseInterface;
 use Psr\Http\Message\ServerRequestInterface;
+use Sekali\App\Internal\Callbacks;
 use Sekali\App\Internal\Calls;
 use Sekali\App\Internal\Handler;
 use Sekali\App\Internal\Head;
@@ -26,6 +28,9 @@ use Throwable;
 /**
  * Registers handlers, and answers Sekali's requests with them. In a type, `*` matches any text.
  *
+ * In Laravel, each function may also be a class name or `[Class::class, 'method']`, which the container builds.
+ *
+ * @phpstan-type Target callable|string|array{string, string}
  * @SuppressWarnings(PHPMD.TooManyPublicMethods) It is the library's whole interface.
  */
 final class Handlers
@@ -35,6 +40,7 @@ final class Handlers
     private readonly Protocol $protocol;
     private readonly Database $database;
     private readonly Settings $settings;
+    private Callbacks $callbacks;
     /** @var list<Handler> */
     private array $handlers = [];
 
@@ -61,71 +67,88 @@ final class Handlers
         $this->protocol = new Protocol($secrets, $destination);
         $this->database = $database instanceof PDO ? new PdoDatabase($database) : $database;
         $this->settings = new Settings($onceTable, $strict, new Tasks());
+        $this->callbacks = new Callbacks(null);
     }
 
     /**
      * Runs the handler once for every event, late ones too. It gets the event, the connection, and the result of
-     * `prepare`, which runs before the transaction.
+     * `prepare`, which runs before the transaction. If an event with the same `lock` commits meanwhile, `prepare` runs
+     * again.
      *
      * @param string|list<string> $types
-     * @param ?callable $when gets the event; if it returns false, the handler skips the event
-     * @param ?callable $lock gets the event, and returns a key or null; events with one key run one after another
+     * @param Target $handler
+     * @param ?Target $prepare
+     * @param ?Target $when gets the event; if it returns false, the handler skips the event
+     * @param ?Target $lock gets the event, and returns a key or null; events with one key run one after another
      */
     public function each(
         string $source,
         string|array $types,
-        callable $handler,
-        ?callable $prepare = null,
+        callable|string|array $handler,
+        callable|string|array|null $prepare = null,
         ?string $name = null,
-        ?callable $when = null,
-        ?callable $lock = null,
+        callable|string|array|null $when = null,
+        callable|string|array|null $lock = null,
     ): void {
-        $options = ['prepare' => $prepare, 'when' => $when, 'lock' => $lock];
-        $this->add(new Handler('each', $source, (array) $types, $handler(...), $name, null, $options));
+        $callback = $this->callbacks->resolve($handler);
+        $options = $this->callbacks->resolveOptions(['prepare' => $prepare, 'when' => $when, 'lock' => $lock]);
+        $this->add(new Handler('each', $source, (array) $types, $callback, $name, null, $options));
     }
 
     /**
      * Runs the handler unless its group has handled a newer event of the entity, or of the key that `by` returns.
      *
      * @param string|list<string> $types
-     * @param ?callable $when gets the event; if it returns false, the handler skips the event
-     * @param ?callable $lock gets the event, and returns a key or null; events with one key run one after another
+     * @param Target $handler
+     * @param ?Target $by
+     * @param ?Target $prepare
+     * @param ?Target $when gets the event; if it returns false, the handler skips the event
+     * @param ?Target $lock gets the event, and returns a key or null; events with one key run one after another
      */
     public function latest(
         string $source,
         string|array $types,
-        callable $handler,
+        callable|string|array $handler,
         ?string $group = null,
-        ?callable $by = null,
-        ?callable $prepare = null,
+        callable|string|array|null $by = null,
+        callable|string|array|null $prepare = null,
         ?string $name = null,
-        ?callable $when = null,
-        ?callable $lock = null,
+        callable|string|array|null $when = null,
+        callable|string|array|null $lock = null,
     ): void {
-        $options = ['prepare' => $prepare, 'by' => $by, 'when' => $when, 'lock' => $lock];
-        $this->add(new Handler('latest', $source, (array) $types, $handler(...), $name, $group, $options));
+        $callback = $this->callbacks->resolve($handler);
+        $given = ['prepare' => $prepare, 'by' => $by, 'when' => $when, 'lock' => $lock];
+        $options = $this->callbacks->resolveOptions($given);
+        $this->add(new Handler('latest', $source, (array) $types, $callback, $name, $group, $options));
     }
 
     /**
      * Runs the handler after the commit, at least once. It gets only the event.
      *
      * @param string|list<string> $types
-     * @param ?callable $when gets the event; if it returns false, the handler skips the event
+     * @param Target $handler
+     * @param ?Target $when gets the event; if it returns false, the handler skips the event
      */
     public function after(
         string $source,
         string|array $types,
-        callable $handler,
+        callable|string|array $handler,
         ?string $name = null,
-        ?callable $when = null,
+        callable|string|array|null $when = null,
     ): void {
-        $this->add(new Handler('after', $source, (array) $types, $handler(...), $name, null, ['when' => $when]));
+        $callback = $this->callbacks->resolve($handler);
+        $options = $this->callbacks->resolveOptions(['when' => $when]);
+        $this->add(new Handler('after', $source, (array) $types, $callback, $name, null, $options));
     }
 
-    /** Registers a function for `$event->after()`, and returns its name. It gets the event and the call's arguments. */
-    public function task(string $name, callable $task): string
+    /**
+     * Registers a function for `$event->after()`, and returns its name. It gets the event and the call's arguments.
+     *
+     * @param Target $task
+     */
+    public function task(string $name, callable|string|array $task): string
     {
-        $this->settings->tasks->add($name, $task(...));
+        $this->settings->tasks->add($name, $this->callbacks->resolve($task));
         return $name;
     }
 
@@ -206,6 +229,15 @@ final class Handlers
             $total += $deleted;
         } while ($deleted > 0);
         return $total;
+    }
+
+    /**
+     * @internal Laravel's service provider passes its container's `make`.
+     * @param Closure(string): mixed $build
+     */
+    public function buildClassesWith(Closure $build): void
+    {
+        $this->callbacks = new Callbacks($build);
     }
 
     /** @internal Use `sekali-app tasks`. */

@@ -83,3 +83,4 @@ $deliver('queued', $queues);
 $same(['queued'], $jobs);
 
 require __DIR__ . '/strict.php';
+require __DIR__ . '/classes.php';

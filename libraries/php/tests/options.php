@@ -28,6 +28,9 @@ $same('broken', $send($webhooks, 'one', ['attempt' => 3])['error']['message']);
 $same('done', $send($webhooks, 'one', ['attempt' => 2])['result']);
 $same('done', $send($webhooks, 'one', ['attempt' => 3])['result']);
 
+// Without Laravel, nothing builds a class.
+$throws('only Laravel', fn () => $webhooks->each('shop', 'sent', [ArrayObject::class, 'append']));
+
 // A lock's key is a string or an integer.
 [$webhooks, $database] = $setUp();
 $webhooks->each('shop', '*', fn () => null, lock: fn (Event $event) => $event->payload[0]);

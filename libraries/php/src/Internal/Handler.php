@@ -6,7 +6,6 @@ namespace Sekali\App\Internal;
 
 use Closure;
 use InvalidArgumentException;
-use ReflectionFunction;
 use Sekali\App\Event;
 
 /** A registered function. */
@@ -15,6 +14,7 @@ final class Handler
     public string $name;
     /** @var list<string> */
     public readonly array $types;
+    public readonly Closure $run;
     public readonly ?Closure $prepare;
     public readonly ?Closure $by;
     public readonly ?Closure $when;
@@ -23,31 +23,27 @@ final class Handler
     /**
      * @param 'each'|'latest'|'after' $kind
      * @param array<string> $types
-     * @param array<string, ?callable> $options
+     * @param array<string, Closure> $options
      */
     public function __construct(
         public readonly string $kind,
         public readonly string $source,
         array $types,
-        public readonly Closure $run,
+        Callback $callback,
         ?string $name,
         public readonly ?string $group,
         array $options,
     ) {
-        $given = array_map(Closure::fromCallable(...), array_filter($options));
-        $this->prepare = $given['prepare'] ?? null;
-        $this->by = $given['by'] ?? null;
-        $this->when = $given['when'] ?? null;
-        $this->lock = $given['lock'] ?? null;
+        $this->run = $callback->run;
+        $this->prepare = $options['prepare'] ?? null;
+        $this->by = $options['by'] ?? null;
+        $this->when = $options['when'] ?? null;
+        $this->lock = $options['lock'] ?? null;
         $this->types = array_values($types);
-        $function = new ReflectionFunction($run);
-        if ($types === [] || $function->isGenerator()) {
+        if ($types === [] || $callback->function->isGenerator()) {
             throw new InvalidArgumentException("write $kind('stripe', '*', \$handler), with a function that returns");
         }
-        $isAnonymous = str_contains($function->getName(), '{closure');
-        $class = $function->getClosureScopeClass()?->getShortName();
-        $own = ($class === null ? '' : "$class::") . $function->getShortName();
-        $this->name = $name ?? ($isAnonymous ? "$kind " . implode(' ', $types) : $own);
+        $this->name = $name ?? $callback->name ?? "$kind " . implode(' ', $types);
     }
 
     public function matches(Head $head): bool

@@ -170,7 +170,7 @@ final class Run
         foreach ($calls as ['id' => $id, 'task' => $name, 'arguments' => $arguments]) {
             try {
                 $remedy = 'register it again, or drop its calls with `sekali-app tasks` or `artisan sekali:tasks`';
-                $task = $this->settings->tasks->find($name, $remedy);
+                $task = $this->settings->tasks->find($name, $remedy)->run;
                 $task(new Event($this->head, $this->event->body, $id), ...$arguments);
             } catch (Throwable $error) {
                 $this->failure ??= [$name, $error];

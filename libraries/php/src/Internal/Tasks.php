@@ -4,21 +4,19 @@ declare(strict_types=1);
 
 namespace Sekali\App\Internal;
 
-use Closure;
 use InvalidArgumentException;
 use JsonException;
-use ReflectionFunction;
 use Sekali\App\Event;
 
 /** The registered tasks. */
 final class Tasks
 {
-    /** @var array<string, Closure> */
+    /** @var array<string, Callback> */
     private array $tasks = [];
 
-    public function add(string $name, Closure $task): void
+    public function add(string $name, Callback $task): void
     {
-        if (preg_match('/\S/u', $name) !== 1 || (new ReflectionFunction($task))->isGenerator()) {
+        if (preg_match('/\S/u', $name) !== 1 || $task->function->isGenerator()) {
             throw new InvalidArgumentException("write task('mail', \$task), with a name and a function that returns");
         }
         if (isset($this->tasks[$name])) {
@@ -27,7 +25,7 @@ final class Tasks
         $this->tasks[$name] = $task;
     }
 
-    public function find(string $name, string $remedy): Closure
+    public function find(string $name, string $remedy): Callback
     {
         return $this->tasks[$name] ?? throw new InvalidArgumentException("no task is named \"$name\"; $remedy");
     }
@@ -39,7 +37,7 @@ final class Tasks
      */
     public function writeCall(Event $event, string $task, array $arguments, int $number): string
     {
-        $function = new ReflectionFunction($this->find($task, 'register it with $webhooks->task(…)'));
+        $function = $this->find($task, 'register it with $webhooks->task(…)')->function;
         $needed = max(0, $function->getNumberOfRequiredParameters() - 1);
         if (!array_is_list($arguments) || count($arguments) < $needed) {
             throw new InvalidArgumentException(

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Sekali\App\Laravel;
 
 use Illuminate\Contracts\Config\Repository;
+use Illuminate\Contracts\Container\Container;
 use Illuminate\Contracts\Routing\Registrar;
 use Illuminate\Database\DatabaseManager;
 use Illuminate\Database\DatabaseTransactionsManager;
@@ -20,7 +21,7 @@ final class ServiceProvider extends BaseProvider
     public function register(): void
     {
         $this->mergeConfigFrom(self::CONFIG, 'sekali');
-        $this->app->bind(Handlers::class, function (): Handlers {
+        $this->app->bind(Handlers::class, function (Container $container): Handlers {
             /** @var Repository $config */
             $config = $this->app->make('config');
             /** @var DatabaseManager $databases */
@@ -38,6 +39,8 @@ final class ServiceProvider extends BaseProvider
                 // A configuration that was cached before an upgrade lacks the key.
                 filter_var($config->get('sekali.strict'), FILTER_VALIDATE_BOOL),
             );
+            // Under Octane, this is the container of the request, and `$this->app` is not.
+            $webhooks->buildClassesWith(static fn (string $class): mixed => $container->make($class));
             $file = $this->app->basePath('routes/sekali.php');
             is_file($file) ? require $file : throw new RuntimeException("write your handlers in $file");
             return $webhooks;
