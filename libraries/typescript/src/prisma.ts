@@ -12,8 +12,9 @@ interface Client extends Raw {
   $connect(): Promise<void>;
 }
 
-/** The parts of a driver adapter that the library reads. Only those for pg and Neon show them. */
+/** The parts of a driver adapter that the library reads. Only those for pg and Neon show more than their name. */
 interface DriverAdapter {
+  adapterName?: string;
   config?: { max?: number };
   options?: { schema?: string };
 }
@@ -41,6 +42,7 @@ export function withPrisma<C extends Client>(client: C, options: PrismaOptions =
   const { timeoutMs = DEFAULT_TIMEOUT_MS, dialect = Reflect.get(client, "_activeProvider") as Dialect } = options;
   if (!["postgresql", "mysql", "sqlite"].includes(dialect)) throw new TypeError('set dialect to "postgresql", "mysql" or "sqlite"');
   const adapter: DriverAdapter = Object(Object(Reflect.get(client, "_engineConfig")).adapter);
+  expectTransactions(adapter);
   const spell = dialect === "postgresql" ? forPostgres(adapter.options?.schema) : (_: Raw, sql: string) => sql;
   // The library's own limit comes first. Prisma's would return a connection to the pool with autocommit off.
   const limits = { maxWait: timeoutMs, timeout: timeoutMs + 3_600_000 };
@@ -54,6 +56,18 @@ export function withPrisma<C extends Client>(client: C, options: PrismaOptions =
     query: async (tx, sql, values) => (await tx.$queryRawUnsafe(await spell(tx, sql), ...values)) as unknown[],
     nesting,
   };
+}
+
+/** Throws if the adapter has no interactive transactions. Prisma would fail every event, or with D1 over HTTP commit each statement by itself. */
+function expectTransactions(adapter: DriverAdapter): void {
+  const problem = "has no interactive transactions, which handlers need";
+
+  // Neon's two adapters have one name. The one with a pool has its address in `config`.
+  const isNeonHttp = adapter.adapterName === "@prisma/adapter-neon" && "connectionString" in adapter;
+  if (isNeonHttp) throw new TypeError(`PrismaNeonHttp ${problem}; use PrismaNeon from the same package, or @prisma/adapter-pg`);
+
+  const isD1 = adapter.adapterName === "@prisma/adapter-d1" || adapter.adapterName === "@prisma/adapter-d1-http";
+  if (isD1) throw new TypeError(`@prisma/adapter-d1 ${problem}; use another database, for example with @prisma/adapter-libsql`);
 }
 
 /**

@@ -142,13 +142,13 @@ async function drizzleOnPg(size, options) {
 
 async function drizzleOnPostgresJs(size, options) {
   const client = (await import("postgres")).default({ ...login, max: size, onnotice() {} });
-  const db = (await import("drizzle-orm/postgres-js")).drizzle(client);
+  const db = (await import("drizzle-orm/postgres-js")).drizzle({ client });
   return drizzle(db, client, options, { forms: { template: (id) => client`insert into ledger values (${id})` }, refused: { reserve: () => client.reserve(), cursor: () => client`select 1`.cursor(() => {}) } });
 }
 
 async function drizzleOnMysql2(size, options) {
   const pool = (await import("mysql2/promise")).createPool({ ...login, connectionLimit: size });
-  return drizzle((await import("drizzle-orm/mysql2")).drizzle(pool), pool.pool, options, { close: () => pool.end() });
+  return drizzle((await import("drizzle-orm/mysql2")).drizzle({ client: pool }), pool.pool, options, { close: () => pool.end() });
 }
 
 async function drizzleOnLibsql(_size, options) {
