@@ -14,9 +14,12 @@ export class Reject extends Error {
   override name = "Reject";
 }
 
-/** An event whose signature Sekali has verified. */
+/** The payload of a handler that declares no type for it. */
 // biome-ignore lint/suspicious/noExplicitAny: as for JSON.parse, only the caller knows the payload's type
-export interface Event<Payload = any> {
+export type AnyPayload = any;
+
+/** An event whose signature Sekali has verified. `Payload` is for the compiler, and is not checked when an event arrives. */
+export interface Event<Payload = AnyPayload> {
   source: string;
   tenant: string;
   id: string;

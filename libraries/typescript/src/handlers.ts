@@ -5,14 +5,23 @@ import { type Begin, savepoints, transactions } from "./begin.js";
 import { collect, readBody } from "./body.js";
 import { finishCall, type PendingCall, readCalls } from "./calls.js";
 import type { Database } from "./database.js";
-import { type Event, type Head, Reject, type Task, Wait } from "./event.js";
+import { type AnyPayload, type Event, type Head, Reject, type Task, Wait } from "./event.js";
 import { DEFAULT_GROUP, type Registered } from "./plan.js";
 import { PROTOCOL, Refused, verify, writeError } from "./protocol.js";
-import { Run } from "./run.js";
+import { type Failure, Run } from "./run.js";
 import { checkHook } from "./scope.js";
 import { pruneSome, schema } from "./store.js";
 
 export const KEEP_DAYS = 400;
+/** How long an answer waits for `onError`. A serverless function may be frozen once it has answered, but a hook that hangs must not cause a timeout. */
+const ON_ERROR_MS = 2000;
+
+/** What `onError` gets beside the error. */
+export interface ErrorContext {
+  event: Event;
+  /** The name of the handler or task that failed. It is null if none is to blame, as when the database is down. */
+  handler: string | null;
+}
 
 export interface Settings<Tx extends object> {
   /** The secret of Sekali's destination, or several while it is being rotated. */
@@ -26,37 +35,51 @@ export interface Settings<Tx extends object> {
   destination?: string;
   /** A table in whose column `idempotency_key` an earlier handler stored the keys of a forward. */
   onceTable?: string;
+  /**
+   * Gets each error that fails or rejects an event, in place of `console.error`. It does not get `Wait`.
+   *
+   * It runs after the transaction has ended, and cannot change the answer. The answer waits up to 2 s for its promise.
+   */
+  onError?: (error: unknown, context: ErrorContext) => unknown;
 }
 
 /** Without `strict`, only writes through `tx` are in the event's transaction. */
-export type Handler<Tx, Prepared = undefined> = (event: Event, tx: Tx, prepared: Prepared) => unknown;
+export type Handler<Tx, Prepared = undefined, Payload = AnyPayload> = (event: Event<Payload>, tx: Tx, prepared: Prepared) => unknown;
 
 type Key = string | number | bigint;
 
-export interface AfterOptions {
+export interface AfterOptions<Payload = AnyPayload> {
   /** The name that Sekali's console shows. By default it is the function's. */
   name?: string;
   /** If this returns false, the handler skips the event. Unlike an early `return`, that leaves the order of `latest` as it is. */
-  when?: (event: Event) => boolean | Promise<boolean>;
+  when?: (event: Event<Payload>) => boolean | Promise<boolean>;
 }
 
-export interface Options<Prepared> extends AfterOptions {
+export interface Options<Prepared, Payload = AnyPayload> extends AfterOptions<Payload> {
   /** Events with one key run one after another, across handlers and sources. Null and undefined take no lock. */
-  lock?: (event: Event) => Key | null | undefined | Promise<Key | null | undefined>;
+  lock?: (event: Event<Payload>) => Key | null | undefined | Promise<Key | null | undefined>;
   /** Runs before the transaction. The handler gets its result. It runs again if another event commits under the handler's `lock` meanwhile. */
-  prepare?: (event: Event) => Prepared | Promise<Prepared>;
+  prepare?: (event: Event<Payload>) => Prepared | Promise<Prepared>;
 }
 
-export interface LatestOptions<Prepared> extends Options<Prepared> {
+export interface LatestOptions<Prepared, Payload = AnyPayload> extends Options<Prepared, Payload> {
   /** Handlers that write the same thing share a group. */
   group?: string;
   /** Returns a key of your own, in place of the entity. Different entities are then compared by time. */
-  by?: (event: Event) => Key;
+  by?: (event: Event<Payload>) => Key;
 }
 
 /** In a type, `*` matches any text. */
 type Types = string | readonly string[];
 type Rest<O, F> = [handler: F] | [options: O, handler: F];
+
+/**
+ * Keeps the compiler from inferring a type argument, as `NoInfer` does since TypeScript 5.4.
+ *
+ * The type of one function's `event` must not spread to the others. Say a handler takes `Event<Invoice>`, and its `lock` has no annotation
+ * and returns `event.payload.customer`. That compiles while the payload is `any`, but not if `Invoice` says that `customer` may be an object.
+ */
+type Declared<T> = [T][T extends unknown ? 0 : never];
 
 export class Handlers<Tx extends object> {
   private readonly secrets: string[];
@@ -81,14 +104,16 @@ export class Handlers<Tx extends object> {
 
   /** Runs the handler once for every event, late ones too. */
   each(source: string, types: Types, handler: Handler<Tx>): void;
-  each<Prepared = undefined>(source: string, types: Types, options: Options<Prepared>, handler: Handler<Tx, Prepared>): void;
+  /** `Prepared` is the result of `prepare`. `Payload`, if given, is the payload's type in the handler and all of its options. */
+  each<Prepared = undefined, Payload = AnyPayload>(source: string, types: Types, options: Options<Prepared, Declared<Payload>>, handler: Handler<Tx, Prepared, Declared<Payload>>): void;
   each(source: string, types: Types, ...rest: Rest<Options<unknown>, Handler<Tx, never>>): void {
     this.add("each", source, types, rest);
   }
 
   /** Runs the handler unless its group has handled a newer event of the entity, or of the key from `by`. */
   latest(source: string, types: Types, handler: Handler<Tx>): void;
-  latest<Prepared = undefined>(source: string, types: Types, options: LatestOptions<Prepared>, handler: Handler<Tx, Prepared>): void;
+  /** `Prepared` is the result of `prepare`. `Payload`, if given, is the payload's type in the handler and all of its options. */
+  latest<Prepared = undefined, Payload = AnyPayload>(source: string, types: Types, options: LatestOptions<Prepared, Declared<Payload>>, handler: Handler<Tx, Prepared, Declared<Payload>>): void;
   latest(source: string, types: Types, ...rest: Rest<LatestOptions<unknown>, Handler<Tx, never>>): void {
     this.add("latest", source, types, rest);
   }
@@ -189,7 +214,7 @@ export class Handlers<Tx extends object> {
   }
 
   /** Finishes a run, and returns the part of the answer that says how it went. */
-  private async resultOf(run: Run<Tx>, { id, source, type, action }: Head): Promise<object> {
+  private async resultOf(run: Run<Tx>, { source, type, action }: Head): Promise<object> {
     try {
       const outcome = await run.finish();
       const ofSource = this.handlers.filter((handler) => handler.source === source);
@@ -201,8 +226,15 @@ export class Handlers<Tx extends object> {
     } catch (error) {
       const failure = run.running || run.isOwnFault ? "failed" : "unavailable";
       const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;
-      if (result === failure) console.error("could not handle the event %s of %s:", id, source, error);
-      return { result, ran: run.outcome.ran, tasks: run.outcome.tasks, error: writeError(error, run.running) };
+      const answer = { result, ran: run.outcome.ran, tasks: run.outcome.tasks, error: writeError(error, run.running) };
+
+      const { onError } = this.settings;
+      if (onError) {
+        await reportFailures(onError, run.event, [{ error, handler: run.running }, ...run.laterFailures]);
+      } else if (result === failure) {
+        logError(run.event, error);
+      }
+      return answer;
     }
   }
 
@@ -224,6 +256,31 @@ export class Handlers<Tx extends object> {
     for (const other of others) if (!isSame(other)) checkPair(other, added);
     this.handlers.push({ ...added, name: others.find(isSame)?.name ?? name });
   }
+}
+
+function logError({ id, source }: Event, error: unknown): void {
+  console.error("could not handle the event %s of %s:", id, source, error);
+}
+
+/** Passes each failure but `Wait` to the application's hook. Never throws. */
+async function reportFailures(onError: NonNullable<Settings<object>["onError"]>, event: Event, failures: Failure[]): Promise<void> {
+  const report = async ({ error, handler }: Failure): Promise<void> => {
+    try {
+      await onError(error, { event, handler });
+    } catch (hookError) {
+      // The hook may not have recorded the first error.
+      logError(event, error);
+      console.error("onError failed:", hookError);
+    }
+  };
+  const reports = failures.filter(({ error }) => !(error instanceof Wait)).map(report);
+
+  let timer: NodeJS.Timeout | undefined;
+  const limit = new Promise((resolve) => {
+    timer = setTimeout(resolve, ON_ERROR_MS);
+  });
+  await Promise.race([Promise.all(reports), limit]);
+  clearTimeout(timer);
 }
 
 function isPlainFunction(value: unknown): boolean {

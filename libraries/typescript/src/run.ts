@@ -43,6 +43,12 @@ export interface Setup<Tx extends object> {
   tasks: ReadonlyMap<string, Task>;
 }
 
+/** An error, with the handler or task that is to blame for it. */
+export interface Failure {
+  error: unknown;
+  handler: string | null;
+}
+
 /** Ends the transaction of a request that only tries the handlers. */
 class RolledBack extends Error {}
 
@@ -73,7 +79,9 @@ export class Run<Tx extends object> {
   readonly notes: Notes = { beside: new Set(), outside: new Set() };
   /** The event's calls that have not run yet. */
   pending: Call[] = [];
-  private readonly event: Event;
+  /** What tasks and `after` handlers threw after the one that the answer names. */
+  laterFailures: Failure[] = [];
+  readonly event: Event;
   /** What the ids of the event's calls start with. A resend for `latest` shares them with the first request. */
   private readonly base: string;
   /** The `each` and `latest` handlers that want the event. */
@@ -328,16 +336,19 @@ export class Run<Tx extends object> {
 
   /** Runs the pending calls, and each `after` handler that has no mark yet. One that fails does not hold up the others. */
   private async followUp(after: Plan<Tx>[]): Promise<void> {
-    let first: [name: string, error: unknown] | undefined;
-    const attempt = (name: string, work: () => Promise<void>): Promise<void> =>
+    const failures: Failure[] = [];
+    const attempt = (handler: string, work: () => Promise<void>): Promise<void> =>
       work().catch((error) => {
-        first ??= [name, error];
+        failures.push({ error, handler });
       });
     for (const call of this.pending) await attempt(call.task, () => this.runTask(call));
     for (const plan of after) await attempt(plan.handler.name, () => this.runAfter(plan));
+
+    const [first, ...later] = failures;
     if (first) {
-      this.running = first[0];
-      throw first[1];
+      this.running = first.handler;
+      this.laterFailures = later;
+      throw first.error;
     }
   }
 
