@@ -30,6 +30,10 @@ has() {
     php-zip) php --ri zip ;;
     php-sqlite3) php --ri pdo_sqlite ;;
     php-*) php --ri "pdo_${1#php-}" ;;
+    golang-go) command -v go ;;
+    golang-github-lib-pq-dev) [ -d /usr/share/gocode/src/github.com/lib/pq ] ;;
+    golang-github-mattn-go-sqlite3-dev) [ -d /usr/share/gocode/src/github.com/mattn/go-sqlite3 ] ;;
+    ruby-*) ruby -e "gem '${1#ruby-}'" ;;
     python3-venv) python3 -c 'import ensurepip' ;;
     chromium-driver) command -v chromedriver ;;
     dpkg-dev) command -v dpkg-shlibdeps ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# scripts/lint.sh            lints and type-checks JavaScript, Python and PHP.
+# scripts/lint.sh            lints and type-checks JavaScript, Python, PHP and Go, and lints Ruby.
 # scripts/lint.sh install    only installs the packages of scripts/lint/ and builds libraries/typescript, which tests also use.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -109,6 +109,20 @@ check_applications() {
     done
 }
 
+# The conformance application imports the example's package, so both are vetted in one module.
+check_go() {
+    local module=$copy/go drivers=/usr/share/gocode/src driver
+    gofmt -d examples/go libraries/conformance/go | { ! grep .; } || status=1
+    cp -r examples/go "$module"
+    cp -r libraries/conformance/go "$module/conformance"
+    # The tests use the same cache.
+    local go=(env -C "$module" GOCACHE="$PWD/target/go/cache" GOPATH="$PWD/target/go/path" GOPROXY=off go)
+    for driver in github.com/{lib/pq,mattn/go-sqlite3}; do
+        "${go[@]}" mod edit -replace "$driver=$drivers/$driver" -require "$driver@v0.0.0"
+    done
+    "${go[@]}" vet ./... || status=1
+}
+
 list() { find "$@" \( -name node_modules -o -name __pycache__ \) -prune -o -type f -print; }
 
 install_tools
@@ -116,7 +130,7 @@ build_typescript
 [ "${1:-}" != install ] || exit 0
 need phpcs php-codesniffer
 need phpmd phpmd
-need_packages php-laravel-framework php-nyholm-psr7 phpunit
+need_packages php-laravel-framework php-nyholm-psr7 phpunit rubocop golang-go golang-github-{lib-pq,mattn-go-sqlite3}-dev
 if php_has_changed; then install_mago; fi
 mago=$PWD/target/mago/bin/mago
 
@@ -126,6 +140,12 @@ all_files=$(list "${typed[@]}" "${tests[@]}")
 # Imports are resolved from parent folders, so the checks run on copies below the installed packages.
 copy=$(mktemp -d "$tools/copy.XXXXXX")
 trap 'rm -rf "$copy"' EXIT
+
+status=0
+check_go
+# Neither Debian nor conda-forge has a type checker for Ruby.
+rubocop --config scripts/lint/rubocop.yml --cache false --format quiet examples/rails libraries/conformance || status=1
+
 tar -cf - -T - <<<"$all_files" | tar -xf - -C "$copy"
 cp scripts/lint/{ruff.toml,phpmd.xml,mago.toml} "$copy"
 cp libraries/typescript/package.json "$copy/libraries/typescript"
@@ -141,7 +161,6 @@ all_files+=$'\n'$(list apps)
 echo '{ "type": "commonjs" }' >package.json # what Node assumes for .js, but Biome does not
 PATH=$tools/node_modules/.bin:$tools/python/bin:$PATH
 
-status=0
 check node "$all_files" biome lint --error-on-warnings
 check node "$typed_files" tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --module nodenext --target es2022
 check python "$all_files" ruff check --quiet

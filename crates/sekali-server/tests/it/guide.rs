@@ -93,7 +93,7 @@ impl Page {
     pub(crate) fn play(&self, page: &str) {
         let folder = self.folder.path();
         let (programs, said) = (folder.join("bin"), folder.join("said"));
-        std::fs::create_dir(&programs).unwrap();
+        std::fs::create_dir_all(&programs).unwrap();
         symlink(env!("CARGO_BIN_EXE_sekali"), programs.join("sekali")).unwrap();
         let output = File::create(&said).unwrap();
         let mut shell = Command::new("bash");

@@ -31,7 +31,7 @@ pub(crate) use database::{Database, Hold, Kind, on_each_server};
 pub(crate) use faults::{break_writes, mend_writes};
 pub(crate) use group::Group;
 pub(crate) use hook::{Hook, hook, research_hook, sign};
-pub(crate) use language::{Language, ROOT, installed, pdo_dsn};
+pub(crate) use language::{Language, ROOT, installed, link_go_drivers, pdo_dsn, require_rails};
 pub(crate) use pair::Pair;
 pub(crate) use server::{Background, Server};
 pub(crate) use shared::{TestStore, on_each_store};

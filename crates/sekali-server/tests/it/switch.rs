@@ -20,6 +20,7 @@ fn folder_of(language: Language) -> &'static str {
         Language::Node => "node",
         Language::Php => "php",
         Language::Python => "python",
+        Language::Go | Language::Ruby => panic!("the example is not written in {language:?}"),
     }
 }
 

@@ -8,7 +8,9 @@ use sekali_testkit::{free_port, require, run};
 use tempfile::TempDir;
 
 use super::SECRET;
-use crate::support::{Connection, Group, Language, PATIENCE, ROOT, eventually, within};
+use crate::support::{
+    Connection, Group, Language, PATIENCE, ROOT, eventually, link_go_drivers, require_rails, within,
+};
 
 pub(super) const SCHEMA: &str = "create table ledger (event_id varchar(64) not null);
     create table balances (id varchar(64) primary key, amount integer not null);
@@ -65,10 +67,7 @@ impl App {
     /// Starts it with some of the files that choose its handlers.
     pub(super) fn start_with(stack: Stack, database_url: &str, files: &[&str]) -> Self {
         let folder = TempDir::new().unwrap();
-        run(Command::new("cp")
-            .arg("-r")
-            .arg(format!("{ROOT}/libraries/conformance/."))
-            .arg(folder.path()));
+        copy("libraries/conformance/.", folder.path());
         for name in files {
             File::create(folder.path().join(name)).unwrap();
         }
@@ -79,12 +78,66 @@ impl App {
             process: None,
             folder,
         };
-        if stack.0 == Language::Php {
-            require("php-laravel-framework");
-            run(app.command().arg("app.php"));
-        }
+        app.build();
         app.restart();
         app
+    }
+
+    /// Does what the first start needs. Go and Ruby get the files of their example.
+    fn build(&self) {
+        match self.stack.0 {
+            Language::Go => {
+                copy("examples/go/.", self.folder.path());
+                copy("libraries/conformance/go/main.go", self.folder.path());
+                link_go_drivers(self.folder.path());
+                run(self.command().args(["build", "-mod=mod", "-o", "app"]));
+            }
+            Language::Php => {
+                require("php-laravel-framework");
+                run(self.command().arg("app.php"));
+            }
+            Language::Ruby => {
+                require_rails();
+                copy(
+                    "examples/rails/create_sekali_tables.rb",
+                    &self.file("rails"),
+                );
+                copy(
+                    "examples/rails/sekali_controller.rb",
+                    &self.file("rails/app/controllers"),
+                );
+            }
+            Language::Node | Language::Python => {}
+        }
+    }
+
+    /// Returns the command that serves the application.
+    fn server(&self) -> Command {
+        let language = self.stack.0;
+        let mut command = self.command();
+        if language == Language::Go {
+            // `go run` would link the program again at each start.
+            let mut built = Command::new(self.file("app"));
+            let variables = command
+                .get_envs()
+                .filter_map(|(name, value)| Some((name, value?)));
+            built.current_dir(self.folder.path()).envs(variables);
+            return built;
+        }
+        if language == Language::Php {
+            command
+                .args(["-S", &self.address()])
+                .env("PHP_CLI_SERVER_WORKERS", "4");
+        }
+        command.arg(language.script("app"));
+        command
+    }
+
+    /// Starts a second process, which must fail, and returns what it printed.
+    pub(super) fn refusal(&self) -> String {
+        let output = self.server().output().unwrap();
+        assert!(!output.status.success());
+        String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
     fn command(&self) -> Command {
@@ -107,23 +160,12 @@ impl App {
 
     pub(super) fn restart(&mut self) {
         self.kill();
-        let (language, mut command) = (self.stack.0, self.command());
-        if language == Language::Php {
-            command
-                .args(["-S", &self.address()])
-                .env("PHP_CLI_SERVER_WORKERS", "4");
-        }
         let log = File::options()
             .create(true)
             .append(true)
             .open(self.file("log"))
             .unwrap();
-        let mut process = Group::start(
-            command
-                .arg(language.script("app"))
-                .stdout(log.try_clone().unwrap())
-                .stderr(log),
-        );
+        let mut process = Group::start(self.server().stdout(log.try_clone().unwrap()).stderr(log));
         within(PATIENCE * 3, "the application listens", || {
             assert!(
                 process.process().try_wait().unwrap().is_none(),
@@ -186,6 +228,14 @@ impl Drop for App {
             );
         }
     }
+}
+
+/// Copies a file or a folder of the project.
+pub(super) fn copy(path: &str, to: &Path) {
+    run(Command::new("cp")
+        .arg("-r")
+        .arg(format!("{ROOT}/{path}"))
+        .arg(to));
 }
 
 fn read(file: &Path) -> String {

@@ -1,27 +1,32 @@
 //! Runs programs in Node, PHP and Python, with the project's libraries and the frameworks of `scripts/lint`.
+//! Go and Ruby have no library, and use Debian's packages.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use sekali_testkit::{program, require};
+use sekali_testkit::{program, require, run};
 
 /// The project's root.
 pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Language {
+    Go,
     Node,
     Php,
     Python,
+    Ruby,
 }
 
 impl Language {
     pub(crate) fn script(self, name: &str) -> String {
         match self {
+            Self::Go => format!("{name}.go"),
             Self::Node => format!("{name}.mjs"),
             Self::Php => format!("{name}.php"),
             Self::Python => format!("{name}.py"),
+            Self::Ruby => format!("{name}.rb"),
         }
     }
 
@@ -29,12 +34,15 @@ impl Language {
     pub(crate) fn interpreter(self, folder: &Path, database_url: &str) -> Command {
         self.install(folder);
         let mut command = match self {
+            Self::Go => Command::new(program("go", "golang-go", &[])),
             Self::Node => Command::new(program("node", "nodejs", &[])),
             Self::Php => Command::new(program("php", "php-cli", &[])),
             Self::Python => Command::new(installed("python/bin/python")),
+            Self::Ruby => Command::new(program("ruby", "ruby", &[])),
         };
         command
             .current_dir(folder)
+            .envs(self.variables())
             .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
             .env("DATABASE_URL", database_url)
             .env("DATABASE_DSN", pdo_dsn(database_url))
@@ -43,6 +51,21 @@ impl Language {
             .env("SSL_CERT_FILE", "/dev/null")
             .env_remove("NODE_EXTRA_CA_CERTS");
         command
+    }
+
+    /// Returns the environment variables that its programs need in a test.
+    pub(crate) fn variables(self) -> Vec<(&'static str, String)> {
+        match self {
+            Self::Go => vec![
+                ("GOCACHE", format!("{ROOT}/target/go/cache")),
+                ("GOPATH", format!("{ROOT}/target/go/path")),
+                ("GOFLAGS", "-buildvcs=false".to_owned()),
+                ("GOPROXY", "off".to_owned()),
+                ("PGSSLMODE", "disable".to_owned()),
+            ],
+            Self::Ruby => vec![("RAILS_ENV", "development".to_owned())],
+            Self::Node | Self::Php | Self::Python => Vec::new(),
+        }
     }
 
     /// Links the library to where this language's package manager would put it.
@@ -57,6 +80,45 @@ impl Language {
             _ => {}
         }
     }
+}
+
+/// Makes the Go module in a folder use Debian's database drivers.
+pub(crate) fn link_go_drivers(folder: &Path) {
+    for (module, package) in [
+        ("lib/pq", "golang-github-lib-pq-dev"),
+        ("mattn/go-sqlite3", "golang-github-mattn-go-sqlite3-dev"),
+    ] {
+        let source = format!("/usr/share/gocode/src/github.com/{module}");
+        assert_installed(package, Path::new(&source).exists());
+        let replace = format!("-replace=github.com/{module}={source}");
+        run(Language::Go
+            .interpreter(folder, "")
+            .args(["mod", "edit", &replace]));
+    }
+}
+
+/// Fails with the name of a package unless Rails, its server and its database drivers are installed.
+pub(crate) fn require_rails() {
+    for package in [
+        "ruby-railties",
+        "ruby-activerecord",
+        "ruby-pg",
+        "ruby-sqlite3",
+        "puma",
+    ] {
+        let script = format!("gem '{}'", package.trim_start_matches("ruby-"));
+        let mut ruby = Command::new(program("ruby", "ruby", &[]));
+        let output = ruby.args(["-e", &script]).output().unwrap();
+        assert_installed(package, output.status.success());
+    }
+}
+
+fn assert_installed(package: &str, is_installed: bool) {
+    require(package);
+    assert!(
+        is_installed,
+        "{package} is missing: install it with `apt-get install {package}`"
+    );
 }
 
 /// Spells a database's URL as PHP's PDO wants it.

@@ -9,13 +9,13 @@ use super::{Setup, payment};
 use crate::handlers::SECRET;
 use crate::support::{Connection, Language, assert_has, now};
 
-fn key_of(id: &str) -> String {
+pub(super) fn key_of(id: &str) -> String {
     hex::encode(Sha256::digest(format!("shop\n\n{id}\n\napp")))
 }
 
 impl Setup<'_> {
     /// Sends an event of the source `shop` to the application, with further fields in its head.
-    fn begin_asking(&self, event: &Value, fields: &Value) -> Connection {
+    pub(super) fn begin_asking(&self, event: &Value, fields: &Value) -> Connection {
         let id = event["id"].as_str().unwrap();
         let mut head = json!({
             "sekali": if fields["action"].is_null() { 1 } else { 2 }, "destination": "app",
@@ -43,14 +43,14 @@ impl Setup<'_> {
         connection
     }
 
-    fn ask(&self, event: &Value, fields: &Value) -> Value {
+    pub(super) fn ask(&self, event: &Value, fields: &Value) -> Value {
         let reply = self.begin_asking(event, fields).rest();
         // Flask's server sends the JSON as one chunk, between two lines with lengths.
         let json = reply.lines().find(|line| line.starts_with('{'));
         serde_json::from_str(json.expect(&reply)).unwrap()
     }
 
-    fn entries(&self, text: &str) -> String {
+    pub(super) fn entries(&self, text: &str) -> String {
         self.database.query(&format!(
             "select count(*) from ledger where event_id = '{text}'"
         ))
