@@ -115,7 +115,7 @@ pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};
 pub use variants::VariantRow;
-pub(crate) use waits::{ReadWaits, RowWait, WakeEvents};
+pub(crate) use waits::{ReadFirstWait, ReadWaits, RowWait, WakeEvents};
 
 pub(crate) use inbox::readmit;
 pub use inbox::{IsStored, discard_reconciled, erased_at};

@@ -50,6 +50,7 @@ pub(super) async fn send(
         placed: placed.clone(),
         version: leased.version,
         occurred_at: leased.occurred_at_ns,
+        first_wait_ms: leased.first_wait_ms,
         ..AppEvent::new(message, sources.get(&leased.source).map(|source| &**source))
     };
     match handlers.call(&event, observer).await {

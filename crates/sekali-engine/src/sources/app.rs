@@ -64,7 +64,7 @@ mod summary;
 
 pub(crate) use answer::AppAnswer;
 pub use answer::{AppReply, TooOld};
-pub use summary::{missed_in, read_summary, similar_pattern, summarize, summary_parts};
+pub use summary::{late_in, missed_in, read_summary, similar_pattern, summarize, summary_parts};
 
 /// The version of the protocol.
 const PROTOCOL: u8 = 1;
@@ -102,6 +102,8 @@ pub struct AppEvent {
     pub document: Option<Box<RawValue>>,
     /// The destinations whose effect has `accept_fetched`. If the event's object was fetched, all of their handlers may still get it.
     pub accepted_by: Vec<String>,
+    /// When a handler first asked this event to wait, in milliseconds UTC.
+    pub first_wait_ms: Option<i64>,
 }
 
 impl AppEvent {
@@ -118,6 +120,7 @@ impl AppEvent {
             placed: HandlerPosition::default(),
             version: None,
             occurred_at: None,
+            first_wait_ms: None,
         }
     }
 }
@@ -171,6 +174,8 @@ struct RequestHead<'r> {
     time: Option<String>,
     received_at: Option<String>,
     attempt: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waited_ms: Option<i64>,
     headers: BTreeMap<&'r str, Cow<'r, str>>,
     order: RequestOrder<'r>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -277,13 +282,14 @@ impl AppRequest<'_> {
     }
 
     /// Writes the head as one line of JSON, followed by the event's raw body.
-    fn body(&self, key: &str, once_key: Option<&str>) -> serde_json::Result<Vec<u8>> {
+    fn body(&self, key: &str, once_key: Option<&str>, now_ms: i64) -> serde_json::Result<Vec<u8>> {
         let AppEvent {
             message,
             placed,
             version,
             occurred_at,
             document,
+            first_wait_ms,
             ..
         } = self.event;
         let Message {
@@ -348,6 +354,7 @@ impl AppRequest<'_> {
             time: occurred_at.and_then(|at| rfc3339(at / 1000)),
             received_at: rfc3339(message.received_at.saturating_mul(1000)),
             attempt: message.attempt,
+            waited_ms: first_wait_ms.map(|since_ms| now_ms.saturating_sub(since_ms).max(0)),
             headers: message
                 .headers
                 .iter()
@@ -439,7 +446,7 @@ impl AppProtocol {
     fn call(&self, request: &AppRequest<'_>, key: &str, now_ms: i64) -> Result<Call, String> {
         let once_key = request.once_key();
         let body = request
-            .body(key, once_key.as_deref())
+            .body(key, once_key.as_deref(), now_ms)
             .map_err(|error| error.to_string())?;
         let signature = self.sign(now_ms / 1000, &body);
 

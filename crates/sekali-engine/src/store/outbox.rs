@@ -141,6 +141,7 @@ impl WrittenMessages<'_> {
             original: None,
             handler_position: message.handler_position.cloned(),
             waits_since_ms: None,
+            first_wait_ms: None,
             predecessor: None,
         })
     }
@@ -344,8 +345,10 @@ pub(crate) struct LeasedMessage {
     pub(crate) original: Option<Bytes>,
     /// The event's position for an application's handlers. `None` if the message was made for another kind of destination.
     pub(crate) handler_position: Option<HandlerPosition>,
-    /// Since when a handler has asked the message to wait, in milliseconds UTC.
+    /// When the message's current wait began, in milliseconds UTC. A failure or a redrive ends a wait.
     pub(crate) waits_since_ms: Option<i64>,
+    /// When a handler first asked the message to wait, in milliseconds UTC.
+    pub(crate) first_wait_ms: Option<i64>,
     /// The nearest earlier message with the same order key that is blocking or sent. If it is blocking, it must finish first.
     pub(crate) predecessor: Option<Predecessor>,
 }
@@ -377,7 +380,7 @@ const ORIGINAL_BODY: &str = "select p.body, p.encoding, p.raw_bytes \
 ///
 /// A message stores a body only if it was transformed, and otherwise sends the event's. `encoding` and `payload_hash` describe the
 /// event's body, so they are null for a transformed one. If a handler has asked the message to wait, `waits_since` is the start of
-/// its latest recorded attempt.
+/// its latest recorded attempt. `first_wait` is read only for a scheduled message, because a message in a chunk has never waited.
 static LEASED: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
@@ -385,7 +388,10 @@ static LEASED: Select = Select::new(
      case when o.body is null then p.encoding end as encoding, p.raw_bytes, case when o.body is null then i.payload_hash end as payload_hash, \
      case when o.body is null then 0 else 1 end as is_transformed, o.sort_key, o.replayed_at, o.latest_only, \
      case when o.status_reason = 'waiting_for_row' then \
-     (select max(a.started_at) from webhook_outbox_attempts a where a.message_seq = o.seq) end as waits_since",
+     (select max(a.started_at) from webhook_outbox_attempts a where a.message_seq = o.seq) end as waits_since, \
+     case when o.sort_key is not null and o.next_attempt_at is not null then \
+     (select min(a.started_at) from webhook_outbox_attempts a where a.message_seq = o.seq and a.reason = 'waiting_for_row') \
+     end as first_wait",
     "webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq left join webhook_payloads p on p.seq = o.inbox_seq",
     "o.seq = {0}",
     &[Kind::Int],
@@ -538,6 +544,7 @@ fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessa
         original: None,
         handler_position: handler_position(row)?,
         waits_since_ms: row.get("waits_since")?,
+        first_wait_ms: row.get("first_wait")?,
         predecessor: None,
     })
 }

@@ -58,6 +58,20 @@ impl Transaction for ReadWaits {
     }
 }
 
+/// Reads when the event with this sequence number first waited, in milliseconds UTC.
+pub(crate) struct ReadFirstWait(pub(crate) i64);
+
+impl Transaction for ReadFirstWait {
+    type Output = Option<i64>;
+    const STEP: &'static str = "read when an event first waited";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
+        const FIRST: &str = "select min(started_at) from webhook_attempts where inbox_seq = ? and reason = 'waiting_for_row'";
+        let first = conn.query_value(FIRST, &[self.0.into()]).await;
+        Ok(first.step(Self::STEP)?.flatten())
+    }
+}
+
 /// Makes the events with these sequence numbers due, if they still wait.
 pub(crate) struct WakeEvents(pub(crate) Vec<i64>);
 

@@ -97,6 +97,14 @@ pub fn missed_in(summary: &str) -> impl Iterator<Item = &str> {
     names.into_iter().flat_map(|names| names.split(", "))
 }
 
+/// Lists the handlers that a stored summary names as skipped because their event was late.
+pub fn late_in(summary: &str) -> impl Iterator<Item = &str> {
+    summary
+        .split("; ")
+        .filter_map(|part| part.strip_prefix(LATE))
+        .flat_map(|names| names.trim().split(", "))
+}
+
 /// Finds the pattern that is closest to an event's type without matching it, at most `MAX_TYPOS` edits away.
 ///
 /// If a pattern has a `*`, only the part before it is compared: `checkout.sesion.*` is compared with `checkout.session.`.

@@ -9,10 +9,11 @@ use sekali_model::reason::{Reason, Status};
 
 use super::ForwardResult;
 use super::groups::ForwardOrder;
-use crate::apply::prepare::MatchedEvent;
+use crate::apply::prepare::{MatchedEvent, is_first_attempt};
 use crate::apply::worker::Worker;
 use crate::sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
 use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
+use crate::store::ReadFirstWait;
 
 impl Worker {
     /// Calls the handlers for an event. Then calls them again for each event that it reveals to be newer than its sort key said.
@@ -74,7 +75,14 @@ impl Worker {
         app: &AppProtocol,
         forwarder: &dyn Forwarder,
     ) -> Result<AppAnswer, Failure> {
-        let event = matched.for_app(placed.clone(), matched.body.clone());
+        let mut event = matched.for_app(placed.clone(), matched.body.clone());
+        if !is_first_attempt(&matched.event) {
+            let first_wait = self.claims.store.read(ReadFirstWait(matched.event.seq));
+            event.first_wait_ms = first_wait
+                .await
+                .map_err(|error| forward_failed(chain(&error)))?;
+        }
+
         let forward_key = idempotency_key(&matched.event);
         let request = AppRequest {
             destination: FORWARD,
