@@ -16,8 +16,10 @@ use crate::support::{
     eventually, now,
 };
 
+mod basic;
 mod commands;
 mod tasks;
+mod waits;
 
 macro_rules! stacks {
     ($($name:ident: $language:ident $stack:literal $($store:ident)*;)*) => {
@@ -73,7 +75,8 @@ fn conforms(stack: Stack, database: &TestStore) {
         app,
         sekali,
     };
-    setup.duplicates_and_twins();
+    setup.duplicates();
+    setup.twins();
     setup.every_order();
     setup.entities_that_share_a_key();
     setup.a_mistyped_source();
@@ -89,7 +92,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_rollback_in_a_handler();
     setup.a_forced_replay_that_is_the_first_run();
     setup.a_revised_tie();
-    setup.a_stall_past_the_successor();
+    setup.a_stall_past_the_successor(&["prepare", "inside"]);
     setup.a_lost_answer();
     setup.a_switch_from_once();
     setup.a_restore();
@@ -108,6 +111,8 @@ fn conforms(stack: Stack, database: &TestStore) {
         setup.two_nodes();
         setup.a_lock_across_sources();
     }
+    setup.a_handler_that_stops_waiting();
+    setup.an_overtaken_prepare();
     setup.a_write_beside(true);
     setup.a_rollback_request();
     setup.a_commit_in_one_handler_alone();
@@ -207,7 +212,7 @@ impl Setup<'_> {
             .query(&format!("select state from states where id = '{id}'"))
     }
 
-    fn duplicates_and_twins(&self) {
+    fn duplicates(&self) {
         self.open_balance("twins");
         at_once(4, |_| self.send(&payment("twins", "")));
         assert_has(&self.done("twins"), "ran credit, notify");
@@ -227,14 +232,19 @@ impl Setup<'_> {
             (&*self.money("twins"), self.app.notified("twins")),
             ("10|1", 1)
         );
+    }
 
-        // Sekali gives up on a request, and its retry meets it in the application.
+    /// Sekali gives up on a request, and its retry meets it in the application.
+    fn twins(&self) {
         let impatient = receiver(&(config(self.app.port) + "timeout = '300ms'")).serve();
         self.open_balance("overlap");
         let held = self.app.hold("inside", "overlap", || {
             drop(post(&impatient, "shop", &payment("overlap", "")))
         });
-        message(&impatient, "overlap", "failed 2");
+        let timeouts = "select count(*) from webhook_outbox_attempts where status = 'failed'";
+        eventually("it has timed out twice", || {
+            impatient.count(timeouts, &[]) >= 2
+        });
         drop((held, impatient));
         self.send(&payment("overlap", ""));
         self.done("overlap");
@@ -360,13 +370,12 @@ impl Setup<'_> {
         self.pay("failing", "fail");
         self.pay("rejected", "reject");
         let said = attempt(&self.sekali, "failing", "credit failed: ");
-        assert!(
-            [".py:", ".mjs:", ".php:"]
-                .iter()
-                .any(|file| said.contains(file)),
-            "{said}"
-        );
-        assert_has(&said, ": it is broken (at ");
+        assert_has(&said, ": it is broken");
+        // An error in Go has no place.
+        if self.stack.0 != Language::Go {
+            assert_has(&said, ": it is broken (at ");
+            assert_has(&said, &(self.stack.0.script("") + ":"));
+        }
         message(
             &self.sekali,
             "rejected",
@@ -481,8 +490,8 @@ impl Setup<'_> {
         assert_eq!(keys.len(), 1, "{keys:?}");
     }
 
-    fn a_stall_past_the_successor(&self) {
-        for point in ["prepare", "inside"] {
+    fn a_stall_past_the_successor(&self, points: &[&str]) {
+        for &point in points {
             self.open_state(point);
             let held = self
                 .app
