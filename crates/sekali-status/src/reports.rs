@@ -10,6 +10,7 @@ mod database_warnings;
 mod depth;
 mod destination;
 mod environments;
+pub mod failed_calls;
 mod failing;
 mod handshakes;
 mod history;

@@ -7,11 +7,13 @@
 //! | `replay`, [`resend`] | stored events that an operator wants applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
+//! | [`forget`] | making handlers that follow states start afresh, between the rounds of a storm |
 //! | `closed` | telling a late transition from one that another program has made impossible |
 //! | `unstored` | the alert that is sent while the database is down |
 
 pub(super) mod closed;
 pub mod fetcher;
+pub mod forget;
 pub(super) mod forward;
 pub mod import;
 mod notices;
