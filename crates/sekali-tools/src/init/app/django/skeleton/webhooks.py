@@ -13,7 +13,8 @@ def count(event: Event) -> None:
     print("each", event.id, event.payload)
 
 
-# Skipped if a newer event of the same entity was handled. If several entities write one row, use `lock`.
+# Skipped if a newer event of the same entity was handled, so write the whole state from any one event.
+# If several entities write one row, keep a row for each, and derive the shared value under `lock`.
 @webhooks.latest("SOURCE", "a-type-of-your-choice.*")
 def keep_state(event: Event) -> None:
     print("latest", event.id, event.entity)

@@ -12,7 +12,8 @@ $webhooks->each('SOURCE', '*', function (Event $event): void {
     logger("each $event->id $event->body");
 });
 
-// Skipped if a newer event of the same entity was handled. If several entities write one row, use `lock`.
+// Skipped if a newer event of the same entity was handled, so write the whole state from any one event.
+// If several entities write one row, keep a row for each, and derive the shared value under `lock`.
 $webhooks->latest('SOURCE', 'a-type-of-your-choice.*', function (Event $event): void {
     logger("latest $event->id $event->entity");
 });

@@ -10,7 +10,8 @@ webhooks.each("SOURCE", "*", { name: "count" }, async (event) => {
   console.log("each", event.id, event.payload);
 });
 
-// Skipped if a newer event of the same entity was handled. If several entities write one row, use `lock`.
+// Skipped if a newer event of the same entity was handled, so write the whole state from any one event.
+// If several entities write one row, keep a row for each, and derive the shared value under `lock`.
 webhooks.latest("SOURCE", "a-type-of-your-choice.*", { name: "keepState" }, async (event) => {
   console.log("latest", event.id, event.entity);
 });
