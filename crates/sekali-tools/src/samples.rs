@@ -117,6 +117,18 @@ impl SampleArgs {
         Ok(loaded)
     }
 
+    /// Returns the scenario that the loaded events tell, unless the user's edits may have changed how it ends.
+    pub(crate) fn story(
+        &self,
+        loaded: &[(Sample, Vec<NewEvent>)],
+        source: &Source,
+    ) -> Option<scenarios::Scenario> {
+        if !self.is_whole_story(loaded, source) {
+            return None;
+        }
+        scenarios::find(source.preset, self.scenario.as_deref()?).ok()
+    }
+
     /// Returns whether the loaded events have the types, versions and times of the unedited scenario.
     ///
     /// If the user has added events or edited those fields, the story may end differently, so its endings no longer apply.

@@ -2,8 +2,11 @@
 //!
 //! A calm round shows the right result. Every other case starts from a reset, and has to end with that result too. The endpoint is
 //! a black box: `endpoint` reaches it, `probe` resets and reads its data, and `round` plays one case.
-//! If the endpoint is Sekali, the storm also looks `inside`, and asks the application for a `rollback`.
+//!
+//! A result can be the same in every case and still be wrong, so `ending` compares the calm result with the scenario's story. If the
+//! endpoint is Sekali, the storm also reads its `store`, judges what the `handlers` answered, and asks them for a `rollback`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -17,6 +20,7 @@ use sekali_node::config::{resolve_secret, resolve_url};
 use sekali_verify::Span;
 use serde_json::json;
 
+use super::samples::scenarios::Scenario;
 use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
 use super::trial::{
@@ -26,10 +30,10 @@ use super::trial::{
 mod attacks;
 mod calm;
 mod cases;
+mod ending;
 mod endpoint;
 mod handlers;
 mod html;
-mod inside;
 mod late;
 mod load;
 mod probe;
@@ -39,15 +43,17 @@ mod repeat;
 mod rollback;
 mod round;
 mod state;
+mod store;
 mod timeline;
 mod verdict;
 
 use calm::Calm;
 use cases::{Kind, StormCase};
 use endpoint::Endpoint;
-use inside::Inside;
+use handlers::HandlerJudge;
 use probe::Probe;
-use round::{Baseline, Played, Player};
+use round::{Baseline, Player, RoundResult};
+use store::SekaliStore;
 use verdict::Verdict;
 
 /// Every case sends every event, so more would take long and show nothing new.
@@ -127,27 +133,50 @@ pub struct Storm {
     html: Option<PathBuf>,
 }
 
+/// What a storm has found so far.
+#[derive(Default)]
+struct StormReport {
+    trial: TrialReport,
+    /// The round that shows a fault, by the name of its line in the report. The faults `ending` and `handlers` have none.
+    failed_rounds: BTreeMap<String, RoundResult>,
+}
+
+impl StormReport {
+    fn add_fault(&mut self, fault: TrialCase, round: RoundResult) {
+        self.failed_rounds.insert(fault.name.clone(), round);
+        self.trial.cases.push(fault);
+    }
+
+    fn has_fault(&self, kind: Kind) -> bool {
+        self.failed_rounds.contains_key(kind.name())
+    }
+
+    fn add_note(&mut self, note: String) {
+        if !self.trial.notes.contains(&note) {
+            self.trial.notes.push(note);
+        }
+    }
+}
+
 impl Storm {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
-        let (began, mut report, mut failed) = (Instant::now(), TrialReport::default(), Vec::new());
-        let mut ended = unless_interrupted(self.storm(&mut report, &mut failed)).await;
+        let began = Instant::now();
+        let mut report = StormReport::default();
+        let mut ended = unless_interrupted(self.storm(&mut report)).await;
+
         if let Some(path) = &self.html {
             let error = ended.as_ref().err().map(|error| format!("{error:#}"));
-            let written = std::fs::write(path, html::page(&report, &failed, error.as_deref()));
-            ended =
-                ended.and(written.with_context(|| format!("could not write {}", path.display())));
+            let written = std::fs::write(path, html::page(&report, error.as_deref()))
+                .with_context(|| format!("could not write {}", path.display()));
+            ended = ended.and(written);
         }
-        self.report.finish("storm", &report, ended, began.elapsed())
+        self.report
+            .finish("storm", &report.trial, ended, began.elapsed())
     }
 
-    /// Runs the cases. `failed` gets the round of each case that the report lists as a fault. A fault of
-    /// the handlers has no round, and is the last case.
-    async fn storm(
-        &self,
-        report: &mut TrialReport,
-        failed: &mut Vec<Played>,
-    ) -> anyhow::Result<()> {
+    /// Prepares the events and the endpoint, and runs the cases.
+    async fn storm(&self, report: &mut StormReport) -> anyhow::Result<()> {
         let within: Span = self
             .within
             .parse()
@@ -177,12 +206,12 @@ impl Storm {
         // Find out what is behind the endpoint. By default, only Sekali with handlers gets the rollback case.
         endpoint.await_start(within).await?;
         let probe = Probe::open(self).await?;
-        let inside = self.look_inside(&source, &endpoint, &events).await?;
-        if self.only.is_empty() && !inside.as_ref().is_some_and(|inside| inside.has_handlers) {
+        let sekali = self.open_sekali(&source, &endpoint, &events).await?;
+        if self.only.is_empty() && !sekali.as_ref().is_some_and(|sekali| sekali.has_handlers) {
             cases.retain(|case| case.kind != Kind::Rollback);
         }
-        if let Some(Err(error)) = inside.as_ref().map(Inside::store) {
-            report.notes.push(format!(
+        if let Some(Err(error)) = sekali.as_ref().map(SekaliStore::database) {
+            report.add_note(format!(
                 "the calm rounds cannot wait for Sekali or see late events, because its store could not be read: {error}"
             ));
         }
@@ -199,103 +228,110 @@ impl Storm {
             ties: ties(&events),
             renewer: renew::Renewer::new(&source, &events, self.as_written)?,
             probe,
-            inside,
+            sekali,
             endpoint,
             signer,
             within,
+            sent_ids: BTreeMap::new(),
+            last_mark: None,
+            has_hung: false,
         };
-        report.notes.extend(player.renewer.note());
-        let ended = self.play(&mut player, &cases, report, failed).await;
+        report.trial.notes.extend(player.renewer.note());
+        let story = self.samples.story(&events, &source);
+        let ended = self.play(&mut player, story.as_ref(), &cases, report).await;
 
         // The report gets its counts even if a case could not be run.
         let requests = player.endpoint.requests();
-        report.summary = format!(
+        report.trial.summary = format!(
             "{} in {}",
             counted(events.len(), "event"),
             counted(requests, "request")
         );
-        report.facts.extend([
+        report.trial.facts.extend([
             ("events".to_owned(), json!(events.len())),
             ("requests".to_owned(), json!(requests)),
         ]);
         ended
     }
 
+    /// Plays the calm rounds, and then the cases. `story` is the scenario that the events tell, if its ending applies to them.
     async fn play(
         &self,
         player: &mut Player<'_>,
+        story: Option<&Scenario>,
         cases: &[StormCase],
-        report: &mut TrialReport,
-        failed: &mut Vec<Played>,
+        report: &mut StormReport,
     ) -> anyhow::Result<()> {
         let mut progress = TrialProgress::new(cases.len() * usize::from(self.times) + 1);
         progress.step("calm");
-        let baseline = self.play_calm(player, report, failed).await;
-        // A failing handler may be why the calm rounds failed.
-        let findings = handlers::findings(player.inside.as_ref(), player.within).await;
-        if findings.is_fault() || !matches!(baseline, Ok(Some(_))) {
-            findings.add_to(report);
-            return baseline.map(drop);
-        }
-        let Some(baseline) = baseline? else {
-            return Ok(());
+        let calm = self.play_calm(player, story, report).await;
+
+        // A failing handler may be why the calm rounds failed. If they passed, it still makes their result unfit for comparisons.
+        let mut judge = HandlerJudge::default();
+        let findings = judge.after_calm(player).await;
+        let baseline = match calm {
+            Ok(Some(baseline)) if !findings.is_fault() => baseline,
+            unusable => {
+                findings.add_to(&mut report.trial);
+                return unusable.map(drop);
+            }
         };
+        if let Some(story) = story {
+            ending::report(story, &baseline, player, &mut report.trial);
+        }
 
         // Each kind of case gets one line in the report, and ends at its first fault or skipped case.
-        let (mut faulty, mut load) = (Vec::new(), load::Load::default());
-        for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
+        let mut load = load::Load::default();
+        'kinds: for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
-            let mut result =
-                TrialCase::new(kind.name(), CaseResult::Ok, kind.passed(of_kind.len()));
-            for case in of_kind
+            let runs = of_kind
                 .iter()
-                .flat_map(|case| std::iter::repeat_n(case, usize::from(self.times)))
-            {
+                .flat_map(|case| std::iter::repeat_n(case, usize::from(self.times)));
+            for case in runs {
                 progress.step(&case.name);
-                let verdict = match kind.builds_on().filter(|other| faulty.contains(other)) {
-                    Some(cause) => {
+                let verdict = match kind.builds_on() {
+                    Some(cause) if report.has_fault(cause) => {
                         Verdict::Skipped(format!("mend the fault under {} first", cause.name()))
                     }
-                    None => self
+                    _ => self
                         .play_case(player, case, &baseline)
                         .await
                         .with_context(|| format!("could not run the case {}", case.name))?,
                 };
+
                 match verdict {
                     Verdict::Right(notes) => {
                         if kind.is_race() {
                             load.sample();
                         }
-                        for note in notes {
-                            if !report.notes.contains(&note) {
-                                report.notes.push(note);
-                            }
-                        }
+                        notes.into_iter().for_each(|note| report.add_note(note));
                     }
                     Verdict::Skipped(reason) => {
-                        result = TrialCase::new(kind.name(), CaseResult::Skipped, reason);
-                        break;
+                        let skipped = TrialCase::new(kind.name(), CaseResult::Skipped, reason);
+                        report.trial.cases.push(skipped);
+                        continue 'kinds;
                     }
                     Verdict::Fault(fault) => {
-                        let (fault, played) = *fault;
+                        let (fault, round) = *fault;
                         let repeat = Some(repeat::command(self, &player.probe, Some(case)));
-                        result = TrialCase { repeat, ..fault };
-                        faulty.push(kind);
-                        failed.push(played);
-                        break;
+                        report.add_fault(TrialCase { repeat, ..fault }, round);
+                        continue 'kinds;
                     }
                 }
             }
-            report.cases.push(result);
+
+            let passed = TrialCase::new(kind.name(), CaseResult::Ok, kind.passed(of_kind.len()));
+            report.trial.cases.push(passed);
         }
 
-        // The note on load is only needed if no race has shown a fault.
-        report.notes.extend(
-            load.note()
-                .filter(|_| !faulty.iter().any(|kind| kind.is_race())),
-        );
-        let findings = handlers::findings(player.inside.as_ref(), player.within).await;
-        findings.add_to(report);
+        // A busy machine can hide a race. That is worth a note only if no race has shown a fault.
+        let has_race_fault = cases
+            .iter()
+            .any(|case| case.kind.is_race() && report.has_fault(case.kind));
+        if !has_race_fault {
+            report.trial.notes.extend(load.note());
+        }
+        judge.after_cases(player).await.add_to(&mut report.trial);
         Ok(())
     }
 
@@ -311,48 +347,49 @@ impl Storm {
         if let Some(reason) = player.cannot_play(case) {
             return Ok(Verdict::Skipped(reason));
         }
-        let played = player.play(case, baseline).await?;
-        Ok(if played.is_right() {
-            Verdict::Right(Vec::from_iter(verdict::note(case, &played)))
-        } else {
-            let fault = verdict::fault(case, &played, baseline, player);
-            Verdict::Fault((fault, played).into())
-        })
+
+        let round = player.play(case, baseline).await?;
+        if round.is_right() {
+            return Ok(Verdict::Right(Vec::from_iter(verdict::note(case, &round))));
+        }
+        let fault = verdict::fault(case, &round, baseline, player);
+        Ok(Verdict::Fault((fault, round).into()))
     }
 
     /// Plays and reports the calm rounds. Returns `None` if they are a fault.
     async fn play_calm(
         &self,
         player: &mut Player<'_>,
-        report: &mut TrialReport,
-        failed: &mut Vec<Played>,
+        story: Option<&Scenario>,
+        report: &mut StormReport,
     ) -> anyhow::Result<Option<Baseline>> {
-        let (fault, played) = match calm::play(player, &mut report.notes).await? {
+        let (fault, round) = match calm::play(player, &mut report.trial.notes).await? {
             Calm::Applied(baseline) => {
-                report.cases.push(verdict::calm(&baseline));
-                report.notes.extend(baseline.note());
+                report.trial.cases.push(verdict::calm(&baseline, story));
+                report.trial.notes.extend(baseline.note());
                 return Ok(Some(baseline));
             }
-            Calm::Unchanged(played) => (verdict::unchanged(&played, &self.within), played),
-            Calm::Late(played, names) => (verdict::late(&played, names), played),
+            Calm::Unchanged(round) => (verdict::unchanged(&round, &self.within), round),
+            Calm::Late(round, names) => (verdict::late(&round, names), round),
         };
+
         let repeat = Some(repeat::command(self, &player.probe, None));
-        report.cases.push(TrialCase { repeat, ..fault });
-        failed.push(played);
+        report.add_fault(TrialCase { repeat, ..fault }, round);
         Ok(None)
     }
 
-    async fn look_inside(
+    /// Opens Sekali's store, if the config file suggests that the endpoint is Sekali.
+    async fn open_sekali(
         &self,
         source: &Source,
         endpoint: &Endpoint,
         events: &[(Sample, Vec<NewEvent>)],
-    ) -> anyhow::Result<Option<Inside>> {
+    ) -> anyhow::Result<Option<SekaliStore>> {
         if self.preset.is_some() {
             return Ok(None);
         }
         let len = events.iter().map(|(_, parts)| parts.len()).sum();
-        Inside::open(self.config.load()?, source, &endpoint.path, len).await
+        SekaliStore::open(self.config.load()?, source, &endpoint.path, len).await
     }
 
     /// Builds the source that signs and identifies the events. Its effects and its application play no part.
@@ -371,7 +408,7 @@ impl Storm {
         };
         let secret = self.secret.as_deref().unwrap_or_default();
         read_secret(secret)?;
-        let settings = std::collections::BTreeMap::from_iter(self.settings.clone());
+        let settings = BTreeMap::from_iter(self.settings.clone());
         let definition = json!({ "id": preset, "preset": preset, "edition": 2, "secrets": [secret], "settings": settings });
         let definition: SourceDefinition = serde_json::from_value(definition)?;
         Source::from_definition(definition, &resolve_secret)

@@ -14,6 +14,7 @@
 //! - `search` finds the orders that end differently, and shortens them.
 //! - `ending` compares the rows with a scenario's ending.
 //! - `unused` lists the settings that no event has used.
+//! - `handlers` says that no handler ran, and how to run them.
 //! - `explain` formats the report.
 
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ mod diff;
 mod ending;
 mod expect;
 mod explain;
+mod handlers;
 mod keys;
 mod preview;
 mod rows;
@@ -137,6 +139,7 @@ impl TestArgs {
 
         explain::report(subject, &found, report);
         report.cases.extend(ending::passed(subject, &found));
+        report.cases.extend(handlers::skipped(self, subject));
         unused::report(subject, &found, report);
         report
             .prominent_notes

@@ -18,6 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::traffic;
 
+pub(crate) mod command;
 mod junit;
 pub(crate) mod noise;
 pub(crate) mod orders;

@@ -108,7 +108,8 @@ impl Handler {
     }
 }
 
-fn faults(ended: &Ended) -> String {
+/// Lists the names of the faults in a report, separated by spaces.
+pub(crate) fn faults(ended: &Ended) -> String {
     let lines = ended
         .stdout
         .lines()
@@ -149,6 +150,22 @@ fn each_planted_fault_is_found_in_python() {
             assert_eq!(faults(ended.expect(1, &[verdict])), kinds, "{}", ended.text);
         }
     });
+}
+
+#[test]
+fn an_unanswered_attack_is_a_fault_and_the_storm_goes_on_in_python() {
+    let handler = Handler::start("silent-if-wrongly-signed");
+    let only = "--within 2s --only forged --only unsigned --only expired";
+    let ended = handler.storm(&Vec::from_iter(only.split(' ')));
+    ended.expect(
+        1,
+        &[
+            "FAULT forged      a request signed with another secret got no answer within 30s",
+            "answer a request that does not verify with 400",
+            "ok    unsigned",
+            "FAULT expired     a request signed a day too early got no answer within 2s",
+        ],
+    );
 }
 
 /// A busy machine can hide this race. The storm then has to say so, and gets more tries.

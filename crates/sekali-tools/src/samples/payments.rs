@@ -49,6 +49,7 @@ impl PaymentScenario {
             self.scenario(
                 "two-attempts",
                 "the first payment attempt of an order is paid, and the second is abandoned",
+                "the order is paid",
                 &[
                     (1, pending, None),
                     (2, pending, None),
@@ -59,6 +60,7 @@ impl PaymentScenario {
             self.scenario(
                 "two-payments",
                 two_payments,
+                "the order is paid",
                 &[(1, paid, last), (2, paid, second), (2, refunded, None)],
             ),
         ];
@@ -67,6 +69,7 @@ impl PaymentScenario {
             self.scenario(
                 "refund",
                 "an order is paid, and then refunded",
+                "the order is refunded",
                 &[
                     (1, pending, None),
                     (1, paid, Some(FinalState::Refunded)),
@@ -77,10 +80,24 @@ impl PaymentScenario {
         all
     }
 
-    fn scenario(&self, name: &str, about: &str, steps: &[PaymentStep<'_>]) -> Scenario {
-        let steps = steps
+    fn scenario(
+        &self,
+        name: &str,
+        about: &str,
+        outcome: &str,
+        steps: &[PaymentStep<'_>],
+    ) -> Scenario {
+        let steps: Vec<_> = steps
             .iter()
-            .filter_map(|(attempt, state, ending)| Some((attempt, (*state)?, *ending)));
+            .filter_map(|(attempt, state, ending)| Some((attempt, (*state)?, *ending)))
+            .collect();
+
+        // A story's only final event decides its outcome. Any event after it is about an attempt that loses.
+        let final_events = steps
+            .iter()
+            .filter(|(_, _, ending)| *ending == Some(FinalState::Final));
+        let has_one_final_event = final_events.count() == 1;
+
         let events = (1_u8..)
             .zip(steps)
             .map(|(number, (attempt, state, ending))| {
@@ -97,6 +114,7 @@ impl PaymentScenario {
                 ScenarioEvent {
                     like: None,
                     ending,
+                    decides: has_one_final_event && ending == Some(FinalState::Final),
                     headers: self
                         .headers
                         .iter()
@@ -109,6 +127,7 @@ impl PaymentScenario {
         Scenario {
             name: name.to_owned(),
             about: about.to_owned(),
+            outcome: outcome.to_owned(),
             tests: self.tests.clone(),
             shaped_after: None,
             event: events.collect(),

@@ -6,6 +6,9 @@
 //!
 //! One event of each entity has an `ending`. For the payment attempts of an order, only the event that the order should show has one.
 //!
+//! `outcome` tells the user of a storm what a right application ends with. The storm checks the event that `decides` it, if one is marked:
+//! that event must show in the result, and later events must not undo it.
+//!
 //! A released scenario never changes, because users' expected files hold its values. Put a fuller story into a new one.
 //!
 //! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
@@ -94,6 +97,8 @@ struct ScenarioFile {
 pub(crate) struct Scenario {
     pub(crate) name: String,
     pub(crate) about: String,
+    /// How the story should end, such as "the order is paid".
+    pub(crate) outcome: String,
     /// The objects that this scenario tests. `init` suggests it for a table that holds one of them.
     #[serde(default)]
     pub(crate) tests: Vec<String>,
@@ -111,6 +116,9 @@ pub(super) struct ScenarioEvent {
     pub(super) headers: HashMap<String, String>,
     pub(super) body: String,
     pub(super) ending: Option<FinalState>,
+    /// Whether this event brings about the story's outcome, which the events after it must not undo.
+    #[serde(default)]
+    pub(super) decides: bool,
 }
 
 /// What an event says about the end of its story.
@@ -187,6 +195,17 @@ pub(super) fn offer(preset: Option<&Preset>) -> String {
 impl Scenario {
     fn is_about(&self, object: &str) -> bool {
         self.tests.iter().any(|name| name == object)
+    }
+
+    /// Returns the index of the event that decides the outcome, if one is marked.
+    pub(crate) fn deciding_event(&self) -> Option<usize> {
+        self.event.iter().position(|event| event.decides)
+    }
+
+    /// Returns whether an event after this one ends another entity. The losing payment attempts of an order do not.
+    pub(crate) fn has_final_event_after(&self, event: usize) -> bool {
+        let mut later = self.event.iter().skip(event + 1);
+        later.any(|event| event.ending == Some(FinalState::Final))
     }
 
     pub(crate) fn samples(&self) -> anyhow::Result<Vec<Sample>> {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::endpoint::{Answer, gist};
 use super::late::{self, Stored};
-use super::round::{Baseline, MIN_QUIET, Played, Player, Round, Route};
+use super::round::{Baseline, MIN_QUIET, Player, Round, RoundResult, Route};
 use super::state::{State, Varying};
 use crate::trial::shortened;
 
@@ -26,9 +26,9 @@ const MAY_OVERLAP: &str = "a calm round went on before Sekali had finished an ev
 pub(super) enum Calm {
     Applied(Baseline),
     /// The endpoint accepted every event, and the check never changed.
-    Unchanged(Played),
+    Unchanged(RoundResult),
     /// The events with these names lost to newer ones from before their round.
-    Late(Played, Vec<String>),
+    Late(RoundResult, Vec<String>),
 }
 
 /// One calm round.
@@ -36,7 +36,7 @@ struct Observed {
     before: State,
     steps: Vec<State>,
     lag: Duration,
-    played: Played,
+    played: RoundResult,
     /// Empty if the endpoint is not Sekali.
     stored: Vec<Stored>,
     /// Whether an event was sent before the one before it was handled.
@@ -52,6 +52,10 @@ impl Observed {
 
 /// Plays the calm rounds, and again with later times if the endpoint seems to have seen newer events.
 pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
+    if player.follows_states() {
+        warm_up(player).await?;
+    }
+
     let calm = play_both(player, notes).await?;
     if matches!(calm, Calm::Applied(_)) || !player.renewer.move_to_present() {
         return Ok(calm);
@@ -65,26 +69,43 @@ pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> an
     play_both(player, notes).await
 }
 
+/// Sends the events once, without looking at the result.
+///
+/// An earlier storm or `sekali send` may have paid the story's order. Each round makes Sekali forget the orders of the round before it,
+/// so this gives the first calm round a round before it.
+async fn warm_up(player: &mut Player<'_>) -> anyhow::Result<()> {
+    let len = player.names.len();
+    let mut round = player.begin(&Varying::new()).await?;
+    round.send_all(0..len).await?;
+    round.await_retries().await
+}
+
+/// Names the events that a calm round skipped as late because of an event from before that round.
+fn late_events(player: &Player<'_>, round: &Observed) -> Vec<String> {
+    let requests = late::find(&round.stored, player.follows_states());
+    requests
+        .into_iter()
+        .map(|request| player.names[request].clone())
+        .collect()
+}
+
+/// Plays two calm rounds, and compares them.
 async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
-    let named = |player: &Player<'_>, requests: Vec<usize>| {
-        Vec::from_iter(
-            requests
-                .into_iter()
-                .map(|request| player.names[request].clone()),
-        )
-    };
     let first = observe(player, None).await?;
-    let late = late::find(&first.stored);
+    let late = late_events(player, &first);
     if !late.is_empty() {
-        return Ok(Calm::Late(first.played, named(player, late)));
-    } else if !first.has_changed(&Varying::new()) {
+        return Ok(Calm::Late(first.played, late));
+    }
+    if !first.has_changed(&Varying::new()) {
         return Ok(Calm::Unchanged(first.played));
     }
+
     let second = observe(player, Some(&first)).await?;
-    let late = late::find(&second.stored);
+    let late = late_events(player, &second);
     if !late.is_empty() {
-        return Ok(Calm::Late(second.played, named(player, late)));
+        return Ok(Calm::Late(second.played, late));
     }
+
     let mut effects = player.renewer.source().effects.iter();
     if !second.stored.is_empty() && effects.any(|effect| effect.states().is_some()) {
         notes.push(REMEMBERS_STATES.to_owned());
@@ -129,8 +150,8 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
             app: app.clone(),
         })
     });
-    let has_handlers = player.inside.as_ref().is_some_and(|inside| {
-        inside.has_handlers && (inside.has_own_path || !second.stored.is_empty())
+    let has_handlers = player.sekali.as_ref().is_some_and(|sekali| {
+        sekali.has_handlers && (sekali.has_own_path || !second.stored.is_empty())
     });
     Ok(Baseline {
         before: second.before.without(&varying),
@@ -209,9 +230,9 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     round.await_retries().await?;
     let (has_given_up, played) = (round.has_given_up, round.end(found.clone(), found));
     let mut stored = Vec::new();
-    if let Some(inside) = &player.inside {
+    if let Some(sekali) = &player.sekali {
         for (seq, (request, part, has_waited)) in places {
-            let fate = inside.fate(seq).await?;
+            let fate = sekali.fate(seq).await?;
             stored.push(Stored {
                 request,
                 part,
@@ -240,7 +261,7 @@ fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
         Answer::Broken(cause) | Answer::Unreachable(cause) => {
             bail!("the endpoint did not answer {name}: {cause}")
         }
-        Answer::Cut => bail!("the connection of {name} was cut"),
+        Answer::Cut | Answer::TimedOut(_) => bail!("the connection of {name} was cut"),
     };
     let hint = match status {
         300..400 => "redirects are not followed, so use the URL that it redirects to",

@@ -1,4 +1,4 @@
-//! The cases of a storm. To add one, add it to [`all`]; a new [`Way`] also needs its requests in `round` and its words in `verdict` and `remedy`.
+//! The cases of a storm. To add one, add it to [`all`]; a new [`DeliveryPattern`] also needs its requests in `round` and its words in `verdict` and `remedy`.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub(super) enum Kind {
 
 /// How the events of a case are delivered.
 #[derive(Clone, Debug)]
-pub(super) enum Way {
+pub(super) enum DeliveryPattern {
     /// One after the other, in this order.
     Sequence(DeliveryOrder),
     /// Each as several concurrent copies.
@@ -57,7 +57,7 @@ pub(super) enum Way {
 pub(super) struct StormCase {
     pub(super) name: String,
     pub(super) kind: Kind,
-    pub(super) way: Way,
+    pub(super) pattern: DeliveryPattern,
 }
 
 impl Kind {
@@ -136,42 +136,51 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
     let twins = TWINS
         .into_iter()
         .chain(closest)
-        .map(|(copies, ms)| Way::Twins {
+        .map(|(copies, ms)| DeliveryPattern::Twins {
             copies,
             apart: Duration::from_millis(ms),
         });
     // The first is the calm order.
     let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
     orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
-    let numbered: [(Kind, Vec<Way>); 5] = [
+    let numbered: [(Kind, Vec<DeliveryPattern>); 5] = [
         (
             Kind::Duplicates,
-            orders::with_duplicates(len).map(Way::Sequence).into(),
+            orders::with_duplicates(len)
+                .map(DeliveryPattern::Sequence)
+                .into(),
         ),
         (Kind::Twins, twins.collect()),
-        (Kind::Order, orders.into_iter().map(Way::Sequence).collect()),
+        (
+            Kind::Order,
+            orders.into_iter().map(DeliveryPattern::Sequence).collect(),
+        ),
         (
             Kind::Burst,
-            vec![Way::Burst; if len > 1 { BURSTS } else { 0 }],
+            vec![DeliveryPattern::Burst; if len > 1 { BURSTS } else { 0 }],
         ),
         (
             Kind::Cut,
-            [Cut::BeforeAnswer, Cut::InBody].map(Way::Cut).into(),
+            [Cut::BeforeAnswer, Cut::InBody]
+                .map(DeliveryPattern::Cut)
+                .into(),
         ),
     ];
-    let numbered = numbered.into_iter().flat_map(|(kind, ways)| {
-        (1..).zip(ways).map(move |(number, way)| StormCase {
+    let numbered = numbered.into_iter().flat_map(|(kind, patterns)| {
+        (1..).zip(patterns).map(move |(number, pattern)| StormCase {
             name: format!("{}-{number}", kind.name()),
             kind,
-            way,
+            pattern,
         })
     });
-    let attacks = Attack::ALL.map(|attack| (Kind::Attack(attack), Way::Attack(attack)));
-    let single = [(Kind::Rollback, Way::Rollback)].into_iter().chain(attacks);
-    let single = single.map(|(kind, way)| StormCase {
+    let attacks = Attack::ALL.map(|attack| (Kind::Attack(attack), DeliveryPattern::Attack(attack)));
+    let single = [(Kind::Rollback, DeliveryPattern::Rollback)]
+        .into_iter()
+        .chain(attacks);
+    let single = single.map(|(kind, pattern)| StormCase {
         name: kind.name().to_owned(),
         kind,
-        way,
+        pattern,
     });
     numbered.chain(single).collect()
 }

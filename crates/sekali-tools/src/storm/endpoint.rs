@@ -27,7 +27,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 /// A storm never sends more requests than this.
 const MAX_REQUESTS: usize = 20_000;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the endpoint may take to answer. Few providers wait longer.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A library's answer must fit. It may hold a response of 64 KiB in Base64, and a list of all handlers.
 const MAX_ANSWER_BYTES: usize = 256 << 10;
 /// How long concurrent requests wait for each other. A server that takes one connection at a time never lets them all in.
@@ -55,8 +56,10 @@ pub(super) enum Cut {
 
 /// How a request is sent.
 #[derive(Clone, Copy)]
-pub(super) enum Manner<'b> {
+pub(super) enum SendMode<'b> {
     Plain,
+    /// Like `Plain`, but if no answer comes within this time, the request ends as [`Answer::TimedOut`] and the storm goes on.
+    MayHang(Duration),
     /// Its last byte is held back until the other requests are as far, and then for this long.
     Together(&'b Barrier, Duration),
     Cut(Cut),
@@ -72,6 +75,8 @@ pub(super) enum Answer {
     /// The endpoint closed the connection, or did not speak HTTP.
     Broken(String),
     Unreachable(String),
+    /// The endpoint kept the connection open for this long, without finishing its answer.
+    TimedOut(Duration),
 }
 
 /// One request, timed from when it was complete.
@@ -90,7 +95,7 @@ impl Answer {
         match self {
             Self::Status(status, _) => status.to_string(),
             Self::Cut => "cut".to_owned(),
-            Self::Broken(_) | Self::Unreachable(_) => "no answer".to_owned(),
+            Self::Broken(_) | Self::Unreachable(_) | Self::TimedOut(_) => "no answer".to_owned(),
         }
     }
 }
@@ -200,13 +205,14 @@ impl Endpoint {
         &self,
         request: &Outgoing,
         path: &str,
-        manner: Manner<'_>,
+        mode: SendMode<'_>,
     ) -> anyhow::Result<Exchange> {
         ensure!(
             self.requests() < MAX_REQUESTS,
             "a storm sends at most {MAX_REQUESTS} requests; use fewer events, or lower --times"
         );
         self.requests.fetch_add(1, Ordering::Relaxed);
+
         let mut head = http::Request::builder()
             .method(&request.method)
             .uri(path)
@@ -222,22 +228,28 @@ impl Endpoint {
             .insert(header::CONTENT_LENGTH, request.body.len().into());
         head.headers_mut()
             .insert(header::CONNECTION, HeaderValue::from_static("close"));
+
         let mut sent = Instant::now();
         let exchange = async {
             match self.connect().await {
-                Ok(socket) => exchange(socket, head, request.body.clone(), manner, &mut sent)
+                Ok(socket) => exchange(socket, head, request.body.clone(), mode, &mut sent)
                     .await
                     .unwrap_or_else(|error| Answer::Broken(error.to_string())),
                 Err(error) => Answer::Unreachable(format!("{error:#}")),
             }
         };
-        let answer = timeout(ANSWER_TIMEOUT, exchange).await;
-        let answer = answer.ok().with_context(|| {
-            format!(
-                "the endpoint did not answer within {} s",
-                ANSWER_TIMEOUT.as_secs()
-            )
-        })?;
+        let answer = if let SendMode::MayHang(limit) = mode {
+            let answer = timeout(limit, exchange).await;
+            answer.unwrap_or(Answer::TimedOut(limit))
+        } else {
+            let Ok(answer) = timeout(ANSWER_TIMEOUT, exchange).await else {
+                bail!(
+                    "the endpoint did not answer within {} s",
+                    ANSWER_TIMEOUT.as_secs()
+                );
+            };
+            answer
+        };
         Ok(Exchange {
             sent,
             ended: Instant::now(),
@@ -251,7 +263,7 @@ async fn exchange(
     socket: Box<dyn Socket>,
     head: http::Request<()>,
     mut body: Bytes,
-    manner: Manner<'_>,
+    mode: SendMode<'_>,
     sent: &mut Instant,
 ) -> hyper::Result<Answer> {
     let (frames, mut queued) = mpsc::unbounded_channel::<Result<_, Infallible>>();
@@ -263,10 +275,10 @@ async fn exchange(
     let response = sender.send_request(head.map(|()| StreamBody::new(stream)));
     let write = |bytes: Bytes| drop(frames.send(Ok(Frame::data(bytes))));
     let talk = async {
-        match manner {
-            Manner::Plain | Manner::Cut(Cut::BeforeAnswer) => {}
-            Manner::Cut(Cut::InBody) => body.truncate(body.len() / 2),
-            Manner::Together(others, delay) => {
+        match mode {
+            SendMode::Plain | SendMode::MayHang(_) | SendMode::Cut(Cut::BeforeAnswer) => {}
+            SendMode::Cut(Cut::InBody) => body.truncate(body.len() / 2),
+            SendMode::Together(others, delay) => {
                 write(body.split_to(body.len().saturating_sub(1)));
                 // The server gets time to read that much.
                 sleep(CUT_AFTER).await;
@@ -278,7 +290,7 @@ async fn exchange(
         }
         *sent = Instant::now();
         write(body);
-        if let Manner::Cut(_) = manner {
+        if let SendMode::Cut(_) = mode {
             sleep(CUT_AFTER).await;
             return Ok(Answer::Cut);
         }

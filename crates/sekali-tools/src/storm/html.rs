@@ -3,8 +3,9 @@
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sekali_model::text::unsafe_text::escape;
 
-use super::round::{Played, Request};
-use crate::trial::{CaseResult, TrialCase, TrialReport};
+use super::StormReport;
+use super::round::{Request, RoundResult};
+use crate::trial::{CaseResult, TrialCase};
 
 const STYLE: &str = "
 :root { color-scheme: light dark; --ok: #1a7f37; --fault: #d1242f; --line: #8884 }
@@ -19,8 +20,9 @@ pre { white-space: pre-wrap; padding: .75rem; background: #8881 }
 .bar { height: .7rem; min-width: 2px; background: currentColor }
 ";
 
-/// `failed` has the round of each fault that has one. `error` says why the storm could not be completed.
-pub(super) fn page(report: &TrialReport, failed: &[Played], error: Option<&str>) -> String {
+/// Formats the page. `error` says why the storm could not be completed.
+pub(super) fn page(storm: &StormReport, error: Option<&str>) -> String {
+    let report = &storm.trial;
     let faults = report
         .cases
         .iter()
@@ -44,19 +46,41 @@ pub(super) fn page(report: &TrialReport, failed: &[Played], error: Option<&str>)
                 p { (escape(error.unwrap_or(&report.summary))) }
                 table {
                     @for case in &report.cases {
-                        tr { td.short.(case.result.word()) { (case.result.word()) } th.short { (case.name) } td { (escape(&case.verdict)) } }
+                        (line(case))
                     }
                 }
                 @for note in &report.notes { p { "Note: " (escape(note)) } }
-                @for (case, played) in faults.zip(failed) { (fault(case, played)) }
+                @for note in &report.prominent_notes { p { strong { "Note: " (escape(note)) } } }
+                @for case in faults {
+                    h2 { (escape(&case.verdict)) }
+                    pre { (escape(&case.explanation().collect::<Vec<_>>().join("\n"))) }
+                    @if let Some(round) = storm.failed_rounds.get(&case.name) { (timeline(round)) }
+                }
             }
         }
     };
     page.into_string()
 }
 
-fn fault(case: &TrialCase, played: &Played) -> Markup {
-    let mut requests: Vec<&Request> = played.requests.iter().collect();
+/// Formats a case as a row of the summary. The details of a fault have a section of their own.
+fn line(case: &TrialCase) -> Markup {
+    html! {
+        tr {
+            td.short.(case.result.word()) { (case.result.word()) }
+            th.short { (case.name) }
+            td {
+                (escape(&case.verdict))
+                @if case.result != CaseResult::Fault {
+                    @for detail in &case.details { br; (escape(detail)) }
+                }
+            }
+        }
+    }
+}
+
+/// Formats the requests of a round, with a bar for the time that each took.
+fn timeline(round: &RoundResult) -> Markup {
+    let mut requests: Vec<&Request> = round.requests.iter().collect();
     requests.sort_by_key(|request| request.exchange.sent);
     let began = requests.first().map(|request| request.exchange.sent);
     let ms = |at| {
@@ -69,8 +93,6 @@ fn fault(case: &TrialCase, played: &Played) -> Markup {
         .map(|request| ms(request.exchange.ended))
         .fold(f64::EPSILON, f64::max);
     html! {
-        h2 { (escape(&case.verdict)) }
-        pre { (escape(&case.explanation().collect::<Vec<_>>().join("\n"))) }
         table {
             tr { th { "event" } th { "request" } th { "sent at" } th { "answer" } th.track { "timeline of " (format!("{total:.1} ms")) } }
             @for Request { name, role, exchange, .. } in requests {

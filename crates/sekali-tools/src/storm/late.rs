@@ -1,11 +1,12 @@
 //! Finds the events of a calm round that were skipped as late because of an event from before that round. Pure.
 //!
 //! Such a round shows a wrong result, and every other order would show the same. But a story may also have late events of its own: if it
-//! tells of 10:05 and then of 10:00, or twice of one second, the second event is rightly skipped.
+//! tells of 10:05 and then of 10:00, or twice of one second, the second event is rightly skipped. With `follow_states`, so is the expiry
+//! of a payment attempt that follows a payment.
 
 use sekali_status::reports::EventRow;
 
-use super::inside::Fate;
+use super::store::Fate;
 
 /// An event of a calm round, as Sekali has stored it.
 pub(super) struct Stored {
@@ -19,35 +20,47 @@ pub(super) struct Stored {
 }
 
 /// Lists the requests whose events were skipped as late, although nothing in their round explains that.
-pub(super) fn find(round: &[Stored]) -> Vec<usize> {
-    let late = round.iter().filter(|own| is_unexplained(own, round));
+pub(super) fn find(round: &[Stored], follows_states: bool) -> Vec<usize> {
+    let late = round
+        .iter()
+        .filter(|own| is_unexplained(own, round, follows_states));
     let mut requests = Vec::from_iter(late.map(|own| own.request));
     requests.dedup();
     requests
 }
 
-fn is_unexplained(own: &Stored, round: &[Stored]) -> bool {
-    let Fate {
-        event,
-        effects,
-        handlers,
-        is_stale,
-        ..
-    } = &own.fate;
-    let rivals: Vec<&Fate> = round
+fn is_unexplained(own: &Stored, round: &[Stored], follows_states: bool) -> bool {
+    if own.has_waited {
+        return false;
+    }
+
+    // A rival is an event of this round that was sent earlier, and may be the newer one.
+    let event = &own.fate.event;
+    let earlier: Vec<&Fate> = round
         .iter()
-        .filter(|other| other.request <= own.request)
+        .filter(|other| other.request <= own.request && other.fate.event.seq != event.seq)
         .map(|other| &other.fate)
-        .filter(|other| other.event.seq != event.seq && !is_surely_newer(event, &other.event))
         .collect();
-    let lacks_rival =
-        |is_rival: &dyn Fn(&Fate) -> bool| !rivals.iter().any(|other| is_rival(other));
-    // If its own entity has a newer event, the events of other entities explain nothing.
-    let lacks_own_rival = *is_stale && lacks_rival(&|other| is_same_entity(event, &other.event));
-    !own.has_waited
-        && (effects.is_late && (lacks_own_rival || lacks_rival(&|other| other.effects.has_run))
-            || handlers.is_late
-                && (lacks_own_rival || lacks_rival(&|other| other.handlers.has_run)))
+    let mut rivals = earlier.clone();
+    rivals.retain(|other| !is_surely_newer(event, &other.event));
+
+    // If Sekali has a newer event of the same entity, the events of other entities explain nothing.
+    let has_rival_in_entity = rivals
+        .iter()
+        .any(|other| is_same_entity(event, &other.event));
+    if own.fate.is_stale && !has_rival_in_entity {
+        return own.fate.effects.is_late || own.fate.handlers.is_late;
+    }
+
+    // With states, an older event can win too.
+    let rivals_for_handlers = if follows_states { &earlier } else { &rivals };
+    let handlers_had_rival = rivals_for_handlers
+        .iter()
+        .any(|other| other.handlers.has_run);
+    let effects_had_rival = rivals.iter().any(|other| other.effects.has_run);
+
+    (own.fate.effects.is_late && !effects_had_rival)
+        || (own.fate.handlers.is_late && !handlers_had_rival)
 }
 
 fn is_same_entity(event: &EventRow, other: &EventRow) -> bool {

@@ -1,31 +1,37 @@
 //! Says how to mend the fault of a case: in a hand-written endpoint, or in the handlers behind Sekali.
 
 use super::attacks::Attack;
-use super::cases::{Kind, StormCase, Way};
-use super::round::{Baseline, Played, Player};
+use super::cases::{DeliveryPattern, Kind, StormCase};
+use super::round::{AttackFault, Baseline, Player, RoundResult};
 
 const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events with one key run one after another";
 pub(super) const STRICT: &str = "set the option `strict` of Handlers, which puts the statements of the application's client into the transaction \
      or refuses them. If it is set, look for a second client, a commit, or a table without transactions. Wrap a write that is meant to stay in \
      `outside`";
 
+/// The rule that a `latest` handler must follow.
+pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one event, because that event may be the only one \
+     that runs";
+const ROW_FOR_EACH: &str =
+    "keep a row for each of them, and derive the shared value from all of those rows";
+
+/// Returns the remedy for a round that has gone wrong.
 pub(super) fn of(
     case: &StormCase,
-    played: &Played,
+    round: &RoundResult,
     baseline: &Baseline,
     player: &Player<'_>,
 ) -> String {
-    if baseline.has_handlers && !played.has_taken_attack {
-        for_handlers(case, played, player)
-    } else {
+    // An attack is Sekali's to refuse, and never the handlers'.
+    if !baseline.has_handlers || round.attack_fault.is_some() {
         let tie = swapped_tie(case, player).unwrap_or_default();
-        format!("{}{tie}", for_endpoint(case.kind, played))
+        return format!("{}{tie}", for_endpoint(case.kind, round));
     }
-}
 
-fn for_handlers(case: &StormCase, played: &Played, player: &Player<'_>) -> String {
-    match (case.kind, &case.way) {
-        (Kind::Order, Way::Sequence(order)) => for_order(order, played, player),
+    match (case.kind, &case.pattern) {
+        (Kind::Order, DeliveryPattern::Sequence(order)) => {
+            for_order(order, round, baseline, player)
+        }
         (Kind::Burst, _) => format!(
             "two handlers read a row, and one overwrites what the other wrote; {LOCK}, or change the row in one statement, as in `set n = n + 1`"
         ),
@@ -36,39 +42,85 @@ fn for_handlers(case: &StormCase, played: &Played, player: &Player<'_>) -> Strin
     }
 }
 
-/// Chooses by what the order has swapped: events of one entity, of different ones, or both.
-fn for_order(order: &[usize], played: &Played, player: &Player<'_>) -> String {
-    let swapped = order.iter().enumerate().flat_map(|(at, first)| {
-        let older = order[at..].iter().filter(move |then| *then < first);
-        older.map(move |then| [*first, *then].map(|event| &player.entities[event]))
-    });
-    let (own, foreign): (Vec<_>, Vec<_>) =
-        swapped.partition(|[one, other]| one.intersection(other).any(|id| !id.is_empty()));
-    let advice = [
-        (
-            !own.is_empty() && !played.has_late_handler,
-            "handle the events that set a state with `latest`, in one `group`, so that a late event does not undo a newer one",
-        ),
-        (
-            played.has_late_handler,
-            "a `latest` handler has skipped an event as late. If it returns early for some events, say so with `when`, because a return still \
-             hides older events; and what every event must do belongs in `each`",
-        ),
-        (
-            !foreign.is_empty(),
-            "if a handler needs a row that another event creates, raise `Wait` while it is missing. If several entities write one row, use \
-             `latest` with `by`, or keep a row for each and derive the shared value under `lock`",
-        ),
-    ];
-    let fitting = advice
-        .into_iter()
-        .filter_map(|(fits, text)| fits.then_some(text));
-    Vec::from_iter(fitting).join(". Also, ")
+/// Returns the remedy for a result in which a later event has won against the one that decides the story.
+///
+/// With `has_rival_entity`, the events after the deciding one are about another order or subscription, and not about a payment attempt.
+pub(super) fn for_ending(
+    has_rival_entity: bool,
+    baseline: &Baseline,
+    player: &Player<'_>,
+) -> String {
+    const ONE_HANDLER: &str = "set the order's status in one `latest` handler for all types";
+
+    if has_rival_entity {
+        format!(
+            "a user may have several orders or subscriptions, and the newest event need not be about the one that counts; {ROW_FOR_EACH}"
+        )
+    } else if player.follows_states() {
+        format!("{ONE_HANDLER}; an `each` handler also gets the attempts that lost")
+    } else if baseline.has_handlers {
+        format!("give the message effect follow_states = true, and {ONE_HANDLER}")
+    } else if player.sekali.is_some() {
+        "give the effect `states`, so that a paid attempt wins against the order's other attempts"
+            .to_owned()
+    } else {
+        "let a paid attempt win against the order's other attempts, whatever their times".to_owned()
+    }
+}
+
+/// Chooses the advice by what the order has swapped: events of one entity, of different ones, or both.
+fn for_order(
+    order: &[usize],
+    round: &RoundResult,
+    baseline: &Baseline,
+    player: &Player<'_>,
+) -> String {
+    // An event without a handler changes nothing, wherever it is in the order. There are no routes if the store could not be read.
+    let mut order = order.to_vec();
+    if !baseline.routes.is_empty() {
+        order.retain(|event| baseline.reaches_handler(*event));
+    }
+
+    let mut swaps_within_entity = false;
+    let mut swaps_entities = false;
+    for (index, newer) in order.iter().enumerate() {
+        for older in order[index..].iter().filter(|later| *later < newer) {
+            let mut shared = player.entities[*newer].intersection(&player.entities[*older]);
+            if shared.any(|id| !id.is_empty()) {
+                swaps_within_entity = true;
+            } else {
+                swaps_entities = true;
+            }
+        }
+    }
+
+    let mut advice = Vec::new();
+    if round.has_late_handler {
+        advice.push(format!(
+            "{WHOLE_STATE}. Here an event was skipped as late. Handle all of the entity's types with one `latest` function, which writes the row \
+             from the event's object: create it if it is missing, and cover every status, also a refund. Skip an event that says nothing about \
+             the state with `when`, not with a return. What every event must do belongs in `each`"
+        ));
+    } else if swaps_within_entity {
+        advice.push(format!(
+            "handle all events that set the state with one `latest` function, so that a late event does not undo a newer one; {WHOLE_STATE}"
+        ));
+    }
+    if swaps_entities {
+        advice.push(format!(
+            "if several orders or subscriptions write one value, such as a user's plan, {ROW_FOR_EACH} under `lock`. If a handler needs a row \
+             that another event creates, raise `Wait` while it is missing"
+        ));
+    }
+    if advice.is_empty() {
+        return "the swapped events reached no handler, so check the source's other effects with `sekali test`".to_owned();
+    }
+    advice.join(". Also, ")
 }
 
 /// Adds to the remedy if an order swaps two events that no time or version can put back.
 fn swapped_tie(case: &StormCase, player: &Player<'_>) -> Option<String> {
-    let (Kind::Order, Way::Sequence(order)) = (case.kind, &case.way) else {
+    let (Kind::Order, DeliveryPattern::Sequence(order)) = (case.kind, &case.pattern) else {
         return None;
     };
     let at = |event: usize| order.iter().position(|other| *other == event);
@@ -82,9 +134,17 @@ fn swapped_tie(case: &StormCase, player: &Player<'_>) -> Option<String> {
     ))
 }
 
-fn for_endpoint(kind: Kind, played: &Played) -> &'static str {
+fn for_endpoint(kind: Kind, round: &RoundResult) -> &'static str {
+    if let Some(AttackFault::Unanswered(_)) = round.attack_fault {
+        return "answer a request that does not verify with 400, and catch what the verification throws; otherwise anybody can keep your \
+                connections open";
+    }
+
     match kind {
-        Kind::Attack(_) if !played.has_taken_attack => "verify a request before you store its id",
+        // The attacks changed nothing, but the real events that followed them were not applied.
+        Kind::Attack(_) if round.attack_fault.is_none() => {
+            "verify a request before you store its id"
+        }
         Kind::Attack(Attack::Forged | Attack::Tampered) => {
             "verify the signature over the raw body, and stop if it is wrong"
         }

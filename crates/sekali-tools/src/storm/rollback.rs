@@ -21,10 +21,10 @@ use sekali_model::reason::Reason;
 use sekali_order::{SortKey, TiePlace};
 use sekali_verify::Outgoing;
 
-use super::endpoint::{Answer, Endpoint, Manner};
-use super::inside::App;
+use super::endpoint::{Answer, Endpoint, SendMode};
 use super::round::{Baseline, MIN_QUIET, Player, Round};
 use super::state::{State, Varying};
+use super::store::App;
 use super::verdict::{self, Verdict};
 
 /// A sort key above those of all real events.
@@ -126,9 +126,9 @@ fn targets(
     baseline: &Baseline,
     ca_file: Option<&PathBuf>,
 ) -> anyhow::Result<BTreeMap<App, Target>> {
-    let inside = player.inside.as_ref().filter(|inside| inside.has_handlers);
-    let inside = inside.context("it needs a config file whose source has handlers")?;
-    inside.store().context("could not read Sekali's store")?;
+    let sekali = player.sekali.as_ref().filter(|sekali| sekali.has_handlers);
+    let sekali = sekali.context("it needs a config file whose source has handlers")?;
+    sekali.database().context("could not read Sekali's store")?;
     ensure!(
         !baseline.routes.is_empty(),
         "Sekali's store shows no event of the calm round that reached a handler"
@@ -140,11 +140,11 @@ fn targets(
     let target = |app: &App| {
         let (handlers, edit) = match app {
             App::Forward => {
-                let source = inside.config.with_forward(&player.renewer.source().id)?;
+                let source = sekali.config.with_forward(&player.renewer.source().id)?;
                 (Handlers::of_forward(&source, loopback(None)), None)
             }
             App::Destination(id) => {
-                let to = inside.config.destination_through(id, loopback)?;
+                let to = sekali.config.destination_through(id, loopback)?;
                 let handlers = to.outlet.and_then(|outlet| outlet.as_handlers().cloned());
                 (handlers, to.edit)
             }
@@ -247,7 +247,7 @@ impl Loopback {
             body: call.body,
         };
         let exchange = endpoint
-            .send(&request, &endpoint.path, Manner::Plain)
+            .send(&request, &endpoint.path, SendMode::Plain)
             .await?;
         match exchange.answer {
             Answer::Status(status, body) => Ok(StoredAnswer {
@@ -256,7 +256,7 @@ impl Loopback {
                 body: body.into(),
             }),
             Answer::Broken(cause) | Answer::Unreachable(cause) => bail!(cause),
-            Answer::Cut => bail!("the connection was cut"),
+            Answer::Cut | Answer::TimedOut(_) => bail!("the connection was cut"),
         }
     }
 }

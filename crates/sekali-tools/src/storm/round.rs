@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use futures_util::future::try_join_all;
 use sekali_model::clock::Clock;
 use sekali_verify::Outgoing;
@@ -11,12 +11,12 @@ use tokio::sync::Barrier;
 use tokio::time::{Instant, sleep};
 
 use super::attacks::{Attack, Signer};
-use super::cases::{Kind, MAX_AT_ONCE, StormCase, Way};
-use super::endpoint::{Answer, Cut, Endpoint, Exchange, Manner};
-use super::inside::{App, Inside, Mark, Work};
+use super::cases::{DeliveryPattern, Kind, MAX_AT_ONCE, StormCase};
+use super::endpoint::{ANSWER_TIMEOUT, Answer, Cut, Endpoint, Exchange, SendMode};
 use super::probe::Probe;
 use super::renew::{Renewed, Renewer};
 use super::state::{State, Varying};
+use super::store::{App, Mark, SekaliStore, Work};
 use crate::samples::Sample;
 
 /// The pause before each retry. A provider's own are minutes, but it would not go on for longer than this in a test.
@@ -37,7 +37,7 @@ pub(super) struct Player<'s> {
     pub(super) renewer: Renewer<'s>,
     pub(super) probe: Probe,
     /// `None` if the endpoint is not Sekali.
-    pub(super) inside: Option<Inside>,
+    pub(super) sekali: Option<SekaliStore>,
     /// The name of each event.
     pub(super) names: Vec<String>,
     /// The ids of each event's entities. A batch has several.
@@ -45,9 +45,16 @@ pub(super) struct Player<'s> {
     /// The pairs of events that have the same entity, time and version.
     pub(super) ties: Vec<[usize; 2]>,
     pub(super) within: Duration,
+    /// The index of the request for each event id of every round so far.
+    pub(super) sent_ids: BTreeMap<String, usize>,
+    /// The newest rows of Sekali's store before the last round.
+    pub(super) last_mark: Option<Mark>,
+    /// Whether an attack has gone unanswered. Later attacks then get only `--within` for their answer.
+    pub(super) has_hung: bool,
 }
 
 /// What the calm rounds have shown.
+#[derive(Default)]
 pub(super) struct Baseline {
     pub(super) before: State,
     pub(super) after: State,
@@ -72,16 +79,25 @@ pub(super) struct Route {
 }
 
 /// A round that has ended.
-pub(super) struct Played {
+pub(super) struct RoundResult {
     pub(super) requests: Vec<Request>,
     pub(super) expected: State,
     pub(super) found: State,
-    /// Whether it ended after the attacks, before the real events were sent.
-    pub(super) has_taken_attack: bool,
+    /// Set if the round ended at an attack, before the real events were sent.
+    pub(super) attack_fault: Option<AttackFault>,
     /// Whether a `latest` handler skipped an event. It is only read for a wrong result of another order.
     pub(super) has_late_handler: bool,
     /// An event that was never answered with a success.
     pub(super) unanswered: Option<(String, Answer)>,
+}
+
+/// What an endpoint did wrong with an attack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AttackFault {
+    /// The request changed its data.
+    Applied,
+    /// It gave no answer within this time.
+    Unanswered(Duration),
 }
 
 /// One request of a round.
@@ -126,17 +142,29 @@ impl Role {
     }
 }
 
-impl Played {
+impl RoundResult {
     pub(super) fn is_right(&self) -> bool {
-        self.found == self.expected
+        self.found == self.expected && self.attack_fault.is_none()
     }
 }
 
 impl Baseline {
+    /// Returns the result that the calm round had before an event.
+    pub(super) fn state_before(&self, event: usize) -> &State {
+        match event.checked_sub(1) {
+            Some(earlier) => &self.steps[earlier],
+            None => &self.before,
+        }
+    }
+
     /// Returns whether an event changed the result in the calm round.
-    fn is_changed_by(&self, event: usize) -> bool {
-        let earlier = event.checked_sub(1).map(|earlier| &self.steps[earlier]);
-        self.steps[event] != *earlier.unwrap_or(&self.before)
+    pub(super) fn is_changed_by(&self, event: usize) -> bool {
+        self.steps[event] != *self.state_before(event)
+    }
+
+    /// Returns whether Sekali's store shows that an event reached a handler in the calm round.
+    pub(super) fn reaches_handler(&self, event: usize) -> bool {
+        self.routes.iter().any(|route| route.request == event)
     }
 
     pub(super) fn note(&self) -> Option<String> {
@@ -153,7 +181,7 @@ impl Baseline {
 impl<'s> Player<'s> {
     /// Returns why a case cannot be played, if there is a reason.
     pub(super) fn cannot_play(&self, case: &StormCase) -> Option<String> {
-        let Way::Attack(attack) = case.way else {
+        let DeliveryPattern::Attack(attack) = case.pattern else {
             return None;
         };
         let mut samples = self.renewer.samples().iter();
@@ -162,15 +190,33 @@ impl<'s> Player<'s> {
             .map(str::to_owned)
     }
 
+    /// Returns whether the endpoint is Sekali, and its source has `follow_states`.
+    pub(super) fn follows_states(&self) -> bool {
+        self.sekali
+            .as_ref()
+            .is_some_and(SekaliStore::follows_states)
+    }
+
     /// Resets the data, and renews the events.
     pub(super) async fn begin(&mut self, varying: &Varying) -> anyhow::Result<Round<'_, 's>> {
         let events = self.renewer.next().await;
+        for (request, sample) in events.samples.iter().enumerate() {
+            for event in sample.events(self.renewer.source())? {
+                self.sent_ids.insert(event.event_id, request);
+            }
+        }
+
+        self.forget_last_round()
+            .await
+            .context("could not clear the last round's payments in Sekali's store")?;
         let began_ms = Clock::System.now_ms();
         self.probe.reset().await?;
-        let mark = match &self.inside {
-            Some(inside) if inside.store().is_ok() => Some(inside.mark().await?),
+
+        let mark = match &self.sekali {
+            Some(sekali) if sekali.database().is_ok() => Some(sekali.mark().await?),
             _ => None,
         };
+        self.last_mark = mark;
         Ok(Round {
             player: self,
             events,
@@ -182,47 +228,81 @@ impl<'s> Player<'s> {
         })
     }
 
+    /// Makes Sekali forget the payments of the last round, if its handlers follow states.
+    ///
+    /// Only events that this storm has sent to the store count. So a store that does not belong to the endpoint is never changed.
+    async fn forget_last_round(&self) -> anyhow::Result<()> {
+        let (Some(sekali), Some(mark)) = (&self.sekali, self.last_mark) else {
+            return Ok(());
+        };
+        if !sekali.follows_states() {
+            return Ok(());
+        }
+
+        // An event that Sekali applied afterwards would leave its payment for the new round.
+        let began = Instant::now();
+        let mut work = sekali.work(mark).await?;
+        while work.has_queued_event() && began.elapsed() < self.within {
+            sleep(pause_after(began.elapsed())).await;
+            work = sekali.work(mark).await?;
+        }
+
+        let own_events = work
+            .events
+            .iter()
+            .filter(|event| self.sent_ids.contains_key(&event.event_id));
+        let seqs = own_events.map(|event| event.seq).collect();
+        sekali.forget_payments(seqs).await
+    }
+
+    /// Plays a case in a round of its own.
     pub(super) async fn play(
         &mut self,
         case: &StormCase,
         baseline: &Baseline,
-    ) -> anyhow::Result<Played> {
+    ) -> anyhow::Result<RoundResult> {
         let mut round = self.begin(&baseline.varying).await?;
         let all = 0..round.events.samples.len();
-        match case.way {
-            Way::Sequence(ref order) => round.send_each(order.clone(), &case.way, baseline).await?,
-            Way::Twins { .. } | Way::Cut(_) => round.send_each(all, &case.way, baseline).await?,
-            Way::Rollback => bail!("the handlers play this case"),
-            Way::Burst => {
+        match case.pattern {
+            DeliveryPattern::Sequence(ref order) => {
+                round
+                    .send_each(order.clone(), &case.pattern, baseline)
+                    .await?
+            }
+            DeliveryPattern::Twins { .. } | DeliveryPattern::Cut(_) => {
+                round.send_each(all, &case.pattern, baseline).await?
+            }
+            DeliveryPattern::Rollback => bail!("the handlers play this case"),
+            DeliveryPattern::Burst => {
                 for events in Vec::from_iter(all).chunks(MAX_AT_ONCE) {
                     round
                         .send_at_once(events, Role::First, Duration::ZERO)
                         .await?;
                 }
             }
-            Way::Attack(attack) => {
+            DeliveryPattern::Attack(attack) => {
                 let before = round.check().await?;
-                if let Some(found) = round
-                    .attack(attack, &before, MIN_QUIET * 2 + baseline.lag * 2)
-                    .await?
-                {
-                    return Ok(Played {
-                        has_taken_attack: true,
+                let quiet = (MIN_QUIET + baseline.lag) * 2;
+                if let Some((fault, found)) = round.attack(attack, &before, quiet).await? {
+                    return Ok(RoundResult {
+                        attack_fault: Some(fault),
                         unanswered: None,
                         ..round.end(before, found)
                     });
                 }
+
                 // An endpoint may have remembered the attacks' ids.
-                round.send_each(all, &case.way, baseline).await?;
+                round.send_each(all, &case.pattern, baseline).await?;
             }
         }
+
         round.retry().await?;
         let (found, _) = round
             .settle(|state| *state == baseline.after, MIN_QUIET + baseline.lag)
             .await?;
         let has_late_handler =
             case.kind == Kind::Order && found != baseline.after && round.has_late_handler().await?;
-        Ok(Played {
+        Ok(RoundResult {
             has_late_handler,
             ..round.end(baseline.after.clone(), found)
         })
@@ -230,16 +310,16 @@ impl<'s> Player<'s> {
 }
 
 impl Round<'_, '_> {
-    pub(super) fn end(&mut self, expected: State, found: State) -> Played {
+    pub(super) fn end(&mut self, expected: State, found: State) -> RoundResult {
         let unanswered = self
             .unanswered()
             .first()
             .map(|request| (request.name.clone(), request.exchange.answer.clone()));
-        Played {
+        RoundResult {
             requests: std::mem::take(&mut self.requests),
             expected,
             found,
-            has_taken_attack: false,
+            attack_fault: None,
             has_late_handler: false,
             unanswered,
         }
@@ -269,7 +349,7 @@ impl Round<'_, '_> {
         event: usize,
         role: Role,
         request: &Outgoing,
-        manner: Manner<'_>,
+        mode: SendMode<'_>,
     ) -> anyhow::Result<Request> {
         let Player {
             endpoint,
@@ -278,7 +358,7 @@ impl Round<'_, '_> {
             ..
         } = &*self.player;
         let path = format!("{}{}", endpoint.path, signer.added(request));
-        let exchange = endpoint.send(request, &path, manner).await?;
+        let exchange = endpoint.send(request, &path, mode).await?;
         Ok(Request {
             event,
             name: names[event].clone(),
@@ -297,10 +377,8 @@ impl Round<'_, '_> {
         signer.genuine(&self.events.samples[event], at_ms)
     }
 
-    async fn send(&mut self, event: usize, role: Role, manner: Manner<'_>) -> anyhow::Result<()> {
-        let request = self
-            .exchange(event, role, &self.sign(event)?, manner)
-            .await?;
+    async fn send(&mut self, event: usize, role: Role, mode: SendMode<'_>) -> anyhow::Result<()> {
+        let request = self.exchange(event, role, &self.sign(event)?, mode).await?;
         self.requests.push(request);
         Ok(())
     }
@@ -321,38 +399,45 @@ impl Round<'_, '_> {
                 } else {
                     Role::First
                 },
-                Manner::Plain,
+                SendMode::Plain,
             )
             .await?;
         }
         Ok(())
     }
 
-    /// Sends events one after the other, each in the way of its case.
+    /// Sends events one after the other, each with the pattern of its case.
     ///
     /// Handlers run concurrently, so each event waits until the one before it has shown its change. Otherwise they would not keep
     /// the order, and a race would fail every case.
     async fn send_each(
         &mut self,
         order: impl IntoIterator<Item = usize>,
-        way: &Way,
+        pattern: &DeliveryPattern,
         baseline: &Baseline,
     ) -> anyhow::Result<()> {
         let mut sent = BTreeSet::new();
         for event in order {
-            let is_awaited =
-                sent.insert(event) && baseline.has_handlers && baseline.is_changed_by(event);
+            // An event that changed nothing in the calm round is slow to await, because only Sekali's store shows when it is done.
+            // That is worth it if it is to overtake another event. For example, a refund that its handler ignores still makes the
+            // payment late.
+            let is_first_copy = sent.insert(event);
+            let overtakes = (0..event).any(|older| !sent.contains(&older));
+            let matters =
+                baseline.is_changed_by(event) || (overtakes && baseline.reaches_handler(event));
+            let is_awaited = is_first_copy && baseline.has_handlers && matters;
+
             let before = if is_awaited {
                 Some(self.check().await?)
             } else {
                 None
             };
-            match *way {
-                Way::Twins { copies, apart } => {
+            match *pattern {
+                DeliveryPattern::Twins { copies, apart } => {
                     self.send_at_once(&vec![event; copies], Role::Twin, apart)
                         .await?;
                 }
-                Way::Cut(cut) => self.send_cut(event, cut).await?,
+                DeliveryPattern::Cut(cut) => self.send_cut(event, cut).await?,
                 _ => self.send_all([event]).await?,
             }
             if let Some(before) = before {
@@ -377,7 +462,7 @@ impl Round<'_, '_> {
                 *event,
                 role,
                 &signed[event],
-                Manner::Together(&barrier, apart * number),
+                SendMode::Together(&barrier, apart * number),
             )
         };
         let requests = try_join_all((0..).zip(events).map(send)).await?;
@@ -387,45 +472,58 @@ impl Round<'_, '_> {
 
     /// Also a provider that does not retry lets its users resend an event.
     async fn send_cut(&mut self, event: usize, cut: Cut) -> anyhow::Result<()> {
-        self.send(event, Role::First, Manner::Cut(cut)).await?;
+        self.send(event, Role::First, SendMode::Cut(cut)).await?;
         sleep(CUT_PAUSE).await;
-        self.send(event, Role::Retry, Manner::Plain).await
+        self.send(event, Role::Retry, SendMode::Plain).await
     }
 
-    /// Sends every event as an attack. Returns the first result that is not `before`, if there is one within `quiet` after the last.
+    /// Sends every event as an attack. Returns the first fault, with the result of the check at that moment.
+    ///
+    /// The result must stay at `before`, also for the time `quiet` after the last attack.
     async fn attack(
         &mut self,
         attack: Attack,
         before: &State,
         quiet: Duration,
-    ) -> anyhow::Result<Option<State>> {
+    ) -> anyhow::Result<Option<(AttackFault, State)>> {
+        let within = self.player.within;
+        let patience = if self.player.has_hung {
+            within.min(ANSWER_TIMEOUT)
+        } else {
+            ANSWER_TIMEOUT
+        };
+
         let len = self.events.samples.len();
         for event in 0..len {
-            let request = self
+            let signed = self
                 .player
                 .signer
                 .attack(attack, &self.events.samples[event])
                 .map_err(anyhow::Error::msg)?;
+            let mode = SendMode::MayHang(patience);
             let request = self
-                .exchange(event, Role::Attack(attack), &request, Manner::Plain)
+                .exchange(event, Role::Attack(attack), &signed, mode)
                 .await?;
-            if let Answer::Unreachable(cause) = &request.exchange.answer {
+            let answer = request.exchange.answer.clone();
+            if let Answer::Unreachable(cause) = answer {
                 bail!("the endpoint went down: {cause}");
             }
             self.requests.push(request);
-            // A later event may undo this one.
-            let found = self
-                .await_change(
-                    before,
-                    if event + 1 == len {
-                        quiet.min(self.player.within)
-                    } else {
-                        Duration::ZERO
-                    },
-                )
-                .await?;
+
+            // The check runs after each attack, because a later one may undo this one's change.
+            let is_last = event + 1 == len;
+            let watch = if is_last {
+                quiet.min(within)
+            } else {
+                Duration::ZERO
+            };
+            let found = self.await_change(before, watch).await?;
             if found != *before {
-                return Ok(Some(found));
+                return Ok(Some((AttackFault::Applied, found)));
+            }
+            if let Answer::TimedOut(waited) = answer {
+                self.player.has_hung = true;
+                return Ok(Some((AttackFault::Unanswered(waited), found)));
             }
         }
         Ok(None)
@@ -466,7 +564,7 @@ impl Round<'_, '_> {
             }
             sleep(Duration::from_millis(pause)).await;
             for event in events {
-                self.send(event, Role::Retry, Manner::Plain).await?;
+                self.send(event, Role::Retry, SendMode::Plain).await?;
             }
         }
         match self.requests.last().map(|request| &request.exchange.answer) {
@@ -477,18 +575,18 @@ impl Round<'_, '_> {
 
     /// Reads what Sekali has stored of this round. That is nothing if the endpoint is not Sekali.
     pub(super) async fn work(&self) -> anyhow::Result<Work> {
-        match self.player.inside.as_ref().zip(self.mark) {
-            Some((inside, mark)) => inside.work(mark).await,
+        match self.player.sekali.as_ref().zip(self.mark) {
+            Some((sekali, mark)) => sekali.work(mark).await,
             None => Ok(Work::default()),
         }
     }
 
     async fn has_late_handler(&self) -> anyhow::Result<bool> {
-        let Some(inside) = &self.player.inside else {
+        let Some(sekali) = &self.player.sekali else {
             return Ok(false);
         };
         for event in self.work().await?.events {
-            if inside.fate(event.seq).await?.handlers.is_late {
+            if sekali.fate(event.seq).await?.handlers.is_late {
                 return Ok(true);
             }
         }

@@ -44,6 +44,16 @@ impl State {
         }
     }
 
+    /// Reads rows that are separated by `;`, whose values are separated by `,`.
+    #[cfg(test)]
+    pub(super) fn parse(rows: &str) -> Self {
+        let row = |row: &str| row.split(',').map(|value| Some(value.into())).collect();
+        Self {
+            rows: rows.split(';').map(row).collect(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the state in which what varies is masked.
     pub(super) fn without(&self, varying: &Varying) -> Self {
         let mut state = self.clone();
@@ -64,7 +74,7 @@ impl State {
         if self.rows.len() != other.rows.len() {
             return Err("the number of rows".to_owned());
         }
-        for index in 0..self.rows.iter().map(Vec::len).max().unwrap_or(0) {
+        for index in 0..self.width() {
             let runs = [self, other].map(|state| (state.column(index), &state.present));
             if runs[0].0 == runs[1].0 && !varying.contains_key(&index) {
                 continue;
@@ -128,8 +138,13 @@ impl State {
         self.without(&keys) == other.without(&keys)
     }
 
+    /// Returns the number of columns.
+    pub(super) fn width(&self) -> usize {
+        self.rows.iter().map(Vec::len).max().unwrap_or(0)
+    }
+
     /// Lists the values of a column that are not NULL.
-    fn column(&self, index: usize) -> Vec<&str> {
+    pub(super) fn column(&self, index: usize) -> Vec<&str> {
         let mut values: Vec<_> = self
             .rows
             .iter()

@@ -1,4 +1,4 @@
-//! Words the result of a case.
+//! Formats the result of a case for the report.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use sekali_engine::sources::app::AppReply;
 use sekali_model::text::counted;
 use serde_json::json;
 
-use super::cases::{Kind, StormCase, Way};
+use super::cases::{DeliveryPattern, Kind, StormCase};
 use super::endpoint::{Answer, Cut};
 use super::remedy;
-use super::round::{Baseline, Played, Player, Role};
+use super::round::{AttackFault, Baseline, Player, Role, RoundResult};
 use super::state::State;
+use crate::samples::scenarios::Scenario;
 use crate::trial::{CaseResult, TrialCase, shortened, spelled_apart};
 
 /// How one case has ended.
@@ -18,19 +19,24 @@ pub(super) enum Verdict {
     /// It has passed, perhaps with notes.
     Right(Vec<String>),
     Skipped(String),
-    Fault(Box<(TrialCase, Played)>),
+    Fault(Box<(TrialCase, RoundResult)>),
 }
 
-pub(super) fn calm(baseline: &Baseline) -> TrialCase {
-    TrialCase::new(
-        "calm",
-        CaseResult::Ok,
-        format!("the events leave {}", baseline.after.describe()),
-    )
+/// Formats what the calm rounds left, beside how the story should end.
+pub(super) fn calm(baseline: &Baseline, story: Option<&Scenario>) -> TrialCase {
+    let verdict = format!("the events leave {}", baseline.after.describe());
+    let mut case = TrialCase::new("calm", CaseResult::Ok, verdict);
+    if let Some(story) = story {
+        case.details = vec![
+            format!("the story:     {}", story.about),
+            format!("it should end: {}", story.outcome),
+        ];
+    }
+    case
 }
 
-/// Words a calm round that changed nothing.
-pub(super) fn unchanged(played: &Played, within: &str) -> TrialCase {
+/// Formats a calm round that changed nothing.
+pub(super) fn unchanged(played: &RoundResult, within: &str) -> TrialCase {
     let verdict =
         format!("acknowledged, but never applied: the check did not change within {within}");
     let sent = played.requests.iter().map(|request| request.name.clone());
@@ -45,8 +51,8 @@ pub(super) fn unchanged(played: &Played, within: &str) -> TrialCase {
     }
 }
 
-/// Words a calm round in which the events `names` lost to newer ones from before that round.
-pub(super) fn late(played: &Played, names: Vec<String>) -> TrialCase {
+/// Formats a calm round in which the events `names` lost to newer ones from before that round.
+pub(super) fn late(played: &RoundResult, names: Vec<String>) -> TrialCase {
     let verdict =
         "events were skipped as late, because newer ones had been handled before this round";
     TrialCase {
@@ -60,8 +66,8 @@ pub(super) fn late(played: &Played, names: Vec<String>) -> TrialCase {
     }
 }
 
-/// Words a rollback of the event `name` that has left a change, or in which the library saw a write beside the transaction.
-pub(super) fn not_rolled_back(name: &str, reply: &AppReply, played: Played) -> Verdict {
+/// Formats a rollback of the event `name` that has left a change, or in which the library saw a write beside the transaction.
+pub(super) fn not_rolled_back(name: &str, reply: &AppReply, played: RoundResult) -> Verdict {
     let beside = reply.report.beside.join(", ");
     let (verdict, remedy) = if beside.is_empty() {
         let verdict = format!("a change by the handlers of {name} stays after a rollback");
@@ -98,54 +104,62 @@ pub(super) fn changed_outside(name: &str, handlers: &[String]) -> String {
     )
 }
 
-fn compared(played: &Played) -> Vec<String> {
+fn compared(played: &RoundResult) -> Vec<String> {
     vec![
         format!("expected: {}", played.expected.describe()),
         format!("found:    {}", played.found.describe()),
     ]
 }
 
+/// Formats a round that has gone wrong.
 pub(super) fn fault(
     case: &StormCase,
-    played: &Played,
+    round: &RoundResult,
     baseline: &Baseline,
     player: &Player<'_>,
 ) -> TrialCase {
-    let verdict = match case.way {
-        Way::Attack(attack) if played.has_taken_attack => {
+    let mut details = compared(round);
+    let verdict = match (case.kind, round.attack_fault) {
+        (Kind::Attack(attack), Some(AttackFault::Applied)) => {
             format!("a request {} was applied", attack.description())
+        }
+        (Kind::Attack(attack), Some(AttackFault::Unanswered(waited))) => {
+            details.clear();
+            format!(
+                "a request {} got no answer within {waited:?}",
+                attack.description()
+            )
         }
         _ => format!(
             "{}: {}",
-            outcome(played, baseline),
-            circumstance(case, played)
+            outcome(round, baseline),
+            circumstance(case, round)
         ),
     };
-    let mut details = compared(played);
-    details.extend(played.unanswered.iter().map(|(name, answer)| {
-        format!(
+    if let Some((name, answer)) = &round.unanswered {
+        details.push(format!(
             "{name} was never accepted; its last answer was {}",
             answer.word()
-        )
-    }));
-    let doubt = if played.expected.differs_only_in_keys(&played.found) {
-        "if only generated keys differ, leave them out of the check. Otherwise, "
-    } else {
-        ""
-    };
+        ));
+    }
+
+    let mut remedy = remedy::of(case, round, baseline, player);
+    if round.found != round.expected && round.expected.differs_only_in_keys(&round.found) {
+        remedy = format!(
+            "if only generated keys differ, leave them out of the check. Otherwise, {remedy}"
+        );
+    }
+
     TrialCase {
         details,
-        remedy: Some(format!(
-            "{doubt}{}",
-            remedy::of(case, played, baseline, player)
-        )),
-        facts: facts(&case.name, played),
+        remedy: Some(remedy),
+        facts: facts(&case.name, round),
         ..TrialCase::new(case.kind.name(), CaseResult::Fault, verdict)
     }
 }
 
 /// Says what is odd about a round whose result is right.
-pub(super) fn note(case: &StormCase, played: &Played) -> Option<String> {
+pub(super) fn note(case: &StormCase, played: &RoundResult) -> Option<String> {
     let kind = case.kind.name();
     let has = |is_meant: fn(Role, &Answer) -> bool| {
         played
@@ -183,7 +197,7 @@ pub(super) fn note(case: &StormCase, played: &Played) -> Option<String> {
     }
 }
 
-fn facts(name: &str, played: &Played) -> serde_json::Map<String, serde_json::Value> {
+fn facts(name: &str, played: &RoundResult) -> serde_json::Map<String, serde_json::Value> {
     let began = played
         .requests
         .iter()
@@ -209,7 +223,7 @@ fn facts(name: &str, played: &Played) -> serde_json::Map<String, serde_json::Val
 }
 
 /// Says what is wrong with the result.
-fn outcome(played: &Played, baseline: &Baseline) -> String {
+fn outcome(played: &RoundResult, baseline: &Baseline) -> String {
     let (expected, found) = (&played.expected, &played.found);
     if *found == baseline.before {
         return "nothing was applied".to_owned();
@@ -277,15 +291,17 @@ fn multiple(cell: (usize, usize), found: &State, baseline: &Baseline) -> Option<
 }
 
 /// Says how the events were sent.
-fn circumstance(case: &StormCase, played: &Played) -> String {
-    match &case.way {
-        Way::Sequence(order) if case.kind == Kind::Duplicates => if order.first() == order.get(1) {
-            "each event sent twice in a row"
-        } else {
-            "all events sent again, the oldest last"
+fn circumstance(case: &StormCase, played: &RoundResult) -> String {
+    match &case.pattern {
+        DeliveryPattern::Sequence(order) if case.kind == Kind::Duplicates => {
+            if order.first() == order.get(1) {
+                "each event sent twice in a row"
+            } else {
+                "all events sent again, the oldest last"
+            }
+            .to_owned()
         }
-        .to_owned(),
-        Way::Sequence(order) => {
+        DeliveryPattern::Sequence(order) => {
             let name = |event: &usize| {
                 played
                     .requests
@@ -309,7 +325,7 @@ fn circumstance(case: &StormCase, played: &Played) -> String {
                 ),
             }
         }
-        Way::Twins { copies, .. } => {
+        DeliveryPattern::Twins { copies, .. } => {
             let twins: Vec<_> = played
                 .requests
                 .iter()
@@ -325,15 +341,15 @@ fn circumstance(case: &StormCase, played: &Played) -> String {
                 (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
             }
         }
-        Way::Rollback => "each event rolled back first".to_owned(),
-        Way::Burst => "different events sent at once".to_owned(),
-        Way::Cut(Cut::BeforeAnswer) => {
+        DeliveryPattern::Rollback => "each event rolled back first".to_owned(),
+        DeliveryPattern::Burst => "different events sent at once".to_owned(),
+        DeliveryPattern::Cut(Cut::BeforeAnswer) => {
             "each connection cut before its answer, and the event retried".to_owned()
         }
-        Way::Cut(Cut::InBody) => {
+        DeliveryPattern::Cut(Cut::InBody) => {
             "each connection cut within its body, and the event retried".to_owned()
         }
-        Way::Attack(attack) => format!(
+        DeliveryPattern::Attack(attack) => format!(
             "the real events came after requests with their ids, {}",
             attack.description()
         ),

@@ -67,6 +67,7 @@ const STRIPE: Provider = Provider {
         (select count(*) from credit_packs) as packs from customers",
     scenarios: &[
         ("billing", "basic|100|first@example.com|0|1"),
+        ("billing-2024", "basic|100|first@example.com|0|1"),
         ("resubscribe", "pro|0|first@example.com|1|0"),
         ("subscription", "free|0|first@example.com|1|0"),
         ("invoice", "basic|0|first@example.com|0|0"),

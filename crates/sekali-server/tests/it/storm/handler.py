@@ -64,6 +64,8 @@ class Handler(BaseHTTPRequestHandler):
         if self.path != "/webhook":
             self.answer(307, Location="/webhook")
         elif not is_genuine(self.headers.get("Stripe-Signature", ""), body):
+            if FAULT == "silent-if-wrongly-signed" and "Stripe-Signature" in self.headers:
+                threading.Event().wait()
             self.answer(400)
         elif FAULT.startswith("partly-later"):
             with closing(sqlite3.connect(DATABASE, timeout=10)) as db, db:

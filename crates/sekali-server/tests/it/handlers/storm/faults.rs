@@ -176,18 +176,18 @@ fn each_fault_of_handlers_gets_its_own_remedy() {
             "order",
             &[
                 r#"is "cancel_at_period_end" instead of "canceled""#,
-                "with `latest`, in one `group`",
+                "with one `latest` function",
             ],
         ),
         (
             &["keep_status a 1 active", "keep_status a 2"],
             "order",
-            &["FAULT order", "say so with `when`"],
+            &["FAULT order", "with `when`, not with a return"],
         ),
         (
             &["open_account a 1", "pay_if_open b 2"],
             "order",
-            &["FAULT order", "raise `Wait`", "`latest` with `by`"],
+            &["FAULT order", "raise `Wait`", "keep a row for each"],
         ),
     ];
     at_once(cases.len(), |index| {

@@ -1,23 +1,33 @@
 //! Reads Sekali's store, if the endpoint is Sekali itself. The store shows when an event is finished, and what became of it.
 //!
-//! This module only reads. [`late`](super::late) and [`handlers`](super::handlers) judge what it finds.
+//! [`late`](super::late) and [`handlers`](super::handlers) judge what this module finds. It writes only to make `follow_states` forget
+//! the payments of an earlier round.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use sekali_db::Store;
+use sekali_engine::apply::side_paths::forget::ForgetPayments;
+use sekali_engine::sources::app::late_in;
+use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::forward::ForwardFormat;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Detail, Reason, Status};
 use sekali_node::config::Config;
 use sekali_node::run;
+use sekali_repair::corrections::ResetEntity;
+use sekali_status::reports::failed_calls::{FailedCall, ListFailedCalls};
 use sekali_status::reports::messages::{MessageRow, NewestMessages};
 use sekali_status::reports::{EventRow, ListEvents, ShowEvent};
 use serde::Deserialize;
 
 /// One source of a configuration, and its store.
-pub(super) struct Inside {
+pub(super) struct SekaliStore {
     pub(super) config: Config,
-    source: String,
+    /// The source as `serve` builds it, but without secrets.
+    source: Arc<Source>,
     /// Whether the storm's URL has the path at which Sekali receives the source.
     pub(super) has_own_path: bool,
     /// Whether the source has messages or a forward for an application's handlers.
@@ -81,7 +91,7 @@ struct Decision {
     columns: Option<Vec<String>>,
 }
 
-impl Inside {
+impl SekaliStore {
     /// Returns `None` if nothing suggests that the endpoint at `path` is Sekali. Opening a SQLite file would add tables to it.
     pub(super) async fn open(
         config: Config,
@@ -99,12 +109,16 @@ impl Inside {
         if !has_own_path && !has_app_messages {
             return Ok(None);
         }
+
         let forward = &config.source_or_only(Some(&source.id))?.forward;
         let has_app_forward = forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App);
-        let mut inside = Self {
+        let served = config.sources_without_secrets()?.get(&source.id).cloned();
+        let served = served.with_context(|| format!("there is no source {}", source.id))?;
+
+        let mut sekali = Self {
             store: run::open_store(&config).await,
             config,
-            source: source.id.to_string(),
+            source: served,
             has_own_path,
             has_handlers: has_app_messages || has_app_forward,
             has_app_forward,
@@ -112,21 +126,44 @@ impl Inside {
             window: i64::try_from(events)? * 2,
             start: Mark::default(),
         };
-        match inside.mark().await {
-            Ok(start) => inside.start = start,
-            Err(error) => inside.store = Err(error),
+        match sekali.mark().await {
+            Ok(start) => sekali.start = start,
+            Err(error) => sekali.store = Err(error),
         }
-        Ok(Some(inside))
+        Ok(Some(sekali))
     }
 
     /// Returns the store, or why it cannot be read.
-    pub(super) fn store(&self) -> anyhow::Result<&Store> {
+    pub(super) fn database(&self) -> anyhow::Result<&Store> {
         self.store.as_ref().map_err(|error| anyhow!("{error:#}"))
     }
 
+    /// Returns whether the source has `follow_states`, and its store can be read.
+    pub(super) fn follows_states(&self) -> bool {
+        self.store.is_ok() && self.source.effects.iter().any(Effect::follows_states)
+    }
+
+    /// Makes the orders of these stored events start afresh, as if no event had told of their payments.
+    pub(super) async fn forget_payments(&self, seqs: Vec<i64>) -> anyhow::Result<()> {
+        let store = self.database()?;
+        let source = self.source.clone();
+        for entity in store.write(ForgetPayments { source, seqs }).await? {
+            match store.write(ResetEntity { entity }).await {
+                // An entity whose events were never applied has nothing to forget.
+                Ok(()) | Err(sekali_db::error::Error::NotFound { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+
+        // An event that arrives in the millisecond of a reset could count as older than the reset.
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        Ok(())
+    }
+
+    /// Reads the sequence numbers of the source's newest event and newest message.
     pub(super) async fn mark(&self) -> anyhow::Result<Mark> {
-        let newest = NewestMessages::new(&self.source, 0, 1);
-        let messages = self.store()?.read(newest).await?;
+        let newest = NewestMessages::new(&self.source.id, 0, 1);
+        let messages = self.database()?.read(newest).await?;
         let events = self.newest_events(1).await?;
         Ok(Mark {
             event: events.first().map_or(0, |event| event.seq),
@@ -137,23 +174,38 @@ impl Inside {
     async fn newest_events(&self, limit: i64) -> anyhow::Result<Vec<EventRow>> {
         let list = ListEvents {
             filter: EventFilter {
-                source: Some(self.source.clone()),
+                source: Some(self.source.id.to_string()),
                 ..EventFilter::default()
             },
             before_seq: None,
             limit,
         };
-        Ok(self.store()?.read(list).await?.events)
+        Ok(self.database()?.read(list).await?.events)
     }
 
     /// Reads the source's messages since a mark, oldest first.
     pub(super) async fn messages(&self, since: Mark) -> anyhow::Result<Vec<MessageRow>> {
-        let newest = NewestMessages::new(&self.source, since.message, i64::MAX);
-        let mut messages = self.store()?.read(newest).await?;
+        let newest = NewestMessages::new(&self.source.id, since.message, i64::MAX);
+        let mut messages = self.database()?.read(newest).await?;
         messages.reverse();
         Ok(messages)
     }
 
+    /// Lists the calls of handlers that have failed since the storm began.
+    pub(super) async fn failed_calls(&self) -> anyhow::Result<Vec<FailedCall>> {
+        let list = ListFailedCalls {
+            source: self.source.id.to_string(),
+            after_event: self.start.event,
+        };
+        let mut calls = self.database()?.read(list).await?;
+        calls.retain(|call| match &call.destination {
+            Some(id) => self.config.is_app(id),
+            None => self.has_app_forward,
+        });
+        Ok(calls)
+    }
+
+    /// Reads the events since a mark, and their messages to applications.
     pub(super) async fn work(&self, since: Mark) -> anyhow::Result<Work> {
         // The events come first. One that is finished has its messages by then.
         let mut events = self.newest_events(self.window).await?;
@@ -164,12 +216,13 @@ impl Inside {
         Ok(Work { events, messages })
     }
 
+    /// Reads what became of the event with this sequence number.
     pub(super) async fn fate(&self, seq: i64) -> anyhow::Result<Fate> {
         let show = ShowEvent {
             id: format!("#{seq}"),
             source: None,
         };
-        let history = self.store()?.read(show).await?;
+        let history = self.database()?.read(show).await?;
         let (event, attempt) = (history.event, history.attempts.last());
         let decisions = attempt.map(|attempt| Vec::deserialize(&attempt.decisions));
         let decisions: Vec<Decision> = decisions
@@ -224,7 +277,7 @@ impl Outcome {
         };
         Self {
             has_run: has_part("ran ") || has_part("already ran "),
-            is_late: has_part("skipped as late:"),
+            is_late: summaries.iter().any(|line| late_in(line).next().is_some()),
         }
     }
 }
@@ -239,6 +292,13 @@ impl Work {
         let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
         events.any(|event| is_busy(&event.status, &event.reason, event.next_attempt_at))
             || messages.any(|sent| is_busy(&sent.status, &sent.reason, sent.next_attempt_at))
+    }
+
+    /// Returns whether an event has yet to be tried for the first time.
+    pub(super) fn has_queued_event(&self) -> bool {
+        self.events
+            .iter()
+            .any(|event| is_pending(&event.status) && event.reason.is_none())
     }
 
     /// Lists the events that are not finished, or have a message that is not.
