@@ -11,6 +11,7 @@ use crate::support::{Language, Server, Start, TestStore, assert_has, installed, 
 use crate::test_command::Ended;
 
 mod faults;
+mod ports;
 
 on_each_store! {
     a_failing_after_is_a_fault_and_a_mistyped_type_a_note;
