@@ -59,6 +59,9 @@ impl Transaction for ReadWaits {
 }
 
 /// Reads when the event with this sequence number first waited, in milliseconds UTC.
+///
+/// A forced replay starts afresh, as its new message would. With `wait_for_row = "0s"`, the first wait is already a dead letter, and is
+/// recorded with the reason `constraint`.
 pub(crate) struct ReadFirstWait(pub(crate) i64);
 
 impl Transaction for ReadFirstWait {
@@ -66,7 +69,9 @@ impl Transaction for ReadFirstWait {
     const STEP: &'static str = "read when an event first waited";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
-        const FIRST: &str = "select min(started_at) from webhook_attempts where inbox_seq = ? and reason = 'waiting_for_row'";
+        const FIRST: &str = "select min(a.started_at) from webhook_attempts a \
+            where a.inbox_seq = ? and a.reason in ('waiting_for_row', 'constraint') and not exists ( \
+            select 1 from webhook_attempts r where r.inbox_seq = a.inbox_seq and r.reason = 'replayed' and r.started_at > a.started_at)";
         let first = conn.query_value(FIRST, &[self.0.into()]).await;
         Ok(first.step(Self::STEP)?.flatten())
     }

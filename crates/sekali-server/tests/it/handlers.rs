@@ -17,6 +17,7 @@ mod starters;
 mod states;
 mod storm;
 mod under_kills;
+mod waited;
 mod watched;
 
 const SECRET: &str = "fake-app-secret-for-tests";
