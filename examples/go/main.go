@@ -60,7 +60,7 @@ func addCredits(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
 		return err
 	}
 
-	if event.Waited < time.Hour.Seconds() {
+	if event.Waited < time.Hour {
 		return sekali.Wait("the account is not there yet")
 	}
 	return sekali.Reject("the account has not come within an hour")

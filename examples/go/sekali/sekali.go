@@ -52,7 +52,7 @@ type Event struct {
 	Entity  string          `json:"entity"` // empty if the event has none
 	Attempt int             `json:"attempt"`
 	Payload json.RawMessage `json:"document"` // the event's body, or a form's fields as JSON
-	Waited  float64         `json:"-"`        // the seconds since a handler first returned Wait for this event, or 0
+	Waited  time.Duration   `json:"-"`        // the time since a handler first returned Wait for this event, or 0
 }
 
 // Kind says for which events a handler runs.
@@ -210,7 +210,7 @@ func (r *Receiver) verify(signature string, body []byte) (*delivery, error) {
 	if err := json.Unmarshal(head, &d); err != nil {
 		return nil, fmt.Errorf("its first line cannot be read: %w", err)
 	}
-	d.Waited = float64(d.WaitedMS) / 1000
+	d.Waited = time.Duration(d.WaitedMS) * time.Millisecond
 	if d.Payload == nil {
 		d.Payload = eventBody
 	}

@@ -125,7 +125,7 @@ func (c call) attach() error {
 	if hasBalance, err := c.addToBalance(); err != nil || hasBalance {
 		return err
 	}
-	if c.event.Waited < c.Patience {
+	if c.event.Waited.Seconds() < c.Patience {
 		return sekali.Wait("the balance is not there yet")
 	}
 	return c.pause("gave-up")

@@ -228,10 +228,10 @@ impl FailureCause {
                 "give the destination kind = \"app\" or the forward format = \"app\", and let proxies pass that header on"
             }
             Self::LibraryRefuses => {
-                "check that the application names this destination, and upgrade its library"
+                "read the application's reason; it may name another destination, or its library may be too old"
             }
             Self::MissingTable(_) => {
-                "run the application's migrations; `sekali-app schema` prints the tables"
+                "run the application's migrations; a library's `sekali-app schema` prints the tables"
             }
             Self::NoReceipts => "read the application's log, and check its database",
             Self::LoginPage(_) => {
@@ -283,7 +283,7 @@ impl fmt::Display for FailureCause {
             Self::Clock(Some(seconds)) => write!(f, "its clock is {} Sekali's", offset(*seconds)),
             Self::Clock(None) => f.write_str("its clock and Sekali's differ by more than 300 s"),
             Self::NotForHandlers => f.write_str("its handlers get no Sekali-Signature header"),
-            Self::LibraryRefuses => f.write_str("its library refuses the requests"),
+            Self::LibraryRefuses => f.write_str("it refuses the requests"),
             Self::MissingTable(table) => write!(f, "its database lacks the table {table}"),
             Self::NoReceipts => f.write_str("it cannot write its receipts"),
             Self::LoginPage(status) => {
