@@ -33,7 +33,7 @@ export interface Event<Payload = AnyPayload> {
   /**
    * The seconds since a handler first threw `Wait` for this event, or 0. Handlers always get a `number`.
    *
-   * It is optional so that an event that a test builds by hand can leave it out. Only as `any` can it then be compared without a check for undefined.
+   * It is optional, because existing tests build events without it. An optional `number` would make `event.waited < 600` a type error, so it is `any`.
    */
   // biome-ignore lint/suspicious/noExplicitAny: see above
   waited?: any;

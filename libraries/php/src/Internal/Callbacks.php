@@ -26,14 +26,16 @@ final class Callbacks
     {
         // A function's name and a static method need no object.
         if (is_callable($target)) {
-            return Callback::fromClosure(Closure::fromCallable($target));
+            /** @var callable $callable */
+            $callable = $target;
+            return Callback::fromClosure($callable(...));
         }
         if (is_string($target)) {
             return $this->fromClass($target, null);
         }
 
         if (count($target) === 2 && is_string($target[0] ?? null) && is_string($target[1] ?? null)) {
-            return $this->fromClass((string) $target[0], (string) $target[1]);
+            return $this->fromClass($target[0], $target[1]);
         }
         throw new InvalidArgumentException(
             "this array cannot be called; write [Billing::class, 'cancel'], with the name of a public method"
