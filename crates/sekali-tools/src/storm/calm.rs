@@ -21,6 +21,7 @@ use crate::trial::shortened;
 /// The least time for which the first result has to last. It lets `now()` differ in the second round, at a resolution of seconds.
 const FIRST_QUIET: Duration = Duration::from_secs(1);
 const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds and storms, whatever the reset does; try its orders with `sekali test`";
+const RESETS_ENTITIES: &str = "because of follow_states, the storm resets its events' entities in Sekali's store before each round";
 const MAY_OVERLAP: &str = "a calm round went on before Sekali had finished an event, so events may have overlapped; raise --within";
 
 pub(super) enum Calm {
@@ -54,6 +55,7 @@ impl Observed {
 pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
     if player.follows_states() {
         warm_up(player).await?;
+        notes.push(RESETS_ENTITIES.to_owned());
     }
 
     let calm = play_both(player, notes).await?;
@@ -71,13 +73,19 @@ pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> an
 
 /// Sends the events once, without looking at the result.
 ///
-/// An earlier storm or `sekali send` may have paid the story's order. Each round makes Sekali forget the orders of the round before it,
-/// so this gives the first calm round a round before it.
+/// An earlier storm or `sekali send` may have paid the story's order, and the first calm round must not see that payment. The storm
+/// clears only the orders of events that it has sent itself, so it has to send them once before.
 async fn warm_up(player: &mut Player<'_>) -> anyhow::Result<()> {
     let len = player.names.len();
     let mut round = player.begin(&Varying::new()).await?;
     round.send_all(0..len).await?;
-    round.await_retries().await
+    round.await_retries().await?;
+
+    // These events met old payments and raced each other, so what the handlers answered is not judged.
+    if let Some(sekali) = &mut player.sekali {
+        sekali.start = sekali.mark().await?;
+    }
+    Ok(())
 }
 
 /// Names the events that a calm round skipped as late because of an event from before that round.
@@ -168,50 +176,62 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
     })
 }
 
+/// Where an event of a calm round came from.
+struct Place {
+    request: usize,
+    /// Its index among the events of that request.
+    part: usize,
+    /// Whether it was still unfinished when the next request was sent.
+    has_waited: bool,
+}
+
 /// Plays a calm round. `first` is the round before it.
 async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::Result<Observed> {
-    let (len, within) = (player.names.len(), player.within);
-    let source = player.renewer.source();
+    let len = player.names.len();
+    let within = player.within;
+    let patience_per_event =
+        MIN_QUIET + first.map_or(Duration::ZERO, |first| first.lag.min(within));
+
     let mut round = player.begin(&Varying::new()).await?;
     let before = round.check().await?;
-    let gap = MIN_QUIET + first.map_or(Duration::ZERO, |first| first.lag.min(within));
-    let (mut state, mut steps, mut lag) = (before.clone(), Vec::new(), Duration::ZERO);
+    let mut state = before.clone();
+    let mut steps = Vec::new();
+    let mut lag = Duration::ZERO;
     // When the oldest event was answered whose effect has not shown yet.
     let mut waiting_since = None;
-    // The request, the part and whether it has waited, by the sequence number of each event in Sekali's store.
+    // By the sequence number of each event in Sekali's store.
     let mut places = BTreeMap::new();
+
     for event in 0..len {
         round.send_all([event]).await?;
         round.retry().await?;
         expect_accepted(&round)?;
+
+        // If the endpoint is Sekali, its store shows when the event is finished.
         let accepted = Instant::now();
         if round.await_handled(Some(&state)).await? {
             lag = lag.max(accepted.elapsed());
             round.await_handled(None).await?;
         }
-        let (mut work, parts) = (round.work().await?, round.samples()[event].events(source)?);
-        let pending = work.pending();
-        work.events.retain(|row| !places.contains_key(&row.seq));
-        for (index, row) in work.events.iter().enumerate() {
-            // An id that Sekali generates cannot be known here.
-            let part = parts.iter().position(|part| part.event_id == row.event_id);
-            places.insert(
-                row.seq,
-                (event, part.unwrap_or(index), pending.contains(&row.seq)),
-            );
-        }
+        add_places(&round, event, &mut places).await?;
+
+        // Any other endpoint may apply the event after its answer. The event may also change nothing, so the wait is short.
         let answered = *waiting_since.get_or_insert_with(Instant::now);
         let mut found = round.check().await?;
         if found == state {
-            found = round.await_change(&state, gap).await?;
+            found = round.await_change(&state, patience_per_event).await?;
             if found != state {
                 lag = lag.max(answered.elapsed());
             }
         }
-        waiting_since.take_if(|_| found != state);
+        if found != state {
+            waiting_since = None;
+        }
         steps.push(found.clone());
         state = found;
     }
+
+    // The first round does not know the right result, so it watches for all of `--within`. The second ends once it looks like the first.
     let sent = Instant::now();
     let (found, took) = match first {
         None => round.settle(|_| true, within.max(FIRST_QUIET)).await?,
@@ -228,16 +248,17 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         lag = lag.max(took + waiting_since.map_or(Duration::ZERO, |since| sent - since));
     }
     round.await_retries().await?;
-    let (has_given_up, played) = (round.has_given_up, round.end(found.clone(), found));
+    let has_given_up = round.has_given_up;
+    let played = round.end(found.clone(), found);
+
     let mut stored = Vec::new();
     if let Some(sekali) = &player.sekali {
-        for (seq, (request, part, has_waited)) in places {
-            let fate = sekali.fate(seq).await?;
+        for (seq, place) in places {
             stored.push(Stored {
-                request,
-                part,
-                has_waited,
-                fate,
+                request: place.request,
+                part: place.part,
+                has_waited: place.has_waited,
+                fate: sekali.fate(seq).await?,
             });
         }
     }
@@ -249,6 +270,30 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         steps,
         lag,
     })
+}
+
+/// Adds the events that Sekali has stored for a request, which is the round's last one so far.
+async fn add_places(
+    round: &Round<'_, '_>,
+    request: usize,
+    places: &mut BTreeMap<i64, Place>,
+) -> anyhow::Result<()> {
+    let parts = round.samples()[request].events(round.player.renewer.source())?;
+    let mut work = round.work().await?;
+    let pending = work.pending();
+    work.events.retain(|row| !places.contains_key(&row.seq));
+
+    for (index, row) in work.events.iter().enumerate() {
+        // An id that Sekali generates cannot be known here.
+        let part = parts.iter().position(|part| part.event_id == row.event_id);
+        let place = Place {
+            request,
+            part: part.unwrap_or(index),
+            has_waited: pending.contains(&row.seq),
+        };
+        places.insert(row.seq, place);
+    }
+    Ok(())
 }
 
 fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {

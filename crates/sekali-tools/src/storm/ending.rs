@@ -13,8 +13,8 @@
 //! The result is also suspect if the deciding event changes nothing. At Midtrans, the payment of `a` has the time at which `a` began, so
 //! an endpoint that skips older events never sees it.
 //!
-//! Both are notes, because a column may be meant to show the last attempt. It is a fault if later events put the whole check back to
-//! where it began, since the outcome has then left no trace.
+//! Both are notes, because a column may be meant to show the last attempt. One result is a fault: each of a user's two purchases has
+//! changed the check, and the end of the first puts all of it back to where it began. The user then has nothing for the second.
 
 use sekali_verify::{NumberUnit, parse_any};
 
@@ -47,8 +47,9 @@ pub(super) fn report(
     let Some(deciding) = story.deciding_event() else {
         return;
     };
-    let has_rival_entity = story.has_final_event_after(deciding);
-    let Some(doubt) = find_doubt(baseline, deciding, has_rival_entity) else {
+    // The events after the deciding one end the user's other purchase, or else they are payment attempts of the same order.
+    let has_second_purchase = story.has_final_event_after(deciding);
+    let Some(doubt) = find_doubt(baseline, deciding, has_second_purchase) else {
         return;
     };
 
@@ -77,11 +78,13 @@ pub(super) fn report(
     let remedy = if is_last_event {
         "handle that event too, or let the check show what it writes".to_owned()
     } else {
-        remedy::for_ending(has_rival_entity, baseline, player)
+        remedy::for_ending(has_second_purchase, baseline, player)
     };
 
-    let is_undone = *decided != baseline.before && baseline.after == baseline.before;
-    if is_undone {
+    let has_both_purchases_shown = has_second_purchase
+        && doubt != Doubt::NoChange
+        && *baseline.state_before(deciding) != baseline.before;
+    if has_both_purchases_shown && baseline.after == baseline.before {
         let start = baseline.before.describe();
         report.cases.push(TrialCase {
             details: vec![format!("the check ends as it began: {start}")],
@@ -95,42 +98,64 @@ pub(super) fn report(
 }
 
 /// Compares the results before and after the event with the index `deciding`, and the one at the end.
-fn find_doubt(baseline: &Baseline, deciding: usize, has_rival_entity: bool) -> Option<Doubt<'_>> {
+fn find_doubt(
+    baseline: &Baseline,
+    deciding: usize,
+    has_second_purchase: bool,
+) -> Option<Doubt<'_>> {
     if baseline.is_changed_by(deciding) {
-        return find_lost_value(baseline, deciding);
+        return find_lost_value(baseline, deciding, has_second_purchase);
     }
 
-    // A second subscription need not change a column such as `is_member`, which the first one has set. The end of the first one must
-    // then change nothing either. But an order's payment or refund has to show.
-    let changes_later = baseline.steps[deciding] != baseline.after;
-    if changes_later || !has_rival_entity {
-        Some(Doubt::NoChange)
-    } else {
-        None
+    // A payment or a refund has to show in the check. A second subscription need not: the first may have set `is_member` already.
+    // But then the end of the first one must change nothing either.
+    let stays_unchanged = baseline.steps[deciding] == baseline.after;
+    if has_second_purchase && stays_unchanged {
+        return None;
     }
+    Some(Doubt::NoChange)
 }
 
 /// Finds the first column that has lost a value which the event with the index `deciding` brought into it.
 ///
-/// Rows have no identity here, so a value counts as kept if any row still has it. A table with a row for each order then passes.
-fn find_lost_value(baseline: &Baseline, deciding: usize) -> Option<Doubt<'_>> {
-    let previous = baseline.state_before(deciding);
+/// Rows have no identity here, so this counts the rows that have a value. The event has brought it if more rows have it than ever
+/// before. It is lost if no more rows have it at the end than after the reset. A table with a row for each order then passes.
+fn find_lost_value(
+    baseline: &Baseline,
+    deciding: usize,
+    has_second_purchase: bool,
+) -> Option<Doubt<'_>> {
     let decided = &baseline.steps[deciding];
-
     for column in 0..decided.width() {
         let is_back_at_start = baseline.after.column(column) == baseline.before.column(column);
+        let changes_with_every_event = (0..baseline.steps.len()).all(|event| {
+            baseline.steps[event].column(column) != baseline.state_before(event).column(column)
+        });
+
         for value in decided.column(column) {
-            let has_value = |state: &State| state.column(column).contains(&value);
-            if has_value(previous) || has_value(&baseline.after) {
+            let rows_with_value = |state: &State| {
+                let values = state.column(column);
+                values.into_iter().filter(|other| *other == value).count()
+            };
+            let at_start = rows_with_value(&baseline.before);
+            let is_brought = (0..=deciding).all(|event| {
+                rows_with_value(baseline.state_before(event)) < rows_with_value(decided)
+            });
+            if !is_brought || rows_with_value(&baseline.after) > at_start {
                 continue;
             }
 
-            // A counter or a time of change moves on with every event.
-            if is_number_or_time(value) && !is_back_at_start {
+            // A time, a count of events, or a sum over purchases is meant to move on. Any other number may be a status.
+            let is_number = value.parse::<f64>().is_ok();
+            let may_be_total = is_number && (has_second_purchase || changes_with_every_event);
+            if (is_time(value) || may_be_total) && !is_back_at_start {
                 continue;
             }
 
-            let last_with_value = baseline.steps.iter().rposition(has_value)?;
+            let last_with_value = baseline
+                .steps
+                .iter()
+                .rposition(|state| rows_with_value(state) > at_start)?;
             return Some(Doubt::TakenBack {
                 column,
                 value,
@@ -141,8 +166,10 @@ fn find_lost_value(baseline: &Baseline, deciding: usize) -> Option<Doubt<'_>> {
     None
 }
 
-fn is_number_or_time(value: &str) -> bool {
-    value.parse::<f64>().is_ok() || parse_any(value, NumberUnit::Auto, Some("Z")).is_some()
+fn is_time(value: &str) -> bool {
+    // A shorter number would be read as a moment of 1970.
+    const MIN_LEN: usize = "1767225600".len();
+    value.len() >= MIN_LEN && parse_any(value, NumberUnit::Auto, Some("Z")).is_some()
 }
 
 #[cfg(test)]
@@ -150,7 +177,7 @@ mod tests {
     use super::*;
 
     /// Describes the doubt about results such as `paid,1;expired,2`. The first is from before the events, and the second event decides.
-    fn doubt(results: &[&str], has_rival_entity: bool) -> String {
+    fn doubt(results: &[&str], has_second_purchase: bool) -> String {
         let states: Vec<State> = results.iter().map(|rows| State::parse(rows)).collect();
         let baseline = Baseline {
             before: states[0].clone(),
@@ -158,7 +185,7 @@ mod tests {
             steps: states[1..].to_vec(),
             ..Baseline::default()
         };
-        match find_doubt(&baseline, 1, has_rival_entity) {
+        match find_doubt(&baseline, 1, has_second_purchase) {
             None => String::new(),
             Some(Doubt::NoChange) => "no change".to_owned(),
             Some(Doubt::TakenBack {
@@ -168,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_lost_if_no_row_has_it_at_the_end() {
+    fn a_value_is_lost_if_its_row_lacks_it_at_the_end() {
         let expired = ["new", "pending", "paid", "paid", "expired"];
         assert_eq!(doubt(&expired, false), "3 takes paid");
         let two_rows = ["new", "pending", "paid", "expired;paid"];
@@ -178,11 +205,27 @@ mod tests {
     }
 
     #[test]
-    fn a_number_or_a_time_is_lost_only_if_its_column_is_back_at_the_start() {
+    fn another_row_with_the_value_does_not_hide_its_loss() {
+        let results = ["new;paid", "paid;pending", "paid;paid", "expired;paid"];
+        assert_eq!(doubt(&results, false), "2 takes paid");
+        let two_orders = ["", "paid", "paid;paid", "paid;refunded"];
+        assert_eq!(doubt(&two_orders, true), "");
+    }
+
+    #[test]
+    fn totals_and_times_may_move_on_but_a_numbered_status_may_not() {
         assert_eq!(doubt(&["0", "1", "2", "3"], false), "");
+        assert_eq!(doubt(&["0", "20", "70", "70", "50"], true), "");
         let times = ["", "", "2026-01-01 10:00:00", "2026-01-01 10:05:00"];
         assert_eq!(doubt(&times, false), "");
-        assert_eq!(doubt(&["0", "0", "1", "0"], false), "2 takes 1");
+        assert_eq!(doubt(&["0", "1", "2", "2", "3"], false), "3 takes 2");
+        assert_eq!(doubt(&["0", "1", "2", "0"], true), "2 takes 2");
+    }
+
+    #[test]
+    fn a_value_that_was_there_before_is_not_the_deciding_event_s() {
+        let open_attempts = ["1", "2", "1", "1", "0"];
+        assert_eq!(doubt(&open_attempts, false), "");
     }
 
     #[test]

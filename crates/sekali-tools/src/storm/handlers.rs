@@ -7,7 +7,8 @@
 //! | ---------------------------------------------------------------- | -------- |
 //! | failed, and no retry has succeeded                               | a fault  |
 //! | failed, and was skipped as late in the retry                     | a fault  |
-//! | failed, and has run in a retry of the same event                 | a note   |
+//! | failed, and has not failed in a retry of the same event          | a note   |
+//! | given no answer, and was skipped as late in the retry            | a note   |
 //! | rejected an event that it accepted in the calm rounds            | a fault  |
 //! | rejected an event in the calm rounds too, which may be meant     | a note   |
 
@@ -33,8 +34,16 @@ const POLL: Duration = Duration::from_millis(100);
 /// Judges the handlers' answers since the storm began: once after the calm rounds, and once at the end.
 #[derive(Default)]
 pub(super) struct HandlerJudge {
-    /// The requests that a handler has rejected in the calm rounds. `None` stands for any event that the storm cannot identify.
-    rejected_when_calm: BTreeSet<Option<usize>>,
+    rejected_when_calm: BTreeSet<Culprit>,
+}
+
+/// An event of the story and a handler, which are the same in every round.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Culprit {
+    /// The index of the request. `None` if the storm cannot identify the event.
+    request: Option<usize>,
+    /// `None` if the error names no handler, as after a timeout or a crash of the application.
+    handler: Option<String>,
 }
 
 /// What the report says about the handlers.
@@ -52,15 +61,17 @@ struct Answers {
     failed_calls: Vec<FailedCall>,
 }
 
-/// What came of a call that failed. The variants that are always faults come first.
+/// What came of a call that failed. The report lists errors in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Sequel {
-    /// No retry has succeeded so far.
+enum CallOutcome {
+    /// The last attempt has failed too, or the message could never be sent.
     StillFailing,
     /// A newer event ran first, so the retry skipped the handler that had failed.
     Overtaken,
     Rejected,
-    /// A retry ran the handler.
+    /// The application did not answer, and the retry skipped a handler as late. That handler may hang, or the machine was busy.
+    OvertakenAfterSilence,
+    /// A retry of the same event got past the error.
     Mended,
 }
 
@@ -73,9 +84,8 @@ impl HandlerJudge {
         };
 
         for call in &answers.failed_calls {
-            if Sequel::of(call) == Sequel::Rejected {
-                let request = player.sent_ids.get(&call.event_id).copied();
-                self.rejected_when_calm.insert(request);
+            if CallOutcome::of(call) == CallOutcome::Rejected {
+                self.rejected_when_calm.insert(Culprit::of(call, player));
             }
         }
         self.judge(&answers, player)
@@ -98,28 +108,32 @@ impl HandlerJudge {
         // Each round repeats the errors of the one before it, perhaps with other ids in their texts. The first one is shown.
         let mut first_errors = BTreeMap::new();
         for call in &answers.failed_calls {
-            let request = player.sent_ids.get(&call.event_id).copied();
-            let event = request.map_or(&call.event_id, |request| &player.names[request]);
+            let culprit = Culprit::of(call, player);
+            let event = match culprit.request {
+                Some(request) => &player.names[request],
+                None => &call.event_id,
+            };
             first_errors
-                .entry((Sequel::of(call), request, failed_handler(call)))
+                .entry((CallOutcome::of(call), culprit))
                 .or_insert_with(|| format!("{event}: {}", call.error));
         }
 
         let mut faults = Vec::new();
-        let mut summary = "none failed";
-        for ((sequel, request, _), error) in first_errors {
-            match sequel {
-                Sequel::Rejected if self.rejected_when_calm.contains(&request) => {
-                    summary = "some rejected an event";
-                    findings
-                        .prominent_notes
-                        .push(format!("{NAME}: {error}. That makes it a dead letter"));
+        let has_errors = !first_errors.is_empty();
+        for ((outcome, culprit), error) in first_errors {
+            match outcome {
+                CallOutcome::Rejected if self.rejected_when_calm.contains(&culprit) => {
+                    let note = format!("{NAME}: {error}. That makes it a dead letter");
+                    findings.prominent_notes.push(note);
                 }
-                Sequel::Mended => {
-                    summary = "some failed, but their retries succeeded";
-                    findings.add_note(&format!("{error}; a retry mended that"));
+                CallOutcome::OvertakenAfterSilence => {
+                    let note = format!(
+                        "{NAME}: {error}. Its retry was skipped as late, so the handler has never finished for this event"
+                    );
+                    findings.prominent_notes.push(note);
                 }
-                _ => faults.push((sequel, error)),
+                CallOutcome::Mended => findings.add_note(&format!("{error}; a retry mended that")),
+                _ => faults.push((outcome, error)),
             }
         }
 
@@ -134,7 +148,7 @@ impl HandlerJudge {
             match Reason::from_code(reason) {
                 // These may be intended, so they are only notes.
                 Some(Reason::NoEffect | Reason::WaitingForRow) => findings.add_note(said),
-                _ if could_not_be_sent => faults.push((Sequel::StillFailing, said.clone())),
+                _ if could_not_be_sent => faults.push((CallOutcome::StillFailing, said.clone())),
                 _ => {}
             }
         }
@@ -145,8 +159,14 @@ impl HandlerJudge {
             let count = counted(unanswered, "message");
             let why = format!("{count} had no answer yet, and may still fail; raise --within");
             TrialCase::new(NAME, CaseResult::Skipped, why)
+        } else if has_errors {
+            TrialCase::new(
+                NAME,
+                CaseResult::Ok,
+                "none is still failing, but see the notes",
+            )
         } else {
-            TrialCase::new(NAME, CaseResult::Ok, summary)
+            TrialCase::new(NAME, CaseResult::Ok, "none failed")
         });
         findings
     }
@@ -180,19 +200,19 @@ async fn read_messages(sekali: &SekaliStore) -> anyhow::Result<Vec<MessageRow>> 
 }
 
 /// Formats the errors that are faults as one case, with the remedy for the first.
-fn fault_of(mut faults: Vec<(Sequel, String)>) -> Option<TrialCase> {
+fn fault_of(mut faults: Vec<(CallOutcome, String)>) -> Option<TrialCase> {
     faults.dedup();
-    let ((sequel, first), others) = faults.split_first()?;
+    let ((outcome, first), others) = faults.split_first()?;
 
-    let remedy = match sequel {
-        Sequel::Overtaken => format!(
+    let remedy = match outcome {
+        CallOutcome::Overtaken => format!(
             "fix this first. Its retry was skipped as late, but only because a newer event came; {WHOLE_STATE}"
         ),
-        Sequel::Rejected => format!(
+        CallOutcome::Rejected => format!(
             "the calm rounds accepted this event, so whether it becomes a dead letter depends on how the events arrive. Raise `Wait` for \
              a row that another event creates; {WHOLE_STATE}"
         ),
-        Sequel::StillFailing | Sequel::Mended => {
+        _ => {
             "fix this first; `sekali messages list` shows the messages that are retried".to_owned()
         }
     };
@@ -203,26 +223,52 @@ fn fault_of(mut faults: Vec<(Sequel, String)>) -> Option<TrialCase> {
     })
 }
 
-/// Returns the handler or task that a failure names. A rejection, a timeout or a crash of the application names none.
-fn failed_handler(call: &FailedCall) -> Option<&str> {
-    if is_rejection(call) {
-        return None;
-    }
-    match RequestError::parse(Reason::HandlerFailed, &call.error)? {
-        RequestError::Failed { handler, .. } => handler,
-        _ => None,
+/// Parses an error that a call has stored.
+///
+/// A forward stores a rejection with the same reason code as a failure, so only the text can tell them apart. A handler's own message
+/// may have either wording, as in "pay rejected the event: the card failed: expired". The wording that comes first counts.
+fn parse_error(error: &str) -> Option<RequestError<'_>> {
+    let rejection = RequestError::parse(Reason::MessageRefused, error);
+    let failure = RequestError::parse(Reason::HandlerFailed, error);
+    match (rejection, failure) {
+        (
+            Some(RequestError::Rejected { message: said, .. }),
+            Some(RequestError::Failed { message, .. }),
+        ) if message.len() > said.len() => failure,
+        (Some(RequestError::Rejected { .. }), _) => rejection,
+        _ => failure,
     }
 }
 
-fn is_rejection(call: &FailedCall) -> bool {
-    let error = RequestError::parse(Reason::MessageRefused, &call.error);
-    call.status == Some(Status::DeadLetter) && matches!(error, Some(RequestError::Rejected { .. }))
+fn is_rejection(error: &str) -> bool {
+    matches!(parse_error(error), Some(RequestError::Rejected { .. }))
 }
 
-impl Sequel {
+impl Culprit {
+    fn of(call: &FailedCall, player: &Player<'_>) -> Self {
+        let handler = match parse_error(&call.error) {
+            Some(RequestError::Failed { handler, .. } | RequestError::Rejected { handler, .. }) => {
+                handler
+            }
+            _ => None,
+        };
+        Self {
+            request: player.sent_ids.get(&call.event_id).copied(),
+            handler: handler.map(str::to_owned),
+        }
+    }
+}
+
+impl CallOutcome {
     fn of(call: &FailedCall) -> Self {
-        if is_rejection(call) {
+        if is_rejection(&call.error) {
             return Self::Rejected;
+        }
+
+        // A retry that waits or rejects has got past the error. Its own answer is judged separately.
+        let last_answer = call.last_answer.as_deref().unwrap_or_default();
+        if call.status == Some(Status::Received) || is_rejection(last_answer) {
+            return Self::Mended;
         }
         let has_succeeded = call
             .status
@@ -231,21 +277,21 @@ impl Sequel {
             return Self::StillFailing;
         }
 
-        // An application that crashed has named no handler, so any that was skipped may be the one. An application that was down or
-        // slow says nothing about its handlers.
-        let mut skipped = late_in(call.last_answer.as_deref().unwrap_or_default());
-        let was_skipped = match RequestError::parse(Reason::HandlerFailed, &call.error) {
+        let skipped = Vec::from_iter(late_in(last_answer));
+        match parse_error(&call.error) {
+            _ if skipped.is_empty() => Self::Mended,
             Some(RequestError::Failed {
                 handler: Some(failed),
                 ..
-            }) => skipped.any(|handler| handler == failed),
-            Some(RequestError::NotFromHandlers { status: 500, .. }) => skipped.next().is_some(),
-            _ => false,
-        };
-        if was_skipped {
-            Self::Overtaken
-        } else {
-            Self::Mended
+            }) if !skipped.contains(&failed) => Self::Mended,
+            // An application that crashed has named no handler, so any that was skipped may be the one.
+            Some(
+                RequestError::Failed {
+                    handler: Some(_), ..
+                }
+                | RequestError::NotFromHandlers { status: 500, .. },
+            ) => Self::Overtaken,
+            _ => Self::OvertakenAfterSilence,
         }
     }
 }
@@ -274,5 +320,62 @@ impl Findings {
         report.notes.extend(self.notes);
         report.prominent_notes.extend(self.prominent_notes);
         report.cases.extend(self.case);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_call_is_judged_by_the_last_answer_for_its_event() {
+        use CallOutcome::{Mended, Overtaken, OvertakenAfterSilence, Rejected, StillFailing};
+        use Status::{DeadLetter, Failed, Processed, Received};
+
+        let failed = "keep failed: KeyError: the bank rejected the event: no";
+        let rejected = "keep rejected the event: the card failed: expired";
+        let slow = "the application took longer than 1s";
+        let crashed = "the application answered 500, but not from its handlers; see its log";
+        for (error, status, last_answer, outcome) in [
+            (failed, Failed, failed, StillFailing),
+            (failed, DeadLetter, failed, StillFailing),
+            (failed, Processed, "ran keep", Mended),
+            (
+                failed,
+                Processed,
+                "ran keep; skipped as late: other",
+                Mended,
+            ),
+            (
+                failed,
+                Processed,
+                "ran pay; skipped as late: other, keep",
+                Overtaken,
+            ),
+            (failed, Received, "keep waits: no row", Mended),
+            (failed, DeadLetter, rejected, Mended),
+            (rejected, DeadLetter, rejected, Rejected),
+            (crashed, Processed, "skipped as late: keep", Overtaken),
+            (
+                slow,
+                Processed,
+                "skipped as late: keep",
+                OvertakenAfterSilence,
+            ),
+            (slow, Processed, "handled before; ran keep", Mended),
+        ] {
+            let call = FailedCall {
+                destination: None,
+                event_id: String::new(),
+                error: error.to_owned(),
+                status: Some(status),
+                last_answer: Some(last_answer.to_owned()),
+            };
+            assert_eq!(
+                CallOutcome::of(&call),
+                outcome,
+                "{error}, then {last_answer}"
+            );
+        }
     }
 }

@@ -44,20 +44,22 @@ pub(super) fn of(
 
 /// Returns the remedy for a result in which a later event has won against the one that decides the story.
 ///
-/// With `has_rival_entity`, the events after the deciding one are about another order or subscription, and not about a payment attempt.
+/// With `has_second_purchase`, the events after the deciding one are about another order or subscription, and not about a payment attempt.
 pub(super) fn for_ending(
-    has_rival_entity: bool,
+    has_second_purchase: bool,
     baseline: &Baseline,
     player: &Player<'_>,
 ) -> String {
     const ONE_HANDLER: &str = "set the order's status in one `latest` handler for all types";
 
-    if has_rival_entity {
+    if has_second_purchase {
         format!(
-            "a user may have several orders or subscriptions, and the newest event need not be about the one that counts; {ROW_FOR_EACH}"
+            "a user may have several orders or subscriptions, and the end of one must not take away what another gives; {ROW_FOR_EACH}"
         )
     } else if player.follows_states() {
-        format!("{ONE_HANDLER}; an `each` handler also gets the attempts that lost")
+        format!(
+            "{ONE_HANDLER}; an `each` handler also gets the order's failed and expired payment attempts"
+        )
     } else if baseline.has_handlers {
         format!("give the message effect follow_states = true, and {ONE_HANDLER}")
     } else if player.sekali.is_some() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use futures_util::future::try_join_all;
 use sekali_model::clock::Clock;
 use sekali_verify::Outgoing;
@@ -27,6 +27,8 @@ const CUT_PAUSE: Duration = Duration::from_millis(20);
 pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
 /// The time that Sekali gets to record a handler's answer. It records them together, twice a second.
 const RECORD_DELAY: Duration = Duration::from_secs(1);
+/// How long a round waits for events that their library has made wait. Sekali sends them again after 1, 3, 7, 15, 31 and 63 s.
+const MAX_LIBRARY_WAIT: Duration = Duration::from_secs(70);
 /// A result that keeps changing is watched for at most this many times `--within`.
 const MAX_EXTENSIONS: u32 = 6;
 
@@ -297,9 +299,19 @@ impl<'s> Player<'s> {
         }
 
         round.retry().await?;
-        let (found, _) = round
-            .settle(|state| *state == baseline.after, MIN_QUIET + baseline.lag)
-            .await?;
+
+        // A burst makes a handler with `prepare` and `lock` wait. Its events must not be missed, nor reach the next round.
+        if case.kind == Kind::Burst && baseline.has_handlers {
+            round.await_handled(None).await?;
+            round.await_library_waits().await?;
+        }
+        let is_right = |state: &State| *state == baseline.after;
+        let quiet = MIN_QUIET + baseline.lag;
+        let (mut found, _) = round.settle(is_right, quiet).await?;
+        if !is_right(&found) && round.await_library_waits().await? {
+            (found, _) = round.settle(is_right, quiet).await?;
+        }
+
         let has_late_handler =
             case.kind == Kind::Order && found != baseline.after && round.has_late_handler().await?;
         Ok(RoundResult {
@@ -418,9 +430,10 @@ impl Round<'_, '_> {
     ) -> anyhow::Result<()> {
         let mut sent = BTreeSet::new();
         for event in order {
-            // An event that changed nothing in the calm round is slow to await, because only Sekali's store shows when it is done.
-            // That is worth it if it is to overtake another event. For example, a refund that its handler ignores still makes the
-            // payment late.
+            // An event that changed nothing in the calm round is usually not awaited, because Sekali's store takes a while to show
+            // that it is done. But it has to finish before an older event is sent, or the case would not test its order.
+            //
+            // Example: a handler ignores refunds. The refund is sent first, and must have run to make the payment late.
             let is_first_copy = sent.insert(event);
             let overtakes = (0..event).any(|older| !sent.contains(&older));
             let matters =
@@ -624,6 +637,21 @@ impl Round<'_, '_> {
             sleep(pause_after(began.elapsed())).await;
         }
         Ok(())
+    }
+
+    /// Waits until no event waits for a reason of its library's own. Returns whether any did.
+    async fn await_library_waits(&self) -> anyhow::Result<bool> {
+        let began = Instant::now();
+        let mut has_waited = false;
+        while self.work().await?.has_library_wait() {
+            ensure!(
+                began.elapsed() < MAX_LIBRARY_WAIT.max(self.player.within),
+                "the application's library still makes events wait; see `sekali messages list`, or raise --within"
+            );
+            has_waited = true;
+            sleep(pause_after(began.elapsed())).await;
+        }
+        Ok(has_waited)
     }
 
     /// Polls the check until it differs from `state`, for at most `limit`. Returns the last result.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use sekali_db::Store;
 use sekali_engine::apply::side_paths::forget::ForgetPayments;
-use sekali_engine::sources::app::late_in;
+use sekali_engine::sources::app::{LIBRARY_WAITS, late_in};
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::forward::ForwardFormat;
 use sekali_engine::sources::source::Source;
@@ -36,7 +36,7 @@ pub(super) struct SekaliStore {
     /// How many of the newest events are read to find those of a round.
     window: i64,
     store: anyhow::Result<Store>,
-    /// The newest rows before the storm.
+    /// The newest rows before the first round that is judged.
     pub(super) start: Mark,
 }
 
@@ -223,30 +223,39 @@ impl SekaliStore {
             source: None,
         };
         let history = self.database()?.read(show).await?;
-        let (event, attempt) = (history.event, history.attempts.last());
-        let decisions = attempt.map(|attempt| Vec::deserialize(&attempt.decisions));
-        let decisions: Vec<Decision> = decisions
-            .transpose()
-            .context("could not read what the effects decided")?
-            .unwrap_or_default();
+        let event = history.event;
+        let attempt = history.attempts.last();
+        let decisions: Vec<Decision> = match attempt {
+            Some(attempt) => Vec::deserialize(&attempt.decisions)
+                .context("could not read what the effects decided")?,
+            None => Vec::new(),
+        };
+
+        // The handlers' answer to a forward is stored with the event, and their answer to a message with that message.
+        let mut apps = Vec::new();
+        let mut summaries = Vec::new();
         let is_forwarded = self.has_app_forward
             && attempt.is_some()
             && event.status != Status::IgnoredUnmatched.code()
             && event.status_detail != Some(Detail::NoHandler);
-        let forwarded = is_forwarded.then(|| (App::Forward, event.error_message.clone()));
-        let sent = history
-            .messages
-            .into_iter()
-            .filter(|message| self.config.is_app(&message.destination))
-            .filter(|message| message.reason.as_deref() != Some(Reason::NoEffect.code()))
-            .map(|message| (App::Destination(message.destination), message.message));
-        let (mut apps, summaries): (Vec<_>, Vec<_>) = forwarded.into_iter().chain(sent).unzip();
+        if is_forwarded {
+            apps.push(App::Forward);
+            summaries.extend(event.error_message.clone());
+        }
+        for message in history.messages {
+            let has_handler = message.reason.as_deref() != Some(Reason::NoEffect.code());
+            if has_handler && self.config.is_app(&message.destination) {
+                apps.push(App::Destination(message.destination));
+                summaries.extend(message.message);
+            }
+        }
         apps.sort_unstable();
         apps.dedup();
+
         Ok(Fate {
             is_stale: decisions.iter().any(|effect| effect.stale),
             effects: Outcome::of_effects(&decisions),
-            handlers: Outcome::of_handlers(&Vec::from_iter(summaries.into_iter().flatten())),
+            handlers: Outcome::of_handlers(&summaries),
             event,
             apps,
         })
@@ -292,6 +301,17 @@ impl Work {
         let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
         events.any(|event| is_busy(&event.status, &event.reason, event.next_attempt_at))
             || messages.any(|sent| is_busy(&sent.status, &sent.reason, sent.next_attempt_at))
+    }
+
+    /// Returns whether a library has made an event wait, as it does if other events keep overtaking its `prepare`.
+    pub(super) fn has_library_wait(&self) -> bool {
+        let waits = |status: &str, error: &Option<String>| {
+            let error = error.as_deref().unwrap_or_default();
+            is_pending(status) && error.starts_with(LIBRARY_WAITS)
+        };
+        let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
+        events.any(|event| waits(&event.status, &event.error_message))
+            || messages.any(|sent| waits(&sent.status, &sent.message))
     }
 
     /// Returns whether an event has yet to be tried for the first time.

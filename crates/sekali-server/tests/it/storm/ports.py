@@ -6,6 +6,7 @@ Usage: ports.py PORT DATABASE NAME. NAME is the function that registers the hand
 import os
 import sqlite3
 import sys
+import time
 from socketserver import ThreadingMixIn
 from wsgiref.simple_server import WSGIServer, make_server
 
@@ -117,6 +118,12 @@ def rejects_before_its_row():
     def thank(_event, cursor):
         if not cursor.execute("select 1 from purchases").fetchone():
             raise Reject("there is no such subscription")
+
+
+def slow_prepare():
+    @webhooks.each("stripe", "*", lock=lambda _: "user", prepare=lambda _: time.sleep(0.3))
+    def count(_event, cursor, _prepared):
+        cursor.execute("update users set plan = plan || '+'")
 
 
 def payment_status():

@@ -208,7 +208,7 @@ fn a_failure_that_a_retry_mends_is_a_note() {
         PLAN,
         "stripe subscription --only duplicates-1",
     );
-    ended.expect(0, &["ok    handlers    some failed, but their retries"]);
+    ended.expect(0, &["ok    handlers    none is still failing"]);
     let notes = ended.text.matches("cancel failed: TimeoutError");
     assert_eq!(notes.count(), 1, "{}", ended.text);
 }
@@ -227,10 +227,15 @@ fn a_rejection_is_a_fault_if_it_depends_on_the_order() {
     storm("rejects_unless_cancelled", PLAN, story).expect(
         0,
         &[
-            "some rejected an event",
             "NOTE  handlers: evt_subscription2 (customer.subscription.created): keep rejected the event: the price is unknown",
         ],
     );
+}
+
+#[test]
+fn a_burst_that_overtakes_a_prepare_is_awaited() {
+    let ended = storm("slow_prepare", PLAN, "stripe subscription --only burst-1");
+    ended.expect(0, &[r#"plan = "free++++++""#, "ok    burst", "none failed"]);
 }
 
 fn rounds_with_payment_states_do_not_see_each_other(store: &TestStore) {
