@@ -75,8 +75,8 @@ const STRIPE: Provider = Provider {
         ("customer", "free|0|second@example.com|0|0"),
         ("payment", "free|0|first@example.com|0|0"),
     ],
-    // Charges for an order, without a customer.
-    unrelated: &["two-attempts", "two-payments", "refund"],
+    // Charges for an order without a customer, and objects that have no handler.
+    unrelated: &["two-attempts", "two-payments", "refund", "catalog", "dispute", "card"],
 };
 
 const MIDTRANS: Provider = Provider {
@@ -106,6 +106,8 @@ const XENDIT: Provider = Provider {
         ("two-attempts", "9|order-1|1"),
         ("refund", "9|order-1|1"),
     ],
+    // The shop handles neither of these APIs.
+    unrelated: &["payment-v2", "payment-session"],
     ..MIDTRANS
 };
 
@@ -335,8 +337,9 @@ fn passes_every_storm(framework: Framework, provider: &Provider) {
         .start
         .fails(&["send", "--source", provider.name, "--scenario", "?"]);
     let (_, offered) = refusal.trim_end().rsplit_once(": ").unwrap();
+    // Only Midtrans can sign the events of `snap`.
     assert_eq!(
-        offered.split(", ").count(),
+        offered.split(", ").filter(|name| *name != "snap").count(),
         provider.scenarios.len() + provider.unrelated.len(),
         "{refusal}"
     );
