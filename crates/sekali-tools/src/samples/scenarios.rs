@@ -202,10 +202,9 @@ impl Scenario {
         self.event.iter().position(|event| event.decides)
     }
 
-    /// Returns whether an event after this one ends another entity. The losing payment attempts of an order do not.
-    pub(crate) fn has_final_event_after(&self, event: usize) -> bool {
-        let mut later = self.event.iter().skip(event + 1);
-        later.any(|event| event.ending == Some(FinalState::Final))
+    /// Lists what each event says about the end of its entity.
+    pub(crate) fn endings(&self) -> Vec<Option<FinalState>> {
+        self.event.iter().map(|event| event.ending).collect()
     }
 
     pub(crate) fn samples(&self) -> anyhow::Result<Vec<Sample>> {

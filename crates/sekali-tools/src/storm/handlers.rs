@@ -132,25 +132,50 @@ impl HandlerJudge {
                     );
                     findings.prominent_notes.push(note);
                 }
-                CallOutcome::Mended => findings.add_note(&format!("{error}; a retry mended that")),
+                CallOutcome::Mended => {
+                    let note = format!("{NAME}: {error}; a retry mended that");
+                    findings.notes.push(note);
+                }
                 _ => faults.push((outcome, error)),
             }
         }
 
+        // A resend for `latest` matches no handler if the event has only `each` handlers. That says nothing about the event.
+        let has_no_handler =
+            |message: &MessageRow| message.reason.as_deref() == Some(Reason::NoEffect.code());
+        let handled: BTreeSet<i64> = answers
+            .messages
+            .iter()
+            .filter(|message| !has_no_handler(message))
+            .map(|message| message.event_seq)
+            .collect();
+
+        // The requests that got each answer which may be intended, and so is only a note.
+        let mut remarks: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
         let mut unanswered = 0;
         for message in &answers.messages {
             let (Some(reason), Some(said)) = (&message.reason, &message.message) else {
                 unanswered += usize::from(is_pending(&message.status));
                 continue;
             };
-            let could_not_be_sent =
-                message.attempts == 0 && message.status == Status::DeadLetter.code();
-            match Reason::from_code(reason) {
-                // These may be intended, so they are only notes.
-                Some(Reason::NoEffect | Reason::WaitingForRow) => findings.add_note(said),
-                _ if could_not_be_sent => faults.push((CallOutcome::StillFailing, said.clone())),
-                _ => {}
+            let is_unhandled = has_no_handler(message) && !handled.contains(&message.event_seq);
+            if is_unhandled || reason == Reason::WaitingForRow.code() {
+                let id = message.event_id.as_ref();
+                let request = id.and_then(|id| player.sent_ids.get(id));
+                remarks.entry(said).or_default().extend(request);
+            } else if message.attempts == 0 && message.status == Status::DeadLetter.code() {
+                faults.push((CallOutcome::StillFailing, said.clone()));
             }
+        }
+        for (said, requests) in remarks {
+            let names = requests
+                .iter()
+                .map(|request| player.names[*request].clone());
+            let mut note = format!("{NAME}: {said}");
+            if !requests.is_empty() {
+                note += &format!(", for {}", shortened(names.collect()).join(", "));
+            }
+            findings.notes.push(note);
         }
 
         findings.case = Some(if let Some(fault) = fault_of(faults) {
@@ -212,9 +237,7 @@ fn fault_of(mut faults: Vec<(CallOutcome, String)>) -> Option<TrialCase> {
             "the calm rounds accepted this event, so whether it becomes a dead letter depends on how the events arrive. Raise `Wait` for \
              a row that another event creates; {WHOLE_STATE}"
         ),
-        _ => {
-            "fix this first; `sekali messages list` shows the messages that are retried".to_owned()
-        }
+        _ => "fix this first; `sekali status` shows what Sekali still retries".to_owned(),
     };
     Some(TrialCase {
         details: shortened(others.iter().map(|(_, error)| error.clone()).collect()),
@@ -302,13 +325,6 @@ impl Findings {
         Self {
             case: Some(TrialCase::new(NAME, CaseResult::Skipped, why)),
             ..Self::default()
-        }
-    }
-
-    fn add_note(&mut self, text: &str) {
-        let note = format!("{NAME}: {text}");
-        if !self.notes.contains(&note) {
-            self.notes.push(note);
         }
     }
 

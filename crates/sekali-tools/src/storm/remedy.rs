@@ -2,9 +2,12 @@
 
 use super::attacks::Attack;
 use super::cases::{DeliveryPattern, Kind, StormCase};
+use super::ending::Aftermath;
 use super::round::{AttackFault, Baseline, Player, RoundResult};
 
 const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events with one key run one after another";
+const OVERLAP: &str = "raise `Wait` while a row that another event creates is missing, or give the handlers `lock`, with a key such as the \
+     customer's id";
 pub(super) const STRICT: &str = "set the option `strict` of Handlers, which puts the statements of the application's client into the transaction \
      or refuses them. If it is set, look for a second client, a commit, or a table without transactions. Wrap a write that is meant to stay in \
      `outside`";
@@ -37,36 +40,31 @@ pub(super) fn of(
         ),
         _ => format!(
             "handlers run once for each event id, so the source's map.event_id must be the provider's id. If it is, different events have \
-             overlapped; {LOCK}"
+             overlapped; {OVERLAP}"
         ),
     }
 }
 
-/// Returns the remedy for a result in which a later event has won against the one that decides the story.
-///
-/// With `has_second_purchase`, the events after the deciding one are about another order or subscription, and not about a payment attempt.
-pub(super) fn for_ending(
-    has_second_purchase: bool,
-    baseline: &Baseline,
-    player: &Player<'_>,
-) -> String {
-    const ONE_HANDLER: &str = "set the order's status in one `latest` handler for all types";
+/// Returns the remedy for a result that does not show its story's outcome.
+pub(super) fn for_ending(aftermath: Aftermath, baseline: &Baseline, player: &Player<'_>) -> String {
+    const ONE_HANDLER: &str =
+        "set the order's status in one `latest` handler for all of the payment's types";
 
-    if has_second_purchase {
-        format!(
+    match aftermath {
+        Aftermath::Nothing => "handle that event too".to_owned(),
+        Aftermath::EarlierPurchaseEnds => format!(
             "a user may have several orders or subscriptions, and the end of one must not take away what another gives; {ROW_FOR_EACH}"
-        )
-    } else if player.follows_states() {
-        format!(
-            "{ONE_HANDLER}; an `each` handler also gets the order's failed and expired payment attempts"
-        )
-    } else if baseline.has_handlers {
-        format!("give the message effect follow_states = true, and {ONE_HANDLER}")
-    } else if player.sekali.is_some() {
-        "give the effect `states`, so that a paid attempt wins against the order's other attempts"
-            .to_owned()
-    } else {
-        "let a paid attempt win against the order's other attempts, whatever their times".to_owned()
+        ),
+        _ if player.follows_states() => format!(
+            "{ONE_HANDLER}. Or keep a row for each payment and refund in an `each` handler, and derive the status from those rows"
+        ),
+        _ if baseline.has_handlers => {
+            format!("send the events as messages with follow_states = true, and {ONE_HANDLER}")
+        }
+        _ if player.sekali.is_some() => {
+            "give the effect `states`, so that a paid attempt wins against the order's other attempts".to_owned()
+        }
+        _ => "let a paid attempt win against the order's other attempts, whatever their times".to_owned(),
     }
 }
 
@@ -87,8 +85,7 @@ fn for_order(
     let mut swaps_entities = false;
     for (index, newer) in order.iter().enumerate() {
         for older in order[index..].iter().filter(|later| *later < newer) {
-            let mut shared = player.entities[*newer].intersection(&player.entities[*older]);
-            if shared.any(|id| !id.is_empty()) {
+            if player.share_an_entity(*newer, *older) {
                 swaps_within_entity = true;
             } else {
                 swaps_entities = true;
@@ -114,8 +111,16 @@ fn for_order(
              that another event creates, raise `Wait` while it is missing"
         ));
     }
+    if round.has_late_handler && player.follows_states() {
+        advice.push(
+            "with follow_states, `latest` skips the payment attempts that do not decide their order, so a row for each attempt needs `each`"
+                .to_owned(),
+        );
+    }
     if advice.is_empty() {
-        return "the swapped events reached no handler, so check the source's other effects with `sekali test`".to_owned();
+        return format!(
+            "the swapped events have no handler, so other events have overlapped; {OVERLAP}"
+        );
     }
     advice.join(". Also, ")
 }

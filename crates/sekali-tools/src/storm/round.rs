@@ -160,7 +160,7 @@ impl Baseline {
     }
 
     /// Returns whether an event changed the result in the calm round.
-    pub(super) fn is_changed_by(&self, event: usize) -> bool {
+    fn is_changed_by(&self, event: usize) -> bool {
         self.steps[event] != *self.state_before(event)
     }
 
@@ -197,6 +197,12 @@ impl<'s> Player<'s> {
         self.sekali
             .as_ref()
             .is_some_and(SekaliStore::follows_states)
+    }
+
+    /// Returns whether two requests have events about the same entity.
+    pub(super) fn share_an_entity(&self, one: usize, other: usize) -> bool {
+        let mut shared = self.entities[one].intersection(&self.entities[other]);
+        shared.any(|id| !id.is_empty())
     }
 
     /// Resets the data, and renews the events.

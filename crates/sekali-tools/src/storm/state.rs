@@ -154,6 +154,12 @@ impl State {
         values
     }
 
+    /// Counts the rows that have a value in a column.
+    pub(super) fn count(&self, index: usize, value: &str) -> usize {
+        let values = self.column(index);
+        values.into_iter().filter(|other| *other == value).count()
+    }
+
     pub(super) fn column_name(&self, index: usize) -> String {
         let is_alone = self.rows.iter().all(|row| row.len() == 1);
         match self.columns.get(index).filter(|name| *name != "?column?") {

@@ -120,6 +120,12 @@ def rejects_before_its_row():
             raise Reject("there is no such subscription")
 
 
+def no_handler_for_the_end():
+    @webhooks.latest("stripe", "customer.subscription.created", "customer.subscription.updated")
+    def keep(_event, cursor):
+        set_plan(cursor, "pro")
+
+
 def slow_prepare():
     @webhooks.each("stripe", "*", lock=lambda _: "user", prepare=lambda _: time.sleep(0.3))
     def count(_event, cursor, _prepared):

@@ -233,6 +233,18 @@ fn a_rejection_is_a_fault_if_it_depends_on_the_order() {
 }
 
 #[test]
+fn a_final_event_without_a_handler_gets_a_note() {
+    let story = "stripe subscription --only duplicates-1";
+    storm("no_handler_for_the_end", PLAN, story).expect(
+        0,
+        &[
+            "no handler matched, for evt_subscription1 (customer.created), ",
+            "NOTE  ending: the subscription is cancelled, but no handler takes evt_subscription6 ",
+        ],
+    );
+}
+
+#[test]
 fn a_burst_that_overtakes_a_prepare_is_awaited() {
     let ended = storm("slow_prepare", PLAN, "stripe subscription --only burst-1");
     ended.expect(0, &[r#"plan = "free++++++""#, "ok    burst", "none failed"]);
@@ -270,12 +282,12 @@ fn an_order_that_is_paid_and_ends_as_expired_gets_a_note() {
             r#"the events leave plan = "expire""#,
             "it should end: the order is paid",
             "NOTE  ending: the order is paid, but ",
-            "(settlement) changed nothing in the check, and a later event did",
+            "(settlement) does not show in the check, and a later event does",
             "follow_states = true",
         ],
     );
     let page = port.sekali.start.read("storm.html");
-    assert!(page.contains("it should end") && page.contains("changed nothing"));
+    assert!(page.contains("it should end") && page.contains("does not show"));
 }
 
 #[test]
