@@ -105,9 +105,42 @@ impl HandlerJudge {
             return findings;
         }
 
+        let mut faults = self.judge_calls(&answers.failed_calls, player, &mut findings);
+        faults.extend(judge_messages(&answers.messages, player, &mut findings));
+        let unanswered = answers
+            .messages
+            .iter()
+            .filter(|message| is_pending(&message.status) && message.reason.is_none())
+            .count();
+
+        findings.case = Some(if let Some(fault) = fault_of(faults) {
+            fault
+        } else if unanswered > 0 {
+            let count = counted(unanswered, "message");
+            let why = format!("{count} had no answer yet, and may still fail; raise --within");
+            TrialCase::new(NAME, CaseResult::Skipped, why)
+        } else if !answers.failed_calls.is_empty() {
+            TrialCase::new(
+                NAME,
+                CaseResult::Ok,
+                "none is still failing, but see the notes",
+            )
+        } else {
+            TrialCase::new(NAME, CaseResult::Ok, "none failed")
+        });
+        findings
+    }
+
+    /// Returns the failed calls that are faults, and adds a note for each of the others.
+    fn judge_calls(
+        &self,
+        calls: &[FailedCall],
+        player: &Player<'_>,
+        findings: &mut Findings,
+    ) -> Vec<(CallOutcome, String)> {
         // Each round repeats the errors of the one before it, perhaps with other ids in their texts. The first one is shown.
         let mut first_errors = BTreeMap::new();
-        for call in &answers.failed_calls {
+        for call in calls {
             let culprit = Culprit::of(call, player);
             let event = match culprit.request {
                 Some(request) => &player.names[request],
@@ -119,7 +152,6 @@ impl HandlerJudge {
         }
 
         let mut faults = Vec::new();
-        let has_errors = !first_errors.is_empty();
         for ((outcome, culprit), error) in first_errors {
             match outcome {
                 CallOutcome::Rejected if self.rejected_when_calm.contains(&culprit) => {
@@ -139,62 +171,53 @@ impl HandlerJudge {
                 _ => faults.push((outcome, error)),
             }
         }
-
-        // A resend for `latest` matches no handler if the event has only `each` handlers. That says nothing about the event.
-        let has_no_handler =
-            |message: &MessageRow| message.reason.as_deref() == Some(Reason::NoEffect.code());
-        let handled: BTreeSet<i64> = answers
-            .messages
-            .iter()
-            .filter(|message| !has_no_handler(message))
-            .map(|message| message.event_seq)
-            .collect();
-
-        // The requests that got each answer which may be intended, and so is only a note.
-        let mut remarks: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
-        let mut unanswered = 0;
-        for message in &answers.messages {
-            let (Some(reason), Some(said)) = (&message.reason, &message.message) else {
-                unanswered += usize::from(is_pending(&message.status));
-                continue;
-            };
-            let is_unhandled = has_no_handler(message) && !handled.contains(&message.event_seq);
-            if is_unhandled || reason == Reason::WaitingForRow.code() {
-                let id = message.event_id.as_ref();
-                let request = id.and_then(|id| player.sent_ids.get(id));
-                remarks.entry(said).or_default().extend(request);
-            } else if message.attempts == 0 && message.status == Status::DeadLetter.code() {
-                faults.push((CallOutcome::StillFailing, said.clone()));
-            }
-        }
-        for (said, requests) in remarks {
-            let names = requests
-                .iter()
-                .map(|request| player.names[*request].clone());
-            let mut note = format!("{NAME}: {said}");
-            if !requests.is_empty() {
-                note += &format!(", for {}", shortened(names.collect()).join(", "));
-            }
-            findings.notes.push(note);
-        }
-
-        findings.case = Some(if let Some(fault) = fault_of(faults) {
-            fault
-        } else if unanswered > 0 {
-            let count = counted(unanswered, "message");
-            let why = format!("{count} had no answer yet, and may still fail; raise --within");
-            TrialCase::new(NAME, CaseResult::Skipped, why)
-        } else if has_errors {
-            TrialCase::new(
-                NAME,
-                CaseResult::Ok,
-                "none is still failing, but see the notes",
-            )
-        } else {
-            TrialCase::new(NAME, CaseResult::Ok, "none failed")
-        });
-        findings
+        faults
     }
+}
+
+/// Adds notes for the events that wait or have no handler. Returns the messages that could never be sent, which are faults.
+fn judge_messages(
+    messages: &[MessageRow],
+    player: &Player<'_>,
+    findings: &mut Findings,
+) -> Vec<(CallOutcome, String)> {
+    // A resend for `latest` matches no handler if the event has only `each` handlers. That says nothing about the event.
+    let has_no_handler =
+        |message: &MessageRow| message.reason.as_deref() == Some(Reason::NoEffect.code());
+    let handled: BTreeSet<i64> = messages
+        .iter()
+        .filter(|message| !has_no_handler(message))
+        .map(|message| message.event_seq)
+        .collect();
+
+    // The requests that got each answer which may be intended, and so is only a note.
+    let mut remarks: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
+    let mut faults = Vec::new();
+    for message in messages {
+        let (Some(reason), Some(said)) = (&message.reason, &message.message) else {
+            continue;
+        };
+        let is_unhandled = has_no_handler(message) && !handled.contains(&message.event_seq);
+        if is_unhandled || reason == Reason::WaitingForRow.code() {
+            let id = message.event_id.as_ref();
+            let request = id.and_then(|id| player.sent_ids.get(id));
+            remarks.entry(said).or_default().extend(request);
+        } else if message.attempts == 0 && message.status == Status::DeadLetter.code() {
+            faults.push((CallOutcome::StillFailing, said.clone()));
+        }
+    }
+
+    for (said, requests) in remarks {
+        let names = requests
+            .iter()
+            .map(|request| player.names[*request].clone());
+        let mut note = format!("{NAME}: {said}");
+        if !requests.is_empty() {
+            note += &format!(", for {}", shortened(names.collect()).join(", "));
+        }
+        findings.notes.push(note);
+    }
+    faults
 }
 
 /// Reads the answers since the storm began. Pending messages get the time `--within` to finish.
