@@ -131,6 +131,7 @@ pub(super) fn plan(len: usize, seed: u64, only: &[String]) -> anyhow::Result<Vec
     Ok(cases)
 }
 
+/// Lists every case for `len` events, in the order in which they are played.
 fn all(len: usize, seed: u64) -> Vec<StormCase> {
     let closest = [(MAX_AT_ONCE, 0); CLOSEST_RACES];
     let twins = TWINS
@@ -140,9 +141,12 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
             copies,
             apart: Duration::from_millis(ms),
         });
-    // The first is the calm order.
+
+    // The sample has the calm order, then every swap of neighbours, then the rest. Drop the first, and the swaps above the limit.
     let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
     orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
+
+    // These kinds have several cases, with names such as `twins-3`.
     let numbered: [(Kind, Vec<DeliveryPattern>); 5] = [
         (
             Kind::Duplicates,
@@ -173,6 +177,8 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
             pattern,
         })
     });
+
+    // These have one case, which has the kind's name.
     let attacks = Attack::ALL.map(|attack| (Kind::Attack(attack), DeliveryPattern::Attack(attack)));
     let single = [(Kind::Rollback, DeliveryPattern::Rollback)]
         .into_iter()

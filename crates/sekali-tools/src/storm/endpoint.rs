@@ -113,6 +113,7 @@ impl Endpoint {
             "the URL has a login; send it with --header Authorization:…"
         );
         let host = uri.host().context(FORM)?.trim_matches(['[', ']']);
+
         let (default_port, tls) = match uri.scheme_str() {
             Some("http") => (80, None),
             Some("https") => {
@@ -128,6 +129,8 @@ impl Endpoint {
             }
             _ => bail!(FORM),
         };
+
+        // A port that is written but invalid must not fall back to the default.
         let has_port = authority
             .rsplit(']')
             .next()
@@ -136,6 +139,7 @@ impl Endpoint {
             .port_u16()
             .or((!has_port).then_some(default_port))
             .context("the URL's port is invalid")?;
+
         // No name is looked up, because its address could change, and the lookup would leave this machine.
         let name = host.to_ascii_lowercase();
         let host_to_reach = if name.ends_with(".localhost") {
@@ -156,6 +160,7 @@ impl Endpoint {
             !addresses.is_empty() && addresses.iter().all(|address| is_loopback(address.ip())),
             "{host} is not a loopback address, and a storm is sent only to this machine; use localhost, 127.0.0.1 or [::1]"
         );
+
         Ok(Self {
             addresses,
             authority: authority.parse()?,
@@ -266,6 +271,7 @@ async fn exchange(
     mode: SendMode<'_>,
     sent: &mut Instant,
 ) -> hyper::Result<Answer> {
+    // The body is a stream, so that a part of it can be held back or left out.
     let (frames, mut queued) = mpsc::unbounded_channel::<Result<_, Infallible>>();
     let stream = futures_util::stream::poll_fn(move |context| queued.poll_recv(context));
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
@@ -274,6 +280,7 @@ async fn exchange(
         .await?;
     let response = sender.send_request(head.map(|()| StreamBody::new(stream)));
     let write = |bytes: Bytes| drop(frames.send(Ok(Frame::data(bytes))));
+
     let talk = async {
         match mode {
             SendMode::Plain | SendMode::MayHang(_) | SendMode::Cut(Cut::BeforeAnswer) => {}
@@ -288,12 +295,14 @@ async fn exchange(
                 }
             }
         }
+
         *sent = Instant::now();
         write(body);
         if let SendMode::Cut(_) = mode {
             sleep(CUT_AFTER).await;
             return Ok(Answer::Cut);
         }
+
         let (head, mut body) = response.await?.into_parts();
         let mut start = Vec::new();
         while start.len() < MAX_ANSWER_BYTES
@@ -306,6 +315,8 @@ async fn exchange(
             String::from_utf8_lossy(&start).into_owned(),
         ))
     };
+
+    // No bytes move unless the connection is polled too.
     let drive = async {
         // Its error reaches the response.
         let _ = connection.await;

@@ -65,8 +65,12 @@ async fn try_each(
     baseline: &Baseline,
     targets: &BTreeMap<App, Target>,
 ) -> anyhow::Result<Verdict> {
-    let (source, names) = (round.player.renewer.source(), round.player.names.clone());
-    let (mut notes, mut has_run, mut problem) = (Vec::new(), false, None);
+    let source = round.player.renewer.source();
+    let names = round.player.names.clone();
+    let mut notes = Vec::new();
+    let mut has_run = false;
+    let mut problem = None;
+
     for (request, sample) in round.with_other_ids().iter().enumerate() {
         let events = sample.events(source)?;
         let routes = baseline.routes.iter();
@@ -74,11 +78,16 @@ async fn try_each(
             let Some(event) = events.get(route.part) else {
                 continue;
             };
-            let (pending, before) = (round.work().await?.pending(), round.check().await?);
+
+            // Ask the application to run the handlers and roll back.
+            let pending = round.work().await?.pending();
+            let before = round.check().await?;
             let reply = match targets[&route.app].roll_back(event, source).await {
                 Ok(reply) => reply,
                 Err(too_old) => return Ok(Verdict::Skipped(too_old.to_string())),
             };
+
+            // A change that stays is a fault, unless a handler has declared it with `outside`.
             let found = change(round, &before, pending.len()).await?;
             let (name, report) = (&names[request], &reply.report);
             if !report.beside.is_empty() || found.is_some() && report.outside.is_empty() {
@@ -90,6 +99,7 @@ async fn try_each(
                 ));
             }
             notes.extend(found.map(|_| verdict::changed_outside(name, &report.outside)));
+
             match reply.failure() {
                 Some(failure) if failure.reason == Reason::DestinationUnavailable => {
                     return Ok(Verdict::Skipped(failure.message.clone()));
@@ -98,6 +108,8 @@ async fn try_each(
                 None => has_run |= !report.duplicate && !report.ran.is_empty(),
             }
         }
+
+        // Deliver the event for real, because the next one may need its rows.
         round.send_all([request]).await?;
         round.retry().await?;
         round.await_handled(None).await?;
@@ -110,6 +122,7 @@ async fn try_each(
         // The application may hand work to a queue of its own.
         round.settle(|_| true, MIN_QUIET + baseline.lag).await?;
     }
+
     if !has_run {
         let problem = problem.map(|problem| format!("; {problem}"));
         return Ok(Verdict::Skipped(format!(

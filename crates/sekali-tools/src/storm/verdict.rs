@@ -301,46 +301,8 @@ fn circumstance(case: &StormCase, played: &RoundResult) -> String {
             }
             .to_owned()
         }
-        DeliveryPattern::Sequence(order) => {
-            let name = |event: &usize| {
-                played
-                    .requests
-                    .iter()
-                    .find(|request| request.event == *event)
-                    .map(|request| request.name.clone())
-            };
-            let moved: Vec<_> = order
-                .iter()
-                .enumerate()
-                .filter(|(at, event)| at != *event)
-                .filter_map(|(_, event)| name(event))
-                .collect();
-            match &moved[..] {
-                [early, late] if order.windows(2).filter(|pair| pair[0] > pair[1]).count() == 1 => {
-                    format!("{early} sent before {late}")
-                }
-                _ => format!(
-                    "sent as {}",
-                    shortened(order.iter().filter_map(name).collect()).join(", ")
-                ),
-            }
-        }
-        DeliveryPattern::Twins { copies, .. } => {
-            let twins: Vec<_> = played
-                .requests
-                .iter()
-                .filter(|request| request.role == Role::Twin)
-                .collect();
-            let spreads = twins.chunks(*copies).filter_map(|twins| {
-                let times = || twins.iter().map(|twin| twin.exchange.sent);
-                Some(times().max()? - times().min()?)
-            });
-            match (copies, spreads.max().unwrap_or_default().as_millis()) {
-                (2, 0) => "twins sent under 1 ms apart".to_owned(),
-                (2, ms) => format!("twins sent {ms} ms apart"),
-                (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
-            }
-        }
+        DeliveryPattern::Sequence(order) => describe_order(order, played),
+        DeliveryPattern::Twins { copies, .. } => describe_twins(*copies, played),
         DeliveryPattern::Rollback => "each event rolled back first".to_owned(),
         DeliveryPattern::Burst => "different events sent at once".to_owned(),
         DeliveryPattern::Cut(Cut::BeforeAnswer) => {
@@ -353,5 +315,47 @@ fn circumstance(case: &StormCase, played: &RoundResult) -> String {
             "the real events came after requests with their ids, {}",
             attack.description()
         ),
+    }
+}
+
+/// Names the two events of a single swap, or else all events in the order in which they were sent.
+fn describe_order(order: &[usize], round: &RoundResult) -> String {
+    let name = |event: &usize| {
+        let request = round.requests.iter().find(|sent| sent.event == *event)?;
+        Some(request.name.clone())
+    };
+    let moved: Vec<_> = order
+        .iter()
+        .enumerate()
+        .filter(|(at, event)| at != *event)
+        .filter_map(|(_, event)| name(event))
+        .collect();
+
+    let has_one_swap = order.windows(2).filter(|pair| pair[0] > pair[1]).count() == 1;
+    if let [early, late] = &moved[..]
+        && has_one_swap
+    {
+        return format!("{early} sent before {late}");
+    }
+    let all = shortened(order.iter().filter_map(name).collect());
+    format!("sent as {}", all.join(", "))
+}
+
+/// Says how far apart the copies of an event were sent, at most.
+fn describe_twins(copies: usize, round: &RoundResult) -> String {
+    let twins: Vec<_> = round
+        .requests
+        .iter()
+        .filter(|request| request.role == Role::Twin)
+        .collect();
+    let spreads = twins.chunks(copies).filter_map(|twins| {
+        let times = || twins.iter().map(|twin| twin.exchange.sent);
+        Some(times().max()? - times().min()?)
+    });
+
+    match (copies, spreads.max().unwrap_or_default().as_millis()) {
+        (2, 0) => "twins sent under 1 ms apart".to_owned(),
+        (2, ms) => format!("twins sent {ms} ms apart"),
+        (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
     }
 }
