@@ -63,7 +63,7 @@ mod answer;
 mod summary;
 
 pub(crate) use answer::AppAnswer;
-pub use answer::{AppReply, LIBRARY_WAITS, TooOld};
+pub use answer::{AppReply, TooOld};
 pub use summary::{late_in, missed_in, read_summary, similar_pattern, summarize, summary_parts};
 
 /// The version of the protocol.

@@ -60,7 +60,7 @@ impl Transaction for ReadWaits {
 
 /// Reads when the event with this sequence number first waited, in milliseconds UTC.
 ///
-/// A forced replay starts afresh, as its new message would. With `wait_for_row = "0s"`, the first wait is already a dead letter, and is
+/// Waits from before a forced replay do not count. With `wait_for_row = "0s"`, the first wait is already a dead letter, and is
 /// recorded with the reason `constraint`.
 pub(crate) struct ReadFirstWait(pub(crate) i64);
 

@@ -19,7 +19,7 @@ pub struct FailedCall {
     pub last_answer: Option<String>,
 }
 
-/// Lists the failed calls for a source's events above a sequence number, oldest first. A call that made its event wait has not failed.
+/// Lists the failed calls for a source's events above a sequence number. The answer `wait` is not a failure.
 #[derive(Clone, Debug)]
 pub struct ListFailedCalls {
     /// The source.

@@ -27,8 +27,8 @@ const CUT_PAUSE: Duration = Duration::from_millis(20);
 pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
 /// The time that Sekali gets to record a handler's answer. It records them together, twice a second.
 const RECORD_DELAY: Duration = Duration::from_secs(1);
-/// How long a round waits for events that their library has made wait. Sekali sends them again after 1, 3, 7, 15, 31 and 63 s.
-const MAX_LIBRARY_WAIT: Duration = Duration::from_secs(70);
+/// How long a round waits for events whose `prepare` was overtaken. Sekali sends them again after 1, 3, 7, 15, 31 and 63 s.
+const MAX_PREPARE_WAIT: Duration = Duration::from_secs(70);
 /// A result that keeps changing is watched for at most this many times `--within`.
 const MAX_EXTENSIONS: u32 = 6;
 
@@ -247,7 +247,7 @@ impl<'s> Player<'s> {
             return Ok(());
         }
 
-        // An event that Sekali applied afterwards would leave its payment for the new round.
+        // Wait until Sekali has applied the last round's events. Otherwise one could add its payment after the history is cleared.
         let began = Instant::now();
         let mut work = sekali.work(mark).await?;
         while work.has_queued_event() && began.elapsed() < self.within {
@@ -306,15 +306,16 @@ impl<'s> Player<'s> {
 
         round.retry().await?;
 
-        // A burst makes a handler with `prepare` and `lock` wait. Its events must not be missed, nor reach the next round.
+        // If a handler has `prepare` and `lock`, a burst makes some events wait. They belong to this round's result, and must not
+        // commit during the next round.
         if case.kind == Kind::Burst && baseline.has_handlers {
             round.await_handled(None).await?;
-            round.await_library_waits().await?;
+            round.await_overtaken_prepares().await?;
         }
         let is_right = |state: &State| *state == baseline.after;
         let quiet = MIN_QUIET + baseline.lag;
         let (mut found, _) = round.settle(is_right, quiet).await?;
-        if !is_right(&found) && round.await_library_waits().await? {
+        if !is_right(&found) && round.await_overtaken_prepares().await? {
             (found, _) = round.settle(is_right, quiet).await?;
         }
 
@@ -645,14 +646,14 @@ impl Round<'_, '_> {
         Ok(())
     }
 
-    /// Waits until no event waits for a reason of its library's own. Returns whether any did.
-    async fn await_library_waits(&self) -> anyhow::Result<bool> {
+    /// Waits for the events that have to run their `prepare` again, because other events overtook it. Returns whether there were any.
+    async fn await_overtaken_prepares(&self) -> anyhow::Result<bool> {
         let began = Instant::now();
         let mut has_waited = false;
-        while self.work().await?.has_library_wait() {
+        while self.work().await?.has_overtaken_prepare() {
             ensure!(
-                began.elapsed() < MAX_LIBRARY_WAIT.max(self.player.within),
-                "the application's library still makes events wait; see `sekali messages list`, or raise --within"
+                began.elapsed() < MAX_PREPARE_WAIT.max(self.player.within),
+                "events still wait because other events keep overtaking their `prepare`; raise --within"
             );
             has_waited = true;
             sleep(pause_after(began.elapsed())).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use sekali_db::Store;
 use sekali_engine::apply::side_paths::forget::ForgetPayments;
-use sekali_engine::sources::app::{LIBRARY_WAITS, late_in};
+use sekali_engine::sources::app::late_in;
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::forward::ForwardFormat;
 use sekali_engine::sources::source::Source;
@@ -22,6 +22,9 @@ use sekali_status::reports::failed_calls::{FailedCall, ListFailedCalls};
 use sekali_status::reports::messages::{MessageRow, NewestMessages};
 use sekali_status::reports::{EventRow, ListEvents, ShowEvent};
 use serde::Deserialize;
+
+/// What every library says if it makes an event wait because its `prepare` was overtaken. Such a wait ends by itself.
+const OVERTAKEN_PREPARE: &str = "other events with the same lock kept committing";
 
 /// One source of a configuration, and its store.
 pub(super) struct SekaliStore {
@@ -110,9 +113,17 @@ impl SekaliStore {
             return Ok(None);
         }
 
-        let forward = &config.source_or_only(Some(&source.id))?.forward;
-        let has_app_forward = forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App);
-        let served = config.sources_without_secrets()?.get(&source.id).cloned();
+        let definition = config.source_or_only(Some(&source.id))?;
+        let has_app_forward =
+            definition.forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App);
+
+        // The file's other sources may name variables that are not set here.
+        let mut own_config = config.clone();
+        own_config.source = vec![definition.clone()];
+        let served = own_config
+            .sources_without_secrets()?
+            .get(&source.id)
+            .cloned();
         let served = served.with_context(|| format!("there is no source {}", source.id))?;
 
         let mut sekali = Self {
@@ -303,11 +314,11 @@ impl Work {
             || messages.any(|sent| is_busy(&sent.status, &sent.reason, sent.next_attempt_at))
     }
 
-    /// Returns whether a library has made an event wait, as it does if other events keep overtaking its `prepare`.
-    pub(super) fn has_library_wait(&self) -> bool {
+    /// Returns whether an event waits because other events have overtaken its `prepare`.
+    pub(super) fn has_overtaken_prepare(&self) -> bool {
         let waits = |status: &str, error: &Option<String>| {
             let error = error.as_deref().unwrap_or_default();
-            is_pending(status) && error.starts_with(LIBRARY_WAITS)
+            is_pending(status) && error.contains(OVERTAKEN_PREPARE)
         };
         let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
         events.any(|event| waits(&event.status, &event.error_message))

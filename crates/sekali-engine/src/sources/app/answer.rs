@@ -17,8 +17,6 @@ use crate::sources::objects::ObjectApi;
 const NEWER_FORM: &str = "it has a newer form";
 /// The message with which a library of 0.1.2 refuses an expired signature. Later libraries also say how far off the clock is.
 const EXPIRED: &str = "the signature has expired; compare the clocks of Sekali and the application";
-/// How the stored error begins if the library has made an event wait, and not a handler. Such a wait ends by itself.
-pub const LIBRARY_WAITS: &str = "the application waits: ";
 
 /// The result of a request to an application.
 #[derive(Clone, Debug)]
@@ -230,10 +228,7 @@ impl AnswerJson {
             ResultJson::Done => return self.take_answer(event_type),
             ResultJson::Wait => (
                 Reason::WaitingForRow,
-                match handler {
-                    Some(handler) => format!("{handler} waits: {message}"),
-                    None => format!("{LIBRARY_WAITS}{message}"),
-                },
+                format!("{} waits: {message}", handler.unwrap_or("the application")),
             ),
             ResultJson::Reject => (
                 Reason::MessageRefused,

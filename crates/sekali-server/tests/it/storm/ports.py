@@ -10,7 +10,7 @@ import time
 from socketserver import ThreadingMixIn
 from wsgiref.simple_server import WSGIServer, make_server
 
-from sekali_app import Reject
+from sekali_app import Reject, Wait
 from sekali_app.dbapi import Handlers
 
 PORT, DATABASE, NAME = int(sys.argv[1]), sys.argv[2], sys.argv[3]
@@ -124,6 +124,22 @@ def no_handler_for_the_end():
     @webhooks.latest("stripe", "customer.subscription.created", "customer.subscription.updated")
     def keep(_event, cursor):
         set_plan(cursor, "pro")
+
+
+def nameless_wait():
+    @webhooks.each("stripe", "invoice.paid")
+    def pay(_event, _cursor):
+        raise Wait("no row")
+
+    @webhooks.each("stripe", "customer.subscription.deleted")
+    def cancel(_event, cursor):
+        set_plan(cursor, "none")
+
+    def without_name(signature, body, answer=webhooks.answer):
+        status, text = answer(signature, body)
+        return status, text.replace(b'"handler": "pay"', b'"handler": null')
+
+    webhooks.answer = without_name
 
 
 def slow_prepare():

@@ -244,6 +244,27 @@ fn a_final_event_without_a_handler_gets_a_note() {
     );
 }
 
+/// The protocol lets a receiver leave out the handler's name.
+#[test]
+fn a_nameless_wait_does_not_stop_a_burst() {
+    let ended = storm("nameless_wait", PLAN, "stripe subscription --only burst-1");
+    ended.expect(0, &["ok    burst", "the application waits: no row"]);
+}
+
+#[test]
+fn the_variables_of_other_sources_need_not_be_set() {
+    let store = TestStore::sqlite();
+    let port = Port::start("whole_subscription", &store);
+    let config = port.sekali.start.read("sekali.toml").replace(
+        "id = \"charges\"",
+        "id = \"charges\"\nenvironment = \"env:NOT_SET\"",
+    );
+    assert!(config.contains("NOT_SET"));
+    std::fs::write(port.sekali.folder().join("sekali.toml"), config).unwrap();
+    port.storm(PURCHASES, "stripe subscription --only order-1")
+        .expect(0, &["none failed"]);
+}
+
 #[test]
 fn a_burst_that_overtakes_a_prepare_is_awaited() {
     let ended = storm("slow_prepare", PLAN, "stripe subscription --only burst-1");
