@@ -61,13 +61,7 @@ fn from_sqlite(path: &Path, sql: &str, rows: &Sender<TextRow>) -> Result<(), DbE
     while let Some(row) = result.next()? {
         let mut values = TextRow::new();
         for (index, name) in names.iter().enumerate() {
-            let value = match row.get_ref(index)? {
-                ValueRef::Null => None,
-                ValueRef::Integer(number) => Some(number.to_string().into()),
-                ValueRef::Real(number) => Some(number.to_string().into()),
-                ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes.into()),
-            };
-            values.insert(name.clone(), value);
+            values.insert(name.clone(), sqlite_value(row.get_ref(index)?));
         }
         if rows.blocking_send(values).is_err() {
             break;
@@ -114,7 +108,16 @@ where
     Ok(())
 }
 
-fn postgres_value(row: &PgRow, index: usize) -> sqlx::Result<Option<Vec<u8>>> {
+pub(crate) fn sqlite_value(value: ValueRef<'_>) -> Option<Vec<u8>> {
+    match value {
+        ValueRef::Null => None,
+        ValueRef::Integer(number) => Some(number.to_string().into()),
+        ValueRef::Real(number) => Some(number.to_string().into()),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes.into()),
+    }
+}
+
+pub(crate) fn postgres_value(row: &PgRow, index: usize) -> sqlx::Result<Option<Vec<u8>>> {
     let text = || row.try_get_unchecked::<Option<&str>, _>(index);
     match row.column(index).type_info().name() {
         "BYTEA" => row.try_get(index),

@@ -55,6 +55,7 @@ mod namespace;
 mod network;
 pub mod rows;
 mod sandbox;
+mod secret_query;
 mod settings;
 mod sql;
 mod sqlite;
@@ -74,6 +75,7 @@ use network::CommitMode;
 pub use network::ListenerEvent;
 pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
+pub use secret_query::{QueryFailure, SecretQuery, SecretRow};
 pub use settings::{Compression, OtherTables, Pooler, Safeguard, Schema, StoreSettings};
 pub use sql::{ChangeKind, DataLossRisk, ParameterKind, RowChoice, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
@@ -259,6 +261,8 @@ enum Priority {
     Normal,
     /// The normal pool. On SQLite, a read has its own connection and waits in no queue.
     Read,
+    /// A user's query for secrets, which has a pool of its own. On SQLite it is a read like any other.
+    SecretQuery,
 }
 
 impl Store {
@@ -396,7 +400,9 @@ impl Store {
     ) -> BoxFuture<'_, Result<BoxedOutput>> {
         Box::pin(async move {
             match &self.inner.backend {
-                Backend::Sqlite(store) if priority == Priority::Read => {
+                Backend::Sqlite(store)
+                    if matches!(priority, Priority::Read | Priority::SecretQuery) =>
+                {
                     store.read(transaction).await
                 }
                 Backend::Sqlite(store) => store.run(transaction, priority).await,

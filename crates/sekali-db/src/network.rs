@@ -70,12 +70,14 @@ pub(crate) enum CommitMode {
     Autocommit,
 }
 
-/// A database server with its three connection pools.
+/// A database server with its connection pools.
 pub(crate) struct NetworkStore<DB: Driver> {
     admission: ConnectionPool<DB>,
     normal: ConnectionPool<DB>,
     /// A connection that asks which locks slow transactions wait for. It is available even if they use all normal connections.
     lookout: ConnectionPool<DB>,
+    /// The connections of users' queries for secrets. Deliveries wait for those, and their sessions are read-only.
+    secret_queries: ConnectionPool<DB>,
     shared: DB::Shared,
     clock: Clock,
     pub(crate) warnings: Vec<Warning>,
@@ -109,6 +111,7 @@ impl<DB: Driver> NetworkStore<DB> {
         let pool = match priority {
             Priority::Admission | Priority::Report => &self.admission,
             Priority::Normal | Priority::Read => &self.normal,
+            Priority::SecretQuery => &self.secret_queries,
         };
 
         let mut tries = TryCounter::default();

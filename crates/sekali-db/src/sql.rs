@@ -198,7 +198,7 @@ impl Sql {
     }
 
     /// Returns the statement as the user wrote it.
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         &self.text
     }
 

@@ -48,7 +48,7 @@ const MAX_READERS: usize = 16;
 /// How long a statement waits for another process that writes, such as `sekali prune`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of SQLite virtual machine steps between calls to the guard.
-const GUARD_STEPS: i32 = 4000;
+pub(crate) const GUARD_STEPS: i32 = 4000;
 
 /// The size of the page cache. SQLite reads a negative value as KiB. With 32 MiB, random ids caused cache misses.
 const CACHE_KIB: i64 = -64_000;

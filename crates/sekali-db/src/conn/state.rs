@@ -48,6 +48,11 @@ impl<'c> ConnectionState<'c> {
         }
     }
 
+    /// Returns whether the connection leads through a transaction pooler.
+    pub(crate) fn is_behind_pooler(self) -> bool {
+        self.session.is_some_and(|session| session.is_pooled)
+    }
+
     /// Awaits a statement until the deadline. A timeout leaves the connection unusable.
     pub(crate) fn within<'a, T>(
         self,

@@ -22,6 +22,8 @@ use crate::{Compression, Database, OtherTables, Pooler, Schema, StoreSettings};
 const ADMISSION_CONNECTIONS: usize = 2;
 /// The size of the pool for everything else.
 const NORMAL_CONNECTIONS: usize = 8;
+/// The size of the pool for queries for secrets. A source runs one at a time, and a connection is opened only if it is needed.
+const SECRET_QUERY_CONNECTIONS: usize = 4;
 /// Admission's lock timeout and idle transaction timeout. A node that freezes during admission holds locks on keys that
 /// other nodes need to insert.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(4);
@@ -108,6 +110,7 @@ impl<DB: Driver> NetworkStore<DB> {
         Ok(Self {
             admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
             lookout: ConnectionPool::new(&options, 1, normal.clone()),
+            secret_queries: ConnectionPool::new(&options, SECRET_QUERY_CONNECTIONS, normal.clone()),
             normal: ConnectionPool::new(&options, NORMAL_CONNECTIONS, normal),
             shared: DB::Shared::default(),
             clock: settings.clock.clone(),
