@@ -268,6 +268,8 @@ impl Transaction for DismissVariant {
 
 const FIRST_CONTEXT: &str = "select p.context from webhook_variants v join webhook_payloads p on p.seq = v.inbox_seq where v.id = ?";
 
+const FIRST_TENANT: &str = "select i.scope from webhook_variants v join webhook_inbox i on i.seq = v.inbox_seq where v.id = ?";
+
 const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
 
 impl Transaction for AcceptVariant {
@@ -314,6 +316,12 @@ impl Transaction for AcceptVariant {
             .await
             .step(Self::STEP)?;
         delivery.event.context = context.flatten().or(delivery.event.context);
+
+        // Its URL is not stored either, so a tenant that came from there is that of the first delivery.
+        if delivery.event.scope.is_empty() {
+            let tenant = conn.query_value(FIRST_TENANT, &[self.id.into()]).await;
+            delivery.event.scope = tenant.step(Self::STEP)?.unwrap_or_default();
+        }
 
         let admitted = sekali_engine::store::Admit {
             lease: None,
