@@ -180,7 +180,8 @@ impl Engine {
         // Synchronous requests are served until the engine stops. Claims already end when it is paused.
         let (applier, applier_tasks) = Applier::start(&worker);
         let worker = worker.until(paused);
-        let (admission, admission_tasks) = Admission::start(worker.claims.clone(), grants);
+        let (admission, admission_tasks) =
+            Admission::start(worker.claims.clone(), grants, &options.sources);
         let (claiming_tasks, pull) = start_tasks(&worker, relay, delivery, &options);
 
         let EngineOptions {

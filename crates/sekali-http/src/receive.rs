@@ -7,7 +7,7 @@
 //! 3. It answers the request at once if that is a handshake.
 //! 4. `sekali-verify` checks the signature with every active secret, and then the signed time. If a verification key is missing,
 //!    this module fetches it and verifies again. A correctly signed request whose time has expired is accepted only as a duplicate
-//!    of a stored event.
+//!    of a stored event. With `secrets_query`, the secrets are those of the tenant in the URL, which `tenants` keeps.
 //! 5. The engine identifies the request's events, and stores them. The sender is answered only after that commit.
 //!
 //! `hooks` has these steps. `idempotency` is a second entry point, for the routes of a Rust application. The `sekali` crate's module
@@ -47,11 +47,13 @@ mod keys;
 mod proxies;
 mod public_url;
 mod store_health;
+mod tenants;
 mod throttle;
 
 pub use body::{MemoryBudget, MemoryShare};
 pub use idempotency::{Idempotent, Once};
 pub use public_url::PublicUrl;
+pub use tenants::Tenants;
 
 use keys::FetchedKeys;
 use store_health::StoreHealth;
@@ -147,6 +149,7 @@ struct ReceiverState {
     observer: Arc<dyn Observer>,
     config: ReceiverOptions,
     keys: FetchedKeys,
+    tenants: Tenants,
     budget: MemoryBudget,
     throttle: Throttle,
     store_health: StoreHealth,
@@ -179,6 +182,7 @@ impl Receiver {
             clock: engine.clock().clone(),
             observer: engine.observer().clone(),
             keys: FetchedKeys::new(&options.keys, engine.sources())?,
+            tenants: Tenants::start(engine.store(), engine.sources()),
             budget: MemoryBudget::new(options.max_in_flight, largest_body),
             throttle: Throttle::new(options.unverified_rate, engine.sources()),
             config: options,
@@ -242,6 +246,12 @@ impl Receiver {
     /// Returns the `max_in_flight` budget, so that a server can count request headers against it.
     pub fn memory(&self) -> &MemoryBudget {
         &self.state.budget
+    }
+
+    /// Returns the tenants of the sources that have a `secrets_query`.
+    #[doc(hidden)]
+    pub fn tenants(&self) -> &Tenants {
+        &self.state.tenants
     }
 
     /// Returns the 404 for an unknown path, and counts the request.

@@ -28,6 +28,7 @@ pub mod request_error;
 pub mod retry;
 pub mod retry_after;
 pub mod supervisor;
+pub mod tenants;
 pub mod text;
 pub mod timings;
 pub mod warning;

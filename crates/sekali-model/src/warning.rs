@@ -62,6 +62,12 @@ impl fmt::Display for Warning {
 }
 
 impl WarningCode {
+    /// Returns whether `check.accept` has to name the effect. Accepting the code alone would also hide the next effect's warning.
+    #[doc(hidden)]
+    pub fn is_accepted_by_effect(self) -> bool {
+        self == Self::UncheckedTenant
+    }
+
     /// Returns whether `check --strict` fails on this warning.
     #[doc(hidden)]
     pub fn is_strict(self, edition: Edition) -> bool {

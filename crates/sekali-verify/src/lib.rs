@@ -96,6 +96,8 @@ pub use preset::{
 };
 pub use problem::{SignatureProblem, TimestampProblem};
 pub use rejection::Rejection;
+#[doc(hidden)]
+pub use request::tail_segment;
 pub use request::{Request, payload};
 pub use scheme::{
     Algorithm, Condition, Coverage, Encoding, Entries, HeaderList, JwtRules, KeyForm, KeyUrl,

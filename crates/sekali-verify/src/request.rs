@@ -78,14 +78,20 @@ impl<'a> Request<'a> {
             && self.body.iter().filter(|byte| **byte == b'&').count() < MAX_FIELDS
     }
 
-    /// Returns a percent-decoded segment of the tail. An empty segment counts as missing.
+    /// Returns a segment of the tail, as [`tail_segment`] does.
     pub(crate) fn tail_segment(&self, index: usize) -> Option<Cow<'a, str>> {
-        let segment = self.tail.split('/').nth(index)?;
-        percent_encoding::percent_decode_str(segment)
-            .decode_utf8()
-            .ok()
-            .filter(|text| !text.is_empty())
+        tail_segment(self.tail, index)
     }
+}
+
+/// Returns a percent-decoded segment of the path after a source's own. An empty segment counts as missing.
+#[doc(hidden)]
+pub fn tail_segment(tail: &str, index: usize) -> Option<Cow<'_, str>> {
+    let segment = tail.split('/').nth(index)?;
+    percent_encoding::percent_decode_str(segment)
+        .decode_utf8()
+        .ok()
+        .filter(|text| !text.is_empty())
 }
 
 /// Returns a request's payload: the query string for a GET, otherwise the body.

@@ -102,10 +102,7 @@ impl Verifier {
         }
 
         for (index, secret) in secrets.iter().enumerate() {
-            let is_usable = schemes
-                .iter()
-                .any(|scheme| derive_key(scheme, secret, schemes).is_some());
-            if !is_usable {
+            if !Self::can_use(schemes, secret) {
                 return Err(CannotVerify::Secret(index + 1));
             }
         }
@@ -133,6 +130,20 @@ impl Verifier {
             settings,
             window,
         }
+    }
+
+    /// Creates a verifier with the same schemes, settings and tolerance, and with these secrets.
+    #[doc(hidden)]
+    pub fn with_secrets(&self, secrets: &[Secret]) -> Result<Self, CannotVerify> {
+        Self::new(&self.schemes(), secrets, self.settings.clone(), self.window)
+    }
+
+    /// Returns whether [`Self::new`] would accept a secret for these schemes.
+    #[doc(hidden)]
+    pub fn can_use(schemes: &[Scheme], secret: &Secret) -> bool {
+        schemes
+            .iter()
+            .any(|scheme| derive_key(scheme, secret, schemes).is_some())
     }
 
     /// Returns the source's settings.

@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::queue::claims::QueueConsumer;
+use crate::sources::source::Sources;
 use crate::store::{Grants, payloads};
 
 mod batch;
@@ -67,7 +68,11 @@ pub struct AdmissionTasks {
 
 impl Admission {
     /// Starts the tasks that write deliveries and rejections.
-    pub(crate) fn start(claims: QueueConsumer, grants: Grants) -> (Self, AdmissionTasks) {
+    pub(crate) fn start(
+        claims: QueueConsumer,
+        grants: Grants,
+        sources: &Sources,
+    ) -> (Self, AdmissionTasks) {
         let store = claims.store.clone();
         let limits = claims.limits;
         let supervisor = store.supervisor().clone();
@@ -105,6 +110,7 @@ impl Admission {
             store,
             limits.rejected_rows_per_minute,
             overflow.clone(),
+            sources,
         );
         tasks.push(supervisor.spawn(
             "refusals",

@@ -26,6 +26,7 @@ use sekali_verify::{
     Element, EventIds, Json, JsonError, Opening, Repeats, Request, Revision, Stale, ValueSource,
     Verified, View, all_hold, elements,
 };
+use sha2::{Digest as _, Sha256};
 
 use crate::sources::mapping::{
     FieldReader, IdGenerator, MappedFields, MappedKey, Mapping, MatchedRules, traceparent,
@@ -465,11 +466,17 @@ fn map_event(
         customer_id = Some(String::new());
     }
 
+    let scope = fields.scope.take().unwrap_or_default();
+    let mut replay_key = raw.replay_key(payload_hash);
+    if source.secrets_query().is_some() {
+        replay_key = replay_key.map(|key| replay_key_of_tenant(key, &scope));
+    }
+
     let event = NewEvent {
         customer_id,
         zstd_body: None,
         document: None,
-        scope: fields.scope.take().unwrap_or_default(),
+        scope,
         event_id,
         event_type,
         entity_type: fields.entity_type.take().unwrap_or_default(),
@@ -481,7 +488,7 @@ fn map_event(
             .sender
             .fingerprinter
             .of(reader.view.json(), payload_hash),
-        replay_key: raw.replay_key(payload_hash),
+        replay_key,
         origin: EventOrigin::Webhook,
         is_signed: source.is_signed(),
         allowed_effects: AllowedEffects::All,
@@ -499,6 +506,17 @@ fn map_event(
         None => Ok(event),
         Some(problem) => Ok(into_contradicted(event, problem)),
     }
+}
+
+/// Makes a replay key count for one tenant. That is safe only if the signature proves the tenant, as it does with `secrets_query`.
+///
+/// Example: two shops share one account at the provider, and both get the same body. It is an event of each. With one key for
+/// the whole source, the second would be refused as a replay, and one tenant could block another's event by signing its body first.
+fn replay_key_of_tenant(key: [u8; 32], tenant: &str) -> [u8; 32] {
+    Sha256::new_with_prefix(key)
+        .chain_update(tenant)
+        .finalize()
+        .into()
 }
 
 /// Turns an event into a dead letter, because an unsigned field says what a signed field rules out.

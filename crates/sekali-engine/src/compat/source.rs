@@ -19,7 +19,7 @@ use crate::sources::source::{
 pub type SourceSettings = SourceDefinition<EffectSettings>;
 
 predecessor! {
-    SourceConfig of SourceSettings, without [sender_retries, wait_for_row, revision, edition, api, reconcile, import, fetch, environment, environment_mark, customer_id] {
+    SourceConfig of SourceSettings, without [sender_retries, wait_for_row, revision, edition, api, reconcile, import, fetch, environment, environment_mark, customer_id, secrets_query] {
         id: String,
         path: Option<String>,
         preset: Option<String>,

@@ -56,6 +56,7 @@ mod statements;
 mod states;
 mod stored_rows;
 mod tables;
+mod tenant;
 mod transition;
 mod value;
 

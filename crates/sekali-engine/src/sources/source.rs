@@ -43,8 +43,10 @@ mod fetch;
 mod map_keys;
 mod mapping;
 mod payment;
+mod secrets_query;
 mod setting;
 mod sources;
+mod tenant_risks;
 mod thin;
 mod verification;
 
@@ -57,11 +59,13 @@ pub use environment::EnvironmentSetting;
 pub(crate) use fetch::{CREATED_HEADER, FETCHED, IMPORTED, NoticeKind};
 pub use fetch::{NOTICE_TYPE, Notice, ORIGIN_HEADER};
 pub use payment::{Payment, PaymentReader};
+pub use secrets_query::{MAX_SECRET_ROWS, SecretsQuery};
 pub use sekali_model::answers::{Answers, default_status};
 pub use sekali_model::fingerprint::FingerprintRule;
 pub use sekali_verify::{Span, Unusable};
 pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 pub use sources::Sources;
+pub use tenant_risks::FindListsWithoutTenant;
 use verification::verifier;
 
 /// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.
@@ -172,6 +176,7 @@ pub struct Source {
     methods: Vec<Method>,
     is_signed: bool,
     verifier: Verifier,
+    secrets_query: Option<SecretsQuery>,
     custom: Option<Arc<dyn Verify>>,
     window: Window,
     replay_guard: bool,
@@ -210,6 +215,7 @@ impl Source {
             None => config,
         };
 
+        let secrets_query = config.secrets_query()?;
         config.settle_fetch(&objects)?;
         let schemes = config.schemes()?;
         let window = config.window()?;
@@ -291,6 +297,7 @@ impl Source {
             methods: config.methods(preset)?,
             is_signed: !schemes.is_empty(),
             verifier,
+            secrets_query,
             custom: None,
             window,
             replay_guard: config.replay_guard(can_guard)? && (resolve.is_some() || !signs_time),
@@ -407,11 +414,12 @@ impl Source {
         (self.entrance == Entrance::Hook).then_some(&*self.path)
     }
 
-    /// Sets a custom verifier in place of the configured schemes. This turns the replay guard off.
+    /// Sets a custom verifier in place of the configured schemes and secrets. This turns the replay guard off.
     #[must_use]
     pub fn verified_by(self, verifier: Arc<dyn Verify>) -> Self {
         Self {
             custom: Some(verifier),
+            secrets_query: None,
             replay_guard: false,
             ..self
         }
@@ -637,6 +645,7 @@ impl Source {
             .chain(of_forward)
             .chain(self.repeated_by_refunds())
             .chain(self.thin_type_risks())
+            .chain(self.tenant_risks())
     }
 
     /// Warns if a forward sends events with payment attempts to handlers. Only a message can have `follow_states`.

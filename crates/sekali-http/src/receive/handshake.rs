@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderValue, StatusCode};
 use sekali_engine::store::{HandshakeOutcome, NoteHandshake};
-use sekali_verify::{Handshake, Rejection, Reply};
+use sekali_verify::{Handshake, Reply};
 
 use super::ReceiverState;
 use super::answer::REQUEST_ID;
-use super::hooks::HookRequest;
+use super::hooks::{HookRequest, NotVerified};
 
 impl HookRequest<'_> {
     /// Builds the response to a handshake. A background task records and confirms it.
@@ -72,7 +72,7 @@ impl HookRequest<'_> {
     pub(super) async fn handshake(
         &self,
         request: &sekali_verify::Request<'_>,
-    ) -> Option<Result<Response, Rejection>> {
+    ) -> Option<Result<Response, NotVerified>> {
         let verifier = self.source.answerer();
         let handshake = verifier.handshake(&self.source.handshakes, request)?;
         if handshake.is_verified()
@@ -83,7 +83,8 @@ impl HookRequest<'_> {
 
         let documents = self.state.keys.at(&self.source.id, self.received_at_ms);
         let reply = verifier.answer(handshake, request, self.received_at_ms, &documents);
-        Some(reply.map(|reply| self.handshake_response(handshake, reply)))
+        let response = reply.map(|reply| self.handshake_response(handshake, reply));
+        Some(response.map_err(NotVerified::Rejected))
     }
 }
 

@@ -30,6 +30,7 @@ mod apply;
 mod capture;
 mod lock;
 mod refuse;
+mod tenant;
 
 use refuse::RefusedDelivery;
 
@@ -40,6 +41,8 @@ const MAX_KEY_FETCHES: usize = 2;
 pub(super) struct HookRequest<'a> {
     pub(super) state: &'a Arc<ReceiverState>,
     pub(super) source: &'a Arc<Source>,
+    /// The tenant that the URL names, if the source has `secrets_query`. It is only a claim until the request is verified.
+    tenant: Option<String>,
     /// The sender's address, behind any trusted proxies. `None` if the server does not report its peer.
     pub(super) remote: Option<IpAddr>,
     /// When the request arrived. Signed times are compared with this.
@@ -51,6 +54,14 @@ pub(super) struct HookRequest<'a> {
     caller_trace: Option<String>,
     /// The trace context to store with the events, if the observer started a new one.
     trace: Option<String>,
+}
+
+/// Why a request was not verified.
+pub(super) enum NotVerified {
+    /// Its signature or its signed time was refused, or its key could not be fetched.
+    Rejected(Rejection),
+    /// The secrets of its tenant could not be read.
+    SecretsUnavailable(Reason),
 }
 
 /// Handles a webhook request.
@@ -74,9 +85,13 @@ pub(crate) async fn receive(
     let peer = peer(request.extensions());
     let caller_trace = traceparent(request.headers());
     let trusted = &state.config.trusted_proxies;
+    let tenant = source
+        .secrets_query()
+        .and_then(|query| query.tenant_in(tail(request.uri().path())));
     let hook_request = HookRequest {
         state: &state,
         source,
+        tenant,
         remote: peer.map(|peer| client_address(peer.ip(), request.headers(), trusted)),
         received_at_ms: state.clock.now_ms(),
         started: Instant::now(),
@@ -195,6 +210,8 @@ impl HookRequest<'_> {
 
     /// Converts an answer to a response. If the preset prescribes a body for this kind of request, the answer gets that body.
     fn respond(&self, mut answer: HttpAnswer, parts: &Parts, body: &Bytes) -> Response {
+        self.record_answer_for_tenant(&answer);
+
         let request = sekali_verify::Request {
             url: parts.uri.path(),
             ..sekali_verify::Request::post(&parts.headers, body)
@@ -233,8 +250,22 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Verifies a request, fetching missing keys if necessary. If a key cannot be fetched, the result is `Rejection::KeyNeeded`.
+    /// Verifies a request with the secrets of its source, or with those of its tenant.
     pub(super) async fn verify(
+        &self,
+        request: &sekali_verify::Request<'_>,
+    ) -> Result<Verified, NotVerified> {
+        match self.state.tenants.get(&self.source.id) {
+            Some(tenants) => Box::pin(self.verify_for_tenant(tenants, request)).await,
+            None => self
+                .verify_for_source(request)
+                .await
+                .map_err(NotVerified::Rejected),
+        }
+    }
+
+    /// Verifies a request, fetching missing keys if necessary. If a key cannot be fetched, the result is `Rejection::KeyNeeded`.
+    async fn verify_for_source(
         &self,
         request: &sekali_verify::Request<'_>,
     ) -> Result<Verified, Rejection> {
@@ -287,7 +318,10 @@ impl HookRequest<'_> {
     ) -> HttpAnswer {
         let drift_ms = verified.drift_ms();
         let throttle = &self.state.throttle;
-        if let Err(wait_secs) = throttle.charge_verified(&self.source.id, self.received_at_ms) {
+        let tenant = self.tenant.as_deref();
+        if let Err(wait_secs) =
+            throttle.charge_verified(&self.source.id, tenant, self.received_at_ms)
+        {
             let details = RefusedDelivery {
                 retry_after_secs: Some(wait_secs),
                 ..self.refusal_details(request.body, drift_ms)

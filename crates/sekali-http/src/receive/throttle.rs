@@ -1,17 +1,18 @@
-//! Token buckets that limit verified deliveries per source and unverified deliveries per address.
+//! Token buckets that limit verified deliveries per source or tenant, and unverified deliveries per address.
 //!
 //! Behind a proxy, genuine senders may share an address with a forger. So the limit per address never applies to a correct
 //! signature. A wrong signature gets 429 instead of 401 once the address's bucket is empty. Key fetches are limited too, since
 //! unverified requests cause them.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sekali_engine::sources::source::{RateLimit, Sources};
 
-/// The most addresses that are tracked for one limit.
-const MAX_ADDRESSES: usize = 10_000;
+/// The most addresses or tenants that are tracked for one limit.
+const MAX_BUCKETS: usize = 10_000;
 
 /// The limit on key fetches per address. A sender has only a handful of keys.
 const FETCHES_PER_ADDRESS: RateLimit = RateLimit {
@@ -27,19 +28,19 @@ const FETCHES_PER_SOURCE: RateLimit = RateLimit {
 /// All buckets of a process.
 pub(crate) struct Throttle {
     /// Limits the unverified requests of each address.
-    unverified: AddressBuckets,
+    unverified: Buckets<IpAddr>,
     /// Limits the key fetches that each address causes.
-    address_fetches: AddressBuckets,
+    address_fetches: Buckets<IpAddr>,
     /// Limits the key fetches for each source.
     source_fetches: HashMap<Arc<str>, Mutex<TokenBucket>>,
-    /// Limits the verified deliveries of each source that has a `rate_limit`.
-    verified: HashMap<Arc<str>, (RateLimit, Mutex<TokenBucket>)>,
+    /// Limits the verified deliveries of each source that has a `rate_limit`. With `secrets_query`, each tenant has its own bucket.
+    verified: HashMap<Arc<str>, Buckets<Option<String>>>,
 }
 
-/// A bucket for each address.
-struct AddressBuckets {
+/// A bucket for each address or tenant.
+struct Buckets<K> {
     limit: RateLimit,
-    buckets: Mutex<HashMap<IpAddr, TokenBucket>>,
+    buckets: Mutex<HashMap<K, TokenBucket>>,
 }
 
 /// Each request takes one token. Tokens come back at the limit's rate, up to its burst.
@@ -88,29 +89,28 @@ impl Throttle {
             .collect();
         let verified = sources
             .iter()
-            .filter_map(|source| {
-                let limit = source.rate_limit?;
-                Some((source.id.clone(), (limit, full_bucket(limit))))
-            })
+            .filter_map(|source| Some((source.id.clone(), Buckets::new(source.rate_limit?))))
             .collect();
 
         Self {
-            unverified: AddressBuckets::new(unverified),
-            address_fetches: AddressBuckets::new(FETCHES_PER_ADDRESS),
+            unverified: Buckets::new(unverified),
+            address_fetches: Buckets::new(FETCHES_PER_ADDRESS),
             source_fetches,
             verified,
         }
     }
 
     /// Counts a verified delivery to a source. The error is the `Retry-After` in seconds.
-    pub(crate) fn charge_verified(&self, source: &str, now_ms: i64) -> Result<(), u64> {
-        let Some((limit, bucket)) = self.verified.get(source) else {
-            return Ok(());
-        };
-        bucket
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take(*limit, now_ms)
+    pub(crate) fn charge_verified(
+        &self,
+        source: &str,
+        tenant: Option<&str>,
+        now_ms: i64,
+    ) -> Result<(), u64> {
+        match self.verified.get(source) {
+            Some(buckets) => buckets.take(tenant.map(str::to_owned), now_ms),
+            None => Ok(()),
+        }
     }
 
     /// Counts an unverified delivery from an address. The error is the `Retry-After` in seconds.
@@ -136,7 +136,7 @@ impl Throttle {
     }
 }
 
-impl AddressBuckets {
+impl<K: Eq + Hash> Buckets<K> {
     fn new(limit: RateLimit) -> Self {
         Self {
             limit,
@@ -144,24 +144,24 @@ impl AddressBuckets {
         }
     }
 
-    fn take(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
+    fn take(&self, key: K, now_ms: i64) -> Result<(), u64> {
         let limit = self.limit;
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
 
-        // To make room for a new address, the buckets that have filled up again are dropped, since they are the same as new ones.
-        // If that frees nothing, all are dropped, and every address starts again with a full bucket.
-        if buckets.len() >= MAX_ADDRESSES && !buckets.contains_key(&address) {
+        // To make room for a new key, the buckets that have filled up again are dropped, since they are the same as new ones.
+        // If that frees nothing, all are dropped, and every key starts again with a full bucket.
+        if buckets.len() >= MAX_BUCKETS && !buckets.contains_key(&key) {
             buckets.retain(|_, bucket| {
                 let elapsed_secs = now_ms.saturating_sub(bucket.at_ms) as f64 / 1000.0;
                 bucket.tokens + elapsed_secs * f64::from(limit.per_second) < capacity(limit)
             });
-            if buckets.len() >= MAX_ADDRESSES {
+            if buckets.len() >= MAX_BUCKETS {
                 buckets.clear();
             }
         }
 
         let bucket = buckets
-            .entry(address)
+            .entry(key)
             .or_insert_with(|| TokenBucket::full(limit, now_ms));
         bucket.take(limit, now_ms)
     }
@@ -220,6 +220,6 @@ mod tests {
                     .is_ok()
             );
         }
-        assert!(throttle.unverified.buckets.lock().unwrap().len() <= MAX_ADDRESSES);
+        assert!(throttle.unverified.buckets.lock().unwrap().len() <= MAX_BUCKETS);
     }
 }

@@ -1,6 +1,6 @@
 //! The declaration of every warning. `docs/reference/warnings.md` is generated from it.
 //!
-//! A code never changes its meaning. A new one goes at the end, with `strict: OnlyAll`.
+//! A code never changes its meaning. A new one goes at the end, with `strict: OnlyAll` unless it is about a new key.
 
 use std::fmt;
 
@@ -491,7 +491,7 @@ warnings! {
     TenantFromUrl {
         strict: OnlyAll, found_by: Settings, shown_by: [Check],
         meaning: "a source has several secrets and takes its tenant from the URL, so any tenant can sign for another",
-        remedy: "give each tenant a source of its own; accept this if one sender holds all secrets, as during a rotation",
+        remedy: "use [`secrets_query`](sources.md#a-secret-for-each-tenant); accept this if one sender holds all secrets, as during a rotation",
     }
     /// A type of an effect or a handler does not fit the thin events of its source.
     ThinType {
@@ -513,6 +513,13 @@ warnings! {
         meaning: "an effect writes a subscription into a row that it does not find by that subscription's id, such as the user's",
         remedy: "keep [a row for each subscription](columns.md#a-subscription-on-the-users-row); accept this if no customer \
             can subscribe twice",
+    }
+    /// An effect of a source with `secrets_query` could reach another tenant's data.
+    UncheckedTenant {
+        strict: Always, found_by: Effects, shown_by: [Check],
+        meaning: "with `secrets_query`, a key, lookup or statement does not use `event:scope`, or a message or forward reaches an \
+            application, so [one tenant could change another's data](sources.md#each-tenants-data)",
+        remedy: "use the tenant there. It can be accepted only for single effects, as `unchecked_tenant:EFFECT`",
     }
 }
 

@@ -19,10 +19,11 @@ pub struct WarningSpec {
 /// Which form of `check --strict` fails for a warning.
 ///
 /// Users start Sekali with `check --strict && serve`, so a new code must not stop a configuration that worked before an upgrade.
-/// That is why no further codes get `Always` or `FromEdition2`.
+/// That is why a code that an older file can cause gets neither `Always` nor `FromEdition2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
-    /// Plain `--strict` fails for it. These are the codes of 0.1.1, and `guess`, which only a newer `init` can cause.
+    /// Plain `--strict` fails for it. These are the codes of 0.1.1, and those that no older file can cause: `guess`, and the
+    /// warnings about a key that came with them.
     Always,
     /// Plain `--strict` fails for it if the file has edition 2. These are the codes of 0.1.2.
     FromEdition2,

@@ -97,7 +97,11 @@ impl DraftRequest<'_> {
             }
             RequestField::Tail(_) => {
                 self.request.url = format!("{}/{first}", self.request.url);
-                self.request.tail.clone_from(&first);
+                // The tail may already have a tenant.
+                if !self.request.tail.is_empty() {
+                    self.request.tail.push('/');
+                }
+                self.request.tail.push_str(&first);
                 Some(())
             }
             RequestField::Form(name) => {

@@ -448,3 +448,27 @@ fn coverage_and_replay_guard_are_what_the_schemes_say() {
         assert_eq!(guard, preset.replay_guard, "{} replay_guard", preset.name);
     }
 }
+
+/// With `secrets_query`, a request is worth a new look-up only if a verifier without secrets finds its signature.
+#[test]
+fn a_genuine_request_has_a_wrong_signature_for_a_verifier_without_secrets() {
+    let mut checked = 0;
+    for vector in VECTORS.iter() {
+        let mut case = Case::new(vector);
+        let schemes = &case.preset.schemes;
+        if case.verify().is_err() || schemes.iter().any(|scheme| scheme.has_outside_keys()) {
+            continue;
+        }
+
+        let (settings, window) = (case.verifier.settings().clone(), case.verifier.window());
+        case.verifier = Verifier::new(schemes, &[], settings, window).unwrap();
+        let verdict = case.verify().map(drop);
+        let is_wrong = matches!(
+            verdict,
+            Err(Rejection::Signature(SignatureProblem::WrongSignature))
+        );
+        assert!(is_wrong, "{}: {verdict:?}", vector["provider"]);
+        checked += 1;
+    }
+    assert!(checked > 100, "{checked}");
+}

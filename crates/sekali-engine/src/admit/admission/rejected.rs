@@ -12,6 +12,7 @@ use sekali_model::event::Rejected;
 use sekali_model::reason::Outcome;
 use tokio::sync::mpsc;
 
+use crate::sources::source::Sources;
 use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
 
 /// How many rows one transaction writes.
@@ -53,6 +54,8 @@ pub(super) struct RejectionWriter {
     /// The most rows that one source gets in a minute.
     per_minute: u32,
     overflow: Arc<RejectionOverflow>,
+    /// The sources with a secret for each tenant. One tenant's wrong signatures say nothing about such a source.
+    with_tenant_secrets: HashSet<Arc<str>>,
     /// The minute since 1970 for which the next two fields count.
     minute: i64,
     /// How many rows each source has got.
@@ -62,8 +65,17 @@ pub(super) struct RejectionWriter {
 }
 
 impl RejectionWriter {
-    pub(super) fn new(store: Store, per_minute: u32, overflow: Arc<RejectionOverflow>) -> Self {
+    pub(super) fn new(
+        store: Store,
+        per_minute: u32,
+        overflow: Arc<RejectionOverflow>,
+        sources: &Sources,
+    ) -> Self {
+        let with_query = sources
+            .iter()
+            .filter(|source| source.secrets_query().is_some());
         Self {
+            with_tenant_secrets: with_query.map(|source| source.id.clone()).collect(),
             store,
             per_minute,
             overflow,
@@ -110,7 +122,7 @@ impl RejectionWriter {
         sources.retain(|source| {
             let checks = self.secret_checks.entry(source.clone()).or_default();
             *checks += 1;
-            *checks <= MAX_SECRET_CHECKS
+            *checks <= MAX_SECRET_CHECKS && !self.with_tenant_secrets.contains(source)
         });
         if sources.is_empty() {
             return;

@@ -76,6 +76,8 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// The signing secrets. A signature by any of them is accepted.
     #[serde(default)]
     pub secrets: Vec<SecretRef>,
+    /// The SQL query that selects a tenant and its secret in each row, in place of `secrets`.
+    pub secrets_query: Option<String>,
     /// How far a signed time may be from now, in both directions (5m).
     pub tolerance: Option<Span>,
     /// How far a signed time may be in the future. Defaults to `tolerance`.

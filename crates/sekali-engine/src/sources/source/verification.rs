@@ -45,7 +45,8 @@ fn secrets<E>(
         .iter()
         .flatten()
         .any(Handshake::brings_secret);
-    let may_lack = brings_secret || schemes.iter().all(Scheme::has_outside_keys);
+    let has_query = config.secrets_query.is_some();
+    let may_lack = brings_secret || has_query || schemes.iter().all(Scheme::has_outside_keys);
     if config.secrets.is_empty() && !may_lack {
         return Err(Error::config(field, "at least one secret is needed"));
     }

@@ -2,13 +2,15 @@
 //!
 //! Signatures are stored unchanged, since they are useless for any other content. A header, query parameter or path
 //! suffix is replaced by its digest if a scheme reads a token from it, its name suggests a credential, or it contains a
-//! configured secret. A body that contains a token is not stored.
+//! secret of the source or of a tenant. A body that contains a token is not stored.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
+use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_engine::store::KeepRejected;
 use sekali_model::headers::is_credential;
 use sekali_model::reason::Reason;
@@ -16,6 +18,7 @@ use sekali_verify::{Request, RequestField, Scheme, Secret, Verifier};
 use sha2::{Digest as _, Sha256};
 
 use super::HookRequest;
+use crate::receive::tenants::SourceTenants;
 
 /// Query parameters that may hold a token, in addition to those that `is_credential` recognizes.
 const TOKEN_PARAMETERS: [&str; 4] = ["code", "k", "key", "sig"];
@@ -28,7 +31,11 @@ impl HookRequest<'_> {
             return;
         }
 
-        let redactor = Redactor::of(self.source.verifier());
+        let tenants = self.state.tenants.get(&self.source.id);
+        let redactor = Redactor {
+            tenant_secrets: tenants.and_then(SourceTenants::last),
+            ..Redactor::of(self.source.verifier())
+        };
         let pairs: Vec<(&str, String)> = request
             .headers
             .iter()
@@ -65,7 +72,9 @@ impl HookRequest<'_> {
 struct Redactor {
     /// The source's secrets, which are redacted wherever they occur.
     secrets: Vec<Secret>,
-    /// The headers that hold signatures, and are stored unchanged.
+    /// The secrets of all tenants, which are redacted too. A tenant may have put its secret into the URL, in place of its id.
+    tenant_secrets: Option<Arc<TenantSecrets>>,
+    /// The headers that hold signatures, and are stored although their names suggest a credential.
     signature_headers: Vec<HeaderName>,
     /// The headers from which a scheme reads a token.
     token_headers: Vec<HeaderName>,
@@ -116,7 +125,7 @@ impl Redactor {
     fn header(&self, name: &HeaderName, value: &HeaderValue) -> String {
         let is_signature = self.signature_headers.contains(name);
         let has_credential_name = self.token_headers.contains(name) || is_credential(name.as_str());
-        if !is_signature && (has_credential_name || self.contains_secret(value.as_bytes())) {
+        if (has_credential_name && !is_signature) || self.contains_secret(value.as_bytes()) {
             digest(value.as_bytes())
         } else {
             String::from_utf8_lossy(value.as_bytes()).into()
@@ -178,10 +187,12 @@ impl Redactor {
     }
 
     fn contains_secret(&self, text: &[u8]) -> bool {
-        self.secrets.iter().any(|secret| {
+        let has_source_secret = self.secrets.iter().any(|secret| {
             let secret = secret.reveal();
             !secret.is_empty() && text.windows(secret.len()).any(|part| part == secret)
-        })
+        });
+        let tenants = self.tenant_secrets.as_ref();
+        has_source_secret || tenants.is_some_and(|secrets| secrets.occurs_in(text))
     }
 }
 

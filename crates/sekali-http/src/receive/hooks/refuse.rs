@@ -8,7 +8,7 @@ use sekali_model::observer;
 use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::{Rejection, SignatureProblem, Stale, StaleReason, TimestampProblem};
 
-use super::HookRequest;
+use super::{HookRequest, NotVerified};
 use crate::receive::answer::{CustomBody, HttpAnswer};
 
 /// The default `Retry-After`.
@@ -36,27 +36,35 @@ impl HookRequest<'_> {
     /// Answers a request that failed verification.
     pub(super) async fn answer_rejection(
         &self,
-        rejection: Rejection,
+        failure: NotVerified,
         request: &sekali_verify::Request<'_>,
     ) -> HttpAnswer {
+        let rejection = match failure {
+            NotVerified::Rejected(rejection) => rejection,
+            NotVerified::SecretsUnavailable(reason) => {
+                return self.refuse_unchecked(reason, request);
+            }
+        };
         match rejection {
             Rejection::Stale(stale) => self.admit_if_duplicate(&stale, request).await,
             Rejection::Timestamp(problem) => {
                 let details = self.refusal_details(request.body, None);
                 self.refuse(Outcome::Timestamp, timestamp_reason(&problem), details)
             }
-            // The key could not be fetched. The signature may well be right, so the sender is asked to retry.
-            Rejection::KeyNeeded(_) => {
-                let details = RefusedDelivery {
-                    signature_valid: None,
-                    ..self.refusal_details(request.body, None)
-                };
-                self.refuse(Outcome::Unavailable, Reason::KeyUnavailable, details)
-            }
+            Rejection::KeyNeeded(_) => self.refuse_unchecked(Reason::KeyUnavailable, request),
             Rejection::Signature(problem) => {
                 self.refuse_signature(signature_reason(&problem), request)
             }
         }
+    }
+
+    /// Asks the sender to retry, because its key or secret could not be read. The signature may well be right.
+    fn refuse_unchecked(&self, reason: Reason, request: &sekali_verify::Request<'_>) -> HttpAnswer {
+        let details = RefusedDelivery {
+            signature_valid: None,
+            ..self.refusal_details(request.body, None)
+        };
+        self.refuse(Outcome::Unavailable, reason, details)
     }
 
     /// Handles a correctly signed request whose signed time is outside the window.
@@ -95,6 +103,8 @@ impl HookRequest<'_> {
             ..self.refusal_details(request.body, None)
         };
         if let Err(wait_secs) = self.charge_unverified() {
+            // The answer hides the wrong signature, which the tenant's note should still show.
+            self.record_for_tenant(Some(reason));
             details.retry_after_secs = Some(wait_secs);
             return self.refuse(Outcome::Throttled, Reason::RateLimited, details);
         }

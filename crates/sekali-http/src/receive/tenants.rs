@@ -1,0 +1,254 @@
+//! Keeps the result of each source's `secrets_query`, and decides when to run the query again.
+//!
+//! A request uses the kept result, so it costs no statement. It waits for another run in two cases:
+//!
+//! - The result is [`MAX_AGE`] old. That is how a removed tenant or secret stops working.
+//! - The request fails against a result from before its arrival. That is how a new tenant or secret works at once.
+//!
+//! One task runs the query for all waiting requests, and pauses between runs. A request that fails waits for the end of that pause,
+//! and is not refused at once. The price is that a forged request holds its connection for up to a second. Without the wait, a flood
+//! of unknown names would use up every run, and the first event of a new tenant would be refused.
+//!
+//! Example: a run starts at 0.0 s. Shop 7 signs up at 0.2 s, and its first event arrives at 0.3 s, among a thousand forged
+//! requests. All of them wait for the run at 1.0 s. Then the event is stored, and the others are refused.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_db::{QueryFailure, Store};
+use sekali_engine::admit::tenant_secrets::{SecretsError, TenantSecrets};
+use sekali_engine::sources::source::{SecretsQuery, Source, Sources};
+use sekali_model::reason::Reason;
+use sekali_model::tenants::TenantReport;
+use tokio::sync::{mpsc, watch};
+
+mod activity;
+
+use activity::TenantActivity;
+
+/// How long a result is used, from the start of its run.
+const MAX_AGE: Duration = Duration::from_secs(30);
+/// The least time between the starts of two runs.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// After a slow run, the interval is this many times its duration, so that a flood keeps the database busy for a fifth of the time.
+const INTERVAL_IN_RUNS: u32 = 5;
+/// The longest interval. After an outage in which runs have timed out, requests are refused until it ends.
+const MAX_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The tenants of all sources that have a `secrets_query`. Clones share them.
+#[derive(Clone, Default)]
+pub struct Tenants {
+    by_source: Arc<HashMap<Arc<str>, SourceTenants>>,
+}
+
+/// The tenants of one source. Dropping this ends the task that runs its query.
+pub(super) struct SourceTenants {
+    runs: watch::Receiver<LatestRuns>,
+    /// Asks the task for a run. The channel has room for one message, so all who ask during a pause share the next run.
+    ask: mpsc::Sender<()>,
+    activity: Arc<Mutex<TenantActivity>>,
+}
+
+/// A result of the query.
+#[derive(Clone)]
+pub(super) struct KeptSecrets {
+    pub(super) secrets: Arc<TenantSecrets>,
+    /// When its run started. It has every row that was committed before.
+    pub(super) started: Instant,
+}
+
+#[derive(Default)]
+struct LatestRuns {
+    /// The last result. A failed run leaves it, or a forged request could take it away from all tenants.
+    success: Option<KeptSecrets>,
+    /// When the last failed run ended, and the reason to give to senders.
+    failure: Option<(Instant, Reason)>,
+}
+
+impl Tenants {
+    /// Starts a task for each source with a query. No query runs until a request or [`Self::read_now`] asks for it.
+    pub(super) fn start(store: &Store, sources: &Sources) -> Self {
+        let start = |source: &Arc<Source>| {
+            let tenants = SourceTenants::start(store, source, source.secrets_query()?);
+            Some((source.id.clone(), tenants))
+        };
+        Self {
+            by_source: Arc::new(sources.iter().filter_map(start).collect()),
+        }
+    }
+
+    pub(super) fn get(&self, source: &str) -> Option<&SourceTenants> {
+        self.by_source.get(source)
+    }
+
+    /// Runs each query in the background, so that a mistake in it is reported before a sender meets it.
+    pub fn read_now(&self) {
+        self.by_source.values().for_each(SourceTenants::ask_for_run);
+    }
+
+    /// Returns a report for each source whose query has run. `now_ms` is the time of the receiver's clock.
+    pub fn reports(&self, now_ms: i64) -> BTreeMap<String, TenantReport> {
+        self.by_source
+            .iter()
+            .filter_map(|(id, tenants)| Some((id.to_string(), tenants.activity().report(now_ms)?)))
+            .collect()
+    }
+}
+
+impl SourceTenants {
+    fn start(store: &Store, source: &Arc<Source>, query: &SecretsQuery) -> Self {
+        let (ask, asked) = mpsc::channel(1);
+        let (publish, runs) = watch::channel(LatestRuns::default());
+        let activity = Arc::<Mutex<TenantActivity>>::default();
+
+        let runner = QueryRunner {
+            store: store.clone(),
+            source: source.clone(),
+            query: query.clone(),
+            asked,
+            runs: publish,
+            activity: activity.clone(),
+        };
+        let runner = Arc::new(tokio::sync::Mutex::new(runner));
+        store
+            .supervisor()
+            .spawn("reading secrets", runner, |runner| async move {
+                runner.lock().await.serve().await;
+            });
+        Self {
+            runs,
+            ask,
+            activity,
+        }
+    }
+
+    /// Returns a result that is younger than [`MAX_AGE`]. The error is the reason for a 503.
+    pub(super) async fn recent(&self) -> Result<KeptSecrets, Reason> {
+        self.wait_for(|started| started.elapsed() < MAX_AGE).await
+    }
+
+    /// Returns the result of a run that started at `time` or later. The error is the reason for a 503.
+    pub(super) async fn since(&self, time: Instant) -> Result<KeptSecrets, Reason> {
+        self.wait_for(|started| started >= time).await
+    }
+
+    /// Asks for runs until one has started late enough, or until one fails.
+    async fn wait_for(
+        &self,
+        is_late_enough: impl Fn(Instant) -> bool,
+    ) -> Result<KeptSecrets, Reason> {
+        let waiting_since = Instant::now();
+        let mut runs = self.runs.clone();
+        loop {
+            match &*runs.borrow_and_update() {
+                LatestRuns {
+                    success: Some(kept),
+                    ..
+                } if is_late_enough(kept.started) => return Ok(kept.clone()),
+                LatestRuns {
+                    failure: Some((ended, reason)),
+                    ..
+                } if *ended >= waiting_since => return Err(*reason),
+                _ => self.ask_for_run(),
+            }
+            runs.changed().await.map_err(|_| Reason::ShuttingDown)?;
+        }
+    }
+
+    fn ask_for_run(&self) {
+        // If the channel is full, another request has asked already.
+        let _ = self.ask.try_send(());
+    }
+
+    /// Returns the last result, however old it is.
+    pub(super) fn last(&self) -> Option<Arc<TenantSecrets>> {
+        Some(self.runs.borrow().success.as_ref()?.secrets.clone())
+    }
+
+    /// Records how a request for a tenant has ended. `refusal` is `None` if it was accepted.
+    pub(super) fn record(&self, tenant: &str, refusal: Option<Reason>, at_ms: i64) {
+        self.activity().record_request(tenant, refusal, at_ms);
+    }
+
+    fn activity(&self) -> MutexGuard<'_, TenantActivity> {
+        lock(&self.activity)
+    }
+}
+
+/// The task that runs one source's query. A run belongs to no request, so a sender that disconnects cannot cancel it.
+struct QueryRunner {
+    store: Store,
+    source: Arc<Source>,
+    query: SecretsQuery,
+    asked: mpsc::Receiver<()>,
+    runs: watch::Sender<LatestRuns>,
+    activity: Arc<Mutex<TenantActivity>>,
+}
+
+impl QueryRunner {
+    /// Runs the query whenever it is asked to, until the receiver is dropped.
+    async fn serve(&mut self) {
+        loop {
+            // While the node reports a mistake, the query also runs unasked. Otherwise an idle node would never see the correction.
+            let asked = tokio::time::timeout(MAX_AGE, self.asked.recv()).await;
+            match asked {
+                Ok(None) => return,
+                Err(_) if !lock(&self.activity).has_findings() => continue,
+                Ok(Some(())) | Err(_) => {}
+            }
+
+            let started = Instant::now();
+            self.run(started).await;
+            let next_start = started + interval_after(started.elapsed());
+            tokio::time::sleep_until(next_start.into()).await;
+        }
+    }
+
+    async fn run(&mut self, started: Instant) {
+        let result = TenantSecrets::read(&self.store, &self.source, &self.query).await;
+        let result = result.map(Arc::new);
+        let now_ms = self.store.clock().now_ms();
+        lock(&self.activity).record_run(&result, now_ms);
+
+        // This run may be enough for the requests that asked during it. Those for which it started too early ask again.
+        let _ = self.asked.try_recv();
+        match result {
+            Ok(secrets) => {
+                let kept = KeptSecrets { secrets, started };
+                // The former result is dropped after the channel's lock is released, since that takes a while.
+                let mut former = None;
+                self.runs
+                    .send_modify(|runs| former = runs.success.replace(kept));
+            }
+            Err(error) => {
+                tracing::warn!(
+                    target: "sekali::receiver::tenants",
+                    event = "source.secrets_query_failed",
+                    source = &*self.source.id,
+                    "secrets_query {error}"
+                );
+                let reason = if is_outage(&error) {
+                    Reason::StoreUnavailable
+                } else {
+                    Reason::KeyUnavailable
+                };
+                self.runs
+                    .send_modify(|runs| runs.failure = Some((Instant::now(), reason)));
+            }
+        }
+    }
+}
+
+/// Returns the time from the start of a run that took `duration` to the start of the next.
+fn interval_after(duration: Duration) -> Duration {
+    (duration * INTERVAL_IN_RUNS).clamp(MIN_INTERVAL, MAX_INTERVAL)
+}
+
+fn is_outage(error: &SecretsError) -> bool {
+    *error == SecretsError::Query(QueryFailure::Outage)
+}
+
+fn lock(activity: &Mutex<TenantActivity>) -> MutexGuard<'_, TenantActivity> {
+    activity.lock().unwrap_or_else(PoisonError::into_inner)
+}
