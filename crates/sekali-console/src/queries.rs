@@ -78,7 +78,8 @@ pub(super) struct SourceView {
     pub(super) preset: Option<String>,
     /// Whether its deliveries have to be signed.
     pub(super) is_signed: bool,
-    /// The variables or files that hold its secrets, each with its expiry time if it has one.
+    /// The variables or files that hold its secrets, each with its expiry time if it has one. It is `secrets_query` if a query
+    /// selects them.
     pub(super) secrets: Vec<String>,
     /// The names of its effects.
     pub(super) effects: Vec<String>,
@@ -96,9 +97,11 @@ impl ConsoleState {
             id: source.id.to_string(),
             path: source.hook().map(|path| format!("/hooks/{path}")),
             preset: find(&source.id).and_then(|source| source.preset.clone()),
-            secrets: find(&source.id)
-                .map(|source| source.secrets.iter().map(secret).collect())
-                .unwrap_or_default(),
+            secrets: match find(&source.id) {
+                Some(source) if source.secrets_query.is_some() => vec!["secrets_query".to_owned()],
+                Some(source) => source.secrets.iter().map(secret).collect(),
+                None => Vec::new(),
+            },
             is_signed: source.is_signed(),
             effects: source
                 .effects

@@ -224,6 +224,9 @@ pub struct Config {
     /// The variable that holds a source's `environment`, by the source's id.
     #[serde(skip)]
     environment_variables: BTreeMap<String, String>,
+    /// The tenant of a test's events, if their source has `secrets_query`.
+    #[serde(skip)]
+    test_tenant: Option<String>,
     /// The file's name and text, for line numbers in errors.
     #[serde(skip)]
     file: (String, String),
@@ -401,12 +404,20 @@ impl Config {
         self.source
             .iter()
             .map(|source| {
-                Source::without_secrets(self.with_placeholders(source)?)?
-                    .with_apps(|id| self.is_app(id))
+                let mut source = Source::without_secrets(self.with_placeholders(source)?)?;
+                if let Some(tenant) = &self.test_tenant {
+                    source = source.assuming_tenant(tenant);
+                }
+                source.with_apps(|id| self.is_app(id))
             })
             .collect::<Result<_, _>>()
             .and_then(Sources::new)
             .map_err(|error| self.placed(error).into())
+    }
+
+    /// Gives all events of a test this tenant, if their source has `secrets_query`. It applies to [`Self::sources_without_secrets`].
+    pub fn assume_tenant(&mut self, tenant: &str) {
+        self.test_tenant = Some(tenant.to_owned());
     }
 
     /// Builds a source for sending events as its provider would. It has no forward and no API URL, so needs none of their variables.

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
+use sekali_http::receive::Tenants;
 use sekali_model::clock::Clock;
 use sekali_model::error::{chain, storable};
 use sekali_model::handled::HandlerResults;
@@ -53,6 +54,8 @@ pub(crate) struct LocalNode {
     active_at: Mutex<Instant>,
     unrecorded: Mutex<UnrecordedOutages>,
     handlers: HandlerLog,
+    /// The tenants of the configuration that runs.
+    tenants: Mutex<Tenants>,
     /// The certificate that the node serves, if it terminates TLS.
     tls: Option<Arc<Tls>>,
 }
@@ -131,6 +134,7 @@ impl LocalNode {
             active_at: Mutex::new(Instant::now()),
             unrecorded: Mutex::default(),
             handlers: HandlerLog::default(),
+            tenants: Mutex::default(),
             tls,
         }
     }
@@ -153,6 +157,11 @@ impl LocalNode {
     /// Sets the sources whose refused deliveries are lost.
     pub(crate) fn set_sources_at_risk(&self, sources: HashSet<String>) {
         self.unrecorded().at_risk = sources;
+    }
+
+    /// Sets the tenants that the node reports about.
+    pub(crate) fn set_tenants(&self, tenants: Tenants) {
+        *lock(&self.tenants) = tenants;
     }
 
     /// Makes the next tick send a heartbeat, so that a reload request is seen without waiting for the regular heartbeat.
@@ -211,6 +220,7 @@ impl LocalNode {
         loop {
             tokio::time::sleep(TICK).await;
             self.publish_failure();
+            self.publish_tenants();
             let is_heartbeat_due = sent_at.elapsed() + TICK / 2 >= timings::HEARTBEAT.get();
             if is_heartbeat_due {
                 self.publish_certificate();
@@ -292,6 +302,12 @@ impl LocalNode {
         });
         self.report
             .send_modify(|report| report.store_failure = failure);
+    }
+
+    /// Copies the state of each `secrets_query` and its tenants into the report.
+    fn publish_tenants(&self) {
+        let tenants = lock(&self.tenants).reports(Clock::System.now_ms());
+        self.report.send_modify(|report| report.tenants = tenants);
     }
 
     /// Copies the expiry of the certificate into the report. That also loads a renewed certificate if no sender connects.

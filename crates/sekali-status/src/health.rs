@@ -4,7 +4,7 @@
 //! from [`FailureCause`], so they cannot disagree. Do not add a condition to one of them directly. The facts come from the database,
 //! so each node gives the same answer.
 //!
-//! `kinds` declares the problems. Each of `receiver`, `sources`, `handlers`, `queues`, `ignored`, `order`, `provider` and `missing` has
+//! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`, `ignored`, `order`, `provider` and `missing` has
 //! a detector for some of them, in two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
 //! those facts to problems and notes. `CONTRIBUTING.md` has the steps to add a problem.
 
@@ -39,6 +39,7 @@ mod receiver;
 mod rules;
 mod single_events;
 mod sources;
+mod tenants;
 mod undone;
 
 pub use cause::FailureCause;
@@ -102,6 +103,7 @@ pub struct WatchedSource {
     /// Whether Sekali knows an API of the provider that could show lost events.
     can_ask_provider: bool,
     has_api_key: bool,
+    has_secrets_query: bool,
     /// Whether it has `reconcile.every`.
     reconciles_on_schedule: bool,
     /// The scheduled jobs that call the provider's API.
@@ -124,6 +126,7 @@ impl From<&SourceDefinition> for WatchedSource {
             id: source.id.clone(),
             can_ask_provider: has_objects || source.log_api().is_some(),
             has_api_key: source.api.is_some(),
+            has_secrets_query: source.secrets_query.is_some(),
             reconciles_on_schedule: source
                 .reconcile
                 .as_ref()
@@ -184,7 +187,8 @@ impl Health {
     ) -> Result<Self> {
         let facts = HealthFacts::read(store, settings).await?;
         let receiver = receiver::read(store, &facts).await;
-        let sources = sources::read(store, &facts).await?;
+        let sources = sources::read(store, &facts, settings).await?;
+        let tenants = tenants::read(store, &facts, settings).await?;
         let queues = queues::read(store, &facts, settings).await?;
         let ignored = ignored::read(store, &facts, settings).await?;
         let lost_order = order::read(store, settings).await;
@@ -194,6 +198,7 @@ impl Health {
         let findings = [
             receiver::detect(&facts, &receiver, settings),
             sources::detect(&facts, &sources, settings, is_alerted),
+            tenants::detect(&facts, &tenants),
             handlers::detect(&facts, settings),
             queues::detect(&facts, &queues, settings, is_alerted),
             ignored::detect(&ignored),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_model::tenants::TenantReport;
 use sekali_model::timings;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,9 @@ pub struct NodeReport {
     /// When the TLS certificate that it serves expires, in milliseconds UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_at: Option<i64>,
+    /// For each source with `secrets_query`, the state of that query and of its tenants.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tenants: BTreeMap<String, TenantReport>,
 }
 
 /// The difference between a node's clock and the signed time of a delivery.

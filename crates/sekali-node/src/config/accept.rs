@@ -19,13 +19,16 @@ impl CheckConfig {
     ///
     /// A warning about a guess is never accepted, because that would also hide the guesses of the next `init --add`.
     pub fn accepts(&self, warning: &Warning) -> bool {
-        warning.code != WarningCode::Guess
-            && self
-                .accept
-                .iter()
-                .any(|AcceptedWarnings(AcceptEntry { code, effect })| {
-                    *code == warning.code && (effect.is_none() || *effect == warning.effect)
-                })
+        if warning.code == WarningCode::Guess {
+            return false;
+        }
+        self.accept.iter().any(|AcceptedWarnings(entry)| {
+            let covers_effect = match &entry.effect {
+                None => !warning.code.is_accepted_by_effect(),
+                named => *named == warning.effect,
+            };
+            entry.code == warning.code && covers_effect
+        })
     }
 }
 

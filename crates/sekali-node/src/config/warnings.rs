@@ -182,8 +182,8 @@ impl Config {
             let place = source.map.scope.as_ref()?.all().find(is_in_url)?;
             let message = format!(
                 "each of its secrets is valid for every tenant, because the tenant comes \
-                 from the URL ({place}). So any tenant can sign for another; give each \
-                 tenant a source of its own, or accept this if one sender holds all \
+                 from the URL ({place}). So any tenant can sign for another; replace \
+                 secrets by secrets_query, or accept this if one sender holds all \
                  secrets"
             );
             Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use sekali_db::Store;
+use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_engine::engine::{Engine, EngineOptions, check_new_effects, check_retired};
 use sekali_engine::queue::lock::Lock;
 use sekali_engine::sources::forward::Forwarder;
 use sekali_engine::sources::outbox::Destination;
-use sekali_engine::sources::source::Sources;
+use sekali_engine::sources::source::{SecretsQuery, Sources};
 use sekali_http::applications::Applications;
 use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
@@ -152,6 +153,10 @@ impl RunningServices {
         process
             .node
             .set_sources_at_risk(at_risk.map(|source| source.id.clone()).collect());
+        if process.role.receives() {
+            receiver.tenants().read_now();
+        }
+        process.node.set_tenants(receiver.tenants().clone());
         let health = HealthSettings {
             own_node: Some(process.node.report()),
             ..config.health()
@@ -196,13 +201,25 @@ impl RunningServices {
         })
     }
 
-    /// Fails if the new or changed effects of another configuration do not match their tables, so that it cannot replace this one yet.
+    /// Fails if the new or changed effects of another configuration do not match their tables, or if a new or changed
+    /// `secrets_query` does not run. That configuration cannot replace this one yet.
     pub(super) async fn check_successor(
         &self,
         process: &ProcessState,
         config: &Config,
         sources: &Sources,
     ) -> sekali_db::error::Result<()> {
+        for source in sources.iter() {
+            let running = self.engine.sources().get(&source.id);
+            let former_text = running
+                .and_then(|running| running.secrets_query())
+                .map(SecretsQuery::text);
+            let has_changed = source.secrets_query().map(SecretsQuery::text) != former_text;
+            if has_changed && process.role.receives() {
+                TenantSecrets::of(&process.store, source).await?;
+            }
+        }
+
         check_new_effects(
             &process.store,
             sources,

@@ -175,8 +175,26 @@ problems! {
         subject: Source,
         link: "/sources",
     }
+    SecretsQueryFailed {
+        means: "a source's [`secrets_query`](sources.md#a-secret-for-each-tenant) fails, so deliveries get 503",
+        reported_after: "the first failure",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        level: DoctorLevel::OwnCheck,
+        time_advances: true,
+    }
+    NoTenants {
+        means: "a source's `secrets_query` returns no rows, although tenants have sent events",
+        reported_after: "the query's next run",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+        time_advances: true,
+    }
     WrongSignatures {
-        means: "a source's last delivery and half of its last 20 within a day had a [wrong signature](#if-the-secret-is-wrong)",
+        means: "a source's last delivery and half of its last 20 within a day had a [wrong signature](#if-the-secret-is-wrong). \
+            With `secrets_query`, [several tenants are refused and none succeeds](sources.md#if-a-tenant-is-refused)",
         reported_after: "at once",
         subject: Source,
         link: "/refusals?source={subject}#kept",

@@ -150,6 +150,11 @@ impl LostEventFacts<'_> {
     fn coverage(&self) -> String {
         let source = self.source;
         let head = format!("lost events of source {}", source.id);
+        if source.has_secrets_query {
+            return format!(
+                "{head} are not checked, because each tenant has an account of its own"
+            );
+        }
         if !source.has_api_key {
             return format!("{head} are not checked, because it has no api.key");
         }

@@ -27,13 +27,30 @@ pub(super) struct SourceFacts {
     repeats: BTreeMap<String, i64>,
 }
 
-pub(super) async fn read(store: &Store, facts: &HealthFacts) -> Result<SourceFacts> {
+pub(super) async fn read(
+    store: &Store,
+    facts: &HealthFacts,
+    settings: &HealthSettings,
+) -> Result<SourceFacts> {
     let mut senders = SourceFacts {
         fields: if_granted(store.read(ReadFieldProblems).await)?.unwrap_or_default(),
         refused: store.read(ReadRefusedSources).await?,
         contradicted: BTreeMap::new(),
         repeats: BTreeMap::new(),
     };
+    // The refused deliveries of such a source may all be one tenant's. `tenants` has the rule for them.
+    for source in settings
+        .sources
+        .iter()
+        .filter(|source| source.has_secrets_query)
+    {
+        let refused = &mut senders.refused;
+        refused
+            .wrong_signatures
+            .retain(|found| found.source != source.id);
+        refused.rejected.retain(|found| found.source != source.id);
+    }
+
     if facts
         .depth
         .sources
