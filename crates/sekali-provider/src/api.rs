@@ -11,7 +11,7 @@ use std::time::Duration;
 use http::Uri;
 use sekali_db::error::{Error, Result};
 use sekali_engine::sources::objects::{FetchRules, ThinEvents};
-use sekali_engine::sources::source::{ApiSettings, Source, SourceDefinition};
+use sekali_engine::sources::source::{ApiSettings, SecretsQuery, Source, SourceDefinition};
 use sekali_http::client::{FetchClient, FetchLimits, FetchPolicy, tls_connector};
 use sekali_verify::api::{Api, Auth, Call, RateHeaders};
 use sekali_verify::{Settings, Span};
@@ -150,6 +150,12 @@ impl ProviderApi {
         access: ApiAccess,
         read_secret: ReadSecret,
     ) -> Result<Self> {
+        if source.secrets_query().is_some() {
+            return Err(config.error(
+                "api.key",
+                format!("is needed for this, but {}", SecretsQuery::NO_API),
+            ));
+        }
         let settings = config.api.as_ref().ok_or_else(|| {
             config.error(
                 "api.key",

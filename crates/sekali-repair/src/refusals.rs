@@ -8,11 +8,12 @@ use sekali_access::actor::Actor;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, from_row};
 use sekali_engine::admit::identify::{Arrival, ClaimedSubject, identify, subjects};
+use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::Admit;
 use sekali_model::event::{Delivery, InitialState, NewEvent};
 use sekali_status::reports::{FindRejected, RejectedRow};
-use sekali_verify::{NoDocuments, Rejection, Request};
+use sekali_verify::{NoDocuments, Rejection, Request, Verify as _};
 use serde::Serialize;
 
 /// The most deliveries that one page scans, refused or not.
@@ -115,8 +116,9 @@ pub async fn admit(
         what: "source",
         name: kept.source.clone(),
     })?;
+    let tenant_secrets = TenantSecrets::of(store, source).await?;
     let events = with_request(source, &kept, public_url, |request, arrival| {
-        events_of(source, &kept, request, arrival)
+        events_of(source, tenant_secrets.as_ref(), &kept, request, arrival)
     })
     .map_err(|why| Error::Conflict {
         problem: format!("request {id} cannot be admitted: {why}"),
@@ -171,21 +173,23 @@ fn with_request<T>(
 
     // The URL is rebuilt, since a wrong `public_url` may have been the reason for the refusal.
     let path = format!("/hooks/{}", source.path);
-    let (base, rest) = kept.url.split_once(&path).unwrap_or((&kept.url, ""));
-    let url = match (&source.public_url, public_url) {
-        (Some(source_url), _) if kept.url.starts_with(source_url) => kept.url.clone(),
-        (Some(source_url), _) => format!("{source_url}{rest}"),
-        (None, fixed) => format!("{}{path}{rest}", fixed.unwrap_or(base)),
+    let own_url = source.public_url.as_deref();
+    let (url, rest) = match own_url.and_then(|own_url| kept.url.strip_prefix(own_url)) {
+        Some(rest) => (kept.url.clone(), rest),
+        None => {
+            let (base, rest) = kept.url.split_once(&path).unwrap_or((&kept.url, ""));
+            match own_url {
+                Some(own_url) => (format!("{own_url}{rest}"), rest),
+                None => (format!("{}{path}{rest}", public_url.unwrap_or(base)), rest),
+            }
+        }
     };
 
+    let rest_path = rest.split('?').next().unwrap_or_default();
     let request = Request {
         method: &kept.method.parse().unwrap_or_default(),
         url: &url,
-        tail: rest
-            .split('?')
-            .next()
-            .unwrap_or_default()
-            .trim_start_matches('/'),
+        tail: rest_path.strip_prefix('/').unwrap_or(rest_path),
         headers: &headers,
         body: &Bytes::from(kept.body.clone()),
     };
@@ -207,6 +211,7 @@ pub(crate) fn subjects_of(source: &Source, kept: &RejectedRow) -> Option<Vec<Cla
 /// Verifies a kept request and reads its events. The error explains to an operator why that is not possible.
 fn events_of(
     source: &Source,
+    tenant_secrets: Option<&TenantSecrets>,
     kept: &RejectedRow,
     request: Request<'_>,
     arrival: Arrival<'_>,
@@ -218,23 +223,29 @@ fn events_of(
         return Err("it is a handshake, and not an event; have the provider repeat it".to_owned());
     }
 
-    let verified = source
-        .verify(&request, kept.at_ms, &NoDocuments)
-        .map_err(|rejection| match rejection {
-            Rejection::KeyNeeded(_) => {
-                "its key has to be fetched, which only a delivery does; have the provider resend it"
-                    .to_owned()
-            }
-            _ if verifier.schemes().iter().all(|scheme| !scheme.signs_text()) => {
-                "it was sent with a token, and tokens are not kept; have the provider resend it"
-                    .to_owned()
-            }
-            _ => format!(
-                "it still does not verify ({}); `sekali verify --rejected {}` says why",
-                rejection.code(),
-                kept.id
-            ),
-        })?;
+    let verdict = match tenant_secrets {
+        Some(secrets) => {
+            secrets
+                .verifier_for_tail(request.tail)?
+                .verify(&request, kept.at_ms, &NoDocuments)
+        }
+        None => source.verify(&request, kept.at_ms, &NoDocuments),
+    };
+    let verified = verdict.map_err(|rejection| match rejection {
+        Rejection::KeyNeeded(_) => {
+            "its key has to be fetched, which only a delivery does; have the provider resend it"
+                .to_owned()
+        }
+        _ if verifier.schemes().iter().all(|scheme| !scheme.signs_text()) => {
+            "it was sent with a token, and tokens are not kept; have the provider resend it"
+                .to_owned()
+        }
+        _ => format!(
+            "it still does not verify ({}); `sekali verify --rejected {}` says why",
+            rejection.code(),
+            kept.id
+        ),
+    })?;
 
     identify(source, &verified, arrival).map_err(|refusal| refusal.reason.sentence().to_owned())
 }

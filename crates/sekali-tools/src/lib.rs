@@ -22,6 +22,7 @@ pub mod providers;
 pub mod samples;
 pub mod send;
 pub mod storm;
+mod tenant;
 pub mod test;
 pub mod traffic;
 pub mod trial;

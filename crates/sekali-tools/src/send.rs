@@ -23,6 +23,7 @@ use sekali_verify::{
 use super::samples::ids::IdLocation;
 use super::samples::input::EventInput;
 use super::samples::{self, Sample, SampleArgs};
+use super::tenant::SigningIdentity;
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
 
 mod warnings;
@@ -38,6 +39,14 @@ pub struct SendArgs {
     /// Use the address, scheme, secret and event id location of this configured source
     #[arg(long, value_name = "ID", conflicts_with_all = ["url", "secret", "preset", "settings"], required_unless_present_any = ["url", "preset"])]
     source: Option<String>,
+    /// Send as this tenant, with its secret, if the source has `secrets_query`
+    #[arg(
+        long,
+        value_name = "TENANT",
+        requires = "source",
+        conflicts_with = "url"
+    )]
+    tenant: Option<String>,
     /// URL to send to: http://HOST:PORT/PATH, https://… or env:NAME (redirects are not followed)
     #[arg(long, requires = "secret")]
     url: Option<String>,
@@ -116,7 +125,7 @@ struct RequestSigner {
 impl SendArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
-        let (target, signer) = self.signer()?;
+        let (target, signer) = self.signer().await?;
         let (requests, len) = self.requests(&signer)?;
         let mut warnings = warnings::SendWarnings::new(signer.source.clone());
         let requests: UnsignedRequests = Box::new(requests.inspect(move |request| {
@@ -168,7 +177,7 @@ impl SendArgs {
     }
 
     /// Returns where to send and how to sign: as the source in `--source` says, or else as `--url` and the related options say.
-    fn signer(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
+    async fn signer(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
         let Some(id) = &self.source else {
             let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
             let secret = self.secret.as_deref().unwrap_or_default();
@@ -219,8 +228,10 @@ impl SendArgs {
             what: "source",
             name,
         })?;
-        let verifier = source
-            .verifier()
+        let identity = SigningIdentity::read(&config, source, self.tenant.as_deref()).await?;
+        let verifier = identity
+            .verifier
+            .clone()
             .with_context(|| format!("source {id} is not signed; send with any HTTP client"))?;
 
         let scheme = if config.tls.is_some() {
@@ -229,14 +240,14 @@ impl SendArgs {
             "http"
         };
         let address = format!("{scheme}://{}/hooks/{}", config.listen()?, source.path);
-        let target = SendTarget::parse(&address)?;
+        let target = SendTarget::parse(&identity.url(&address))?;
 
         let signer = RequestSigner {
-            verifier: verifier.clone(),
+            verifier,
             ids: IdLocation::from_sources(source.mapping.all_id_places()),
             preset: source.preset,
             source: Some(source.clone()),
-            url: source.public_url.clone().unwrap_or(address),
+            url: identity.url(source.public_url.as_ref().unwrap_or(&address)),
         };
         Ok((target, signer))
     }

@@ -23,6 +23,7 @@ use serde_json::json;
 use super::samples::scenarios::Scenario;
 use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
+use super::tenant::SigningIdentity;
 use super::trial::{
     CaseResult, ReportArgs, TrialCase, TrialProgress, TrialReport, unless_interrupted,
 };
@@ -76,6 +77,9 @@ pub struct Storm {
     /// Sign and identify events as this configured source does [default: the only one]
     #[arg(long, value_name = "ID", conflicts_with = "preset")]
     source: Option<String>,
+    /// Send as this tenant, with its secret, if the source has `secrets_query`. It is added to a URL that ends with /hooks/SOURCE
+    #[arg(long, value_name = "TENANT", conflicts_with = "preset")]
+    tenant: Option<String>,
     /// Sign as this provider would, without a config file (see `sekali providers`)
     #[arg(long, value_name = "NAME", requires = "secret")]
     preset: Option<String>,
@@ -182,11 +186,19 @@ impl Storm {
             .parse()
             .map_err(|problem| anyhow::anyhow!("--within: {problem}"))?;
         let within = Duration::from(within).min(Duration::from_secs(3600));
-        let url = resolve_url("URL", &self.url)?;
-        let endpoint = Endpoint::new(&url, self.ca_file.as_deref()).await?;
+        let mut url = resolve_url("URL", &self.url)?;
+        let mut endpoint = Endpoint::new(&url, self.ca_file.as_deref()).await?;
+        let (source, identity) = self.sender().await?;
+        if self.tenant.is_some()
+            && url
+                .trim_end_matches('/')
+                .ends_with(&format!("/hooks/{}", source.path))
+        {
+            url = identity.url(&url);
+            endpoint.path = identity.url(&endpoint.path);
+        }
 
         // Load the events, plan their cases, and prepare to sign them.
-        let source = self.source()?;
         let events = self.samples.load_for(&self.files, &source)?;
         ensure!(
             events.len() <= MAX_EVENTS,
@@ -200,8 +212,9 @@ impl Storm {
             .map(|url| resolve_url("--public-url", url));
         let public_url = public_url
             .transpose()?
-            .or_else(|| source.public_url.clone());
-        let signer = attacks::Signer::new(&source, public_url.unwrap_or(url), &events[0].0)?;
+            .or_else(|| Some(identity.url(source.public_url.as_ref()?)));
+        let signer =
+            attacks::Signer::new(&source, identity, public_url.unwrap_or(url), &events[0].0)?;
 
         // Find out what is behind the endpoint. By default, only Sekali with handlers gets the rollback case.
         endpoint.await_start(within).await?;
@@ -392,8 +405,8 @@ impl Storm {
         SekaliStore::open(self.config.load()?, source, &endpoint.path, len).await
     }
 
-    /// Builds the source that signs and identifies the events. Its effects and its application play no part.
-    fn source(&self) -> anyhow::Result<Source> {
+    /// Builds the source that identifies the events, and says how they are signed. Its effects and its application play no part.
+    async fn sender(&self) -> anyhow::Result<(Source, SigningIdentity)> {
         let Some(preset) = &self.preset else {
             let config = self
                 .config
@@ -404,15 +417,19 @@ impl Storm {
                 source.fetch().is_none(),
                 "with fetch = true, the provider would be asked about made-up events; use a copy of the file without that key"
             );
-            return Ok(source);
+            let tenant = self.tenant.as_deref();
+            let identity = SigningIdentity::read(&config, &source, tenant).await?;
+            return Ok((source.assuming_tenant(tenant.unwrap_or_default()), identity));
         };
         let secret = self.secret.as_deref().unwrap_or_default();
         read_secret(secret)?;
         let settings = BTreeMap::from_iter(self.settings.clone());
         let definition = json!({ "id": preset, "preset": preset, "edition": 2, "secrets": [secret], "settings": settings });
         let definition: SourceDefinition = serde_json::from_value(definition)?;
-        Source::from_definition(definition, &resolve_secret)
-            .with_context(|| format!("could not use --preset {preset}"))
+        let source = Source::from_definition(definition, &resolve_secret)
+            .with_context(|| format!("could not use --preset {preset}"))?;
+        let identity = SigningIdentity::of_source(&source);
+        Ok((source, identity))
     }
 }
 

@@ -64,6 +64,9 @@ pub struct TestArgs {
     /// Source whose effects are tested [default: the only one]
     #[arg(long, value_name = "ID")]
     source: Option<String>,
+    /// Tenant of the events, if the source has `secrets_query` [default: 1]
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
     /// Test database that has your tables, empty: sqlite:PATH, postgres://…, mysql://… or env:NAME
     #[arg(long, value_name = "URL")]
     database: String,

@@ -78,6 +78,11 @@ impl Run<'_> {
             .map_or(self.turn.now_ms, |at| at.saturating_mul(1_000_000));
 
         // An object without its tenant would be another entity, which neither events nor erasures know.
+        if self.tenants.is_empty() && self.source.secrets_query().is_some() {
+            return Err(refusal(
+                "the source has secrets_query, so name the file's tenant with --tenant",
+            ));
+        }
         if self.tenants.is_empty() {
             self.tenants = self.store.read(ListTenants(self.source.id.clone())).await?;
         }

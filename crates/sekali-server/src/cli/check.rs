@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 use super::warnings::search_database;
 
 mod providers;
+pub(super) mod tenants;
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
@@ -109,6 +110,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
 
     // A temporary database has already run the setup SQL when it was migrated.
     let setup = config.setup()?.filter(|_| !is_new);
+    let awaits_setup = setup.is_some();
     let warnings = check_effects(&config, &store, &sources, setup, report).await?;
     report.warn(warnings);
 
@@ -124,6 +126,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
 
     for source in sources.iter() {
         describe_source(source, report);
+        tenants::check(&config, &store, source, awaits_setup, report).await?;
         if config.public_url()?.is_none() && source.public_url.is_none() && source.signs_url() {
             report.line(
                 "  its signatures cover the URL, which is currently inferred from each request: set public_url",
@@ -242,7 +245,12 @@ impl CheckReport {
             .iter()
             .filter(|warning| strict == StrictLevel::All || warning.code.is_strict(edition))
             .filter(|warning| !self.check.accepts(warning))
-            .map(|warning| warning.code.to_string())
+            .map(|warning| match &warning.effect {
+                Some(effect) if warning.code.is_accepted_by_effect() => {
+                    format!("{}:{effect}", warning.code)
+                }
+                _ => warning.code.to_string(),
+            })
             .collect();
         anyhow::ensure!(
             codes.is_empty(),
@@ -377,7 +385,10 @@ fn describe_source(source: &Source, report: &mut CheckReport) {
     let forward = source.forward().map_or_else(String::new, |forward| {
         format!(", answered by {}", forward.url)
     });
+    let tail = source.secrets_query().map_or_else(String::new, |query| {
+        format!("/{}", query.tail_for("TENANT"))
+    });
     report.line(&format!(
-        "source {id}: POST /hooks/{path}, {signed}, {guard}, {effects}{forward}"
+        "source {id}: POST /hooks/{path}{tail}, {signed}, {guard}, {effects}{forward}"
     ));
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 use sekali_db::Store;
+use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
@@ -126,7 +127,9 @@ async fn run_checks(
     let config = config.load()?;
     let sources = config.sources()?;
     for source in sources.received() {
-        report(check_signature(source));
+        if source.secrets_query().is_none() {
+            report(check_signature(source));
+        }
     }
     for warning in config.warnings(&sources, WarningCommand::Doctor) {
         report(warned(warning.to_string(), SEE_REFERENCE));
@@ -152,6 +155,12 @@ async fn run_checks(
                 .await
                 .into_iter()
                 .for_each(&mut report);
+            for source in sources.received() {
+                check_secrets_query(&store, source)
+                    .await
+                    .into_iter()
+                    .for_each(&mut report);
+            }
             for provider in config.providers(&sources) {
                 endpoint::findings(&provider, &store)
                     .await
@@ -234,6 +243,23 @@ fn check_signature(source: &Source) -> DoctorFinding {
             "run `sekali providers NAME` to see which secret and settings the provider needs",
         ),
     }
+}
+
+/// Runs a source's `secrets_query`, if it has one.
+async fn check_secrets_query(store: &Store, source: &Source) -> Option<DoctorFinding> {
+    let id = &source.id;
+    Some(
+        match TenantSecrets::read(store, source, source.secrets_query()?).await {
+            Ok(secrets) => passed(format!(
+                "source {id}: {}",
+                super::check::tenants::describe(&secrets)
+            )),
+            Err(error) => failed(
+                format!("source {id}: secrets_query {error}"),
+                "its deliveries are answered 503 until the query runs",
+            ),
+        },
+    )
 }
 
 /// Warns about secrets that have expired or expire soon.

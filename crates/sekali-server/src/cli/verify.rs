@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
 use http::Method;
 use sekali_db::error::Error;
+use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_model::clock::Clock;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, resolve_secret};
@@ -108,7 +109,10 @@ impl VerifyArgs {
 
         let setup = match (&self.preset, source) {
             (Some(preset), _) => self.preset_setup(preset)?,
-            (None, Some(source)) => source_setup(&self.config.load()?, &source)?,
+            (None, Some(source)) => {
+                let called_url = self.url.as_ref().unwrap_or(&captured.url);
+                source_setup(&self.config.load()?, &source, called_url).await?
+            }
             (None, None) => bail!("pass --source or --preset"),
         };
 
@@ -186,7 +190,7 @@ impl VerifyArgs {
             settings.insert(name, value);
         }
         let secret = self.secret.as_deref().map(|from| {
-            let bytes = resolve_secret(from).map_err(|problem| anyhow::anyhow!(problem))?;
+            let bytes = resolve_secret(from).map_err(|problem| anyhow!(problem))?;
             anyhow::Ok(Secret::new(bytes)?)
         });
         Ok(VerificationSetup {
@@ -260,16 +264,36 @@ impl VerifyArgs {
     }
 }
 
-fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> {
+/// Returns how a configured source verifies a request to `called_url`.
+async fn source_setup(
+    config: &Config,
+    id: &str,
+    called_url: &str,
+) -> anyhow::Result<VerificationSetup> {
     let sources = config.sources()?;
     let name = id.to_owned();
     let source = sources.get(id).ok_or(Error::NotFound {
         what: "source",
         name,
     })?;
-    let verifier = source.verifier().with_context(|| {
+    let mut verifier = source.verifier().cloned().with_context(|| {
         format!("source {id} is not signed, so there is no signature to verify")
     })?;
+
+    // With `secrets_query`, the URL chooses the secrets. The tenant follows the source's public URL too.
+    let mut public_url = source.public_url.clone();
+    if source.secrets_query().is_some() {
+        let own_tail = public_url
+            .as_ref()
+            .and_then(|url| called_url.strip_prefix(url)?.strip_prefix('/'));
+        let tail = own_tail.map_or(tail(called_url), without_query);
+        if let Some(secrets) = TenantSecrets::of(&run::open_store(config).await?, source).await? {
+            verifier = secrets.verifier_for_tail(tail).map_err(|problem| {
+                anyhow!("the request is refused whatever its signature: {problem}. If the file lacks the URL, pass --url")
+            })?;
+        }
+        public_url = public_url.map(|url| format!("{url}/{tail}"));
+    }
 
     let others = sources
         .iter()
@@ -288,7 +312,7 @@ fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> 
         others: others.collect(),
         settings: verifier.settings().clone(),
         window: verifier.window(),
-        public_url: source.public_url.clone(),
+        public_url,
         server_url: config.public_url()?.map(|url| url.to_string()),
     })
 }
@@ -310,8 +334,13 @@ fn tail(url: &str) -> &str {
     let Some((_, path)) = url.split_once("/hooks/") else {
         return "";
     };
-    let path = path.split(['?', '#']).next().unwrap_or_default();
-    path.split_once('/').map_or("", |(_, tail)| tail)
+    without_query(path)
+        .split_once('/')
+        .map_or("", |(_, tail)| tail)
+}
+
+fn without_query(path: &str) -> &str {
+    path.split(['?', '#']).next().unwrap_or_default()
 }
 
 fn read(file: &Path) -> anyhow::Result<Vec<u8>> {

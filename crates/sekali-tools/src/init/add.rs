@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::is_same_table;
-use sekali_engine::sources::source::SourceDefinition;
+use sekali_engine::sources::source::{SecretsQuery, SourceDefinition};
 use sekali_model::pattern::patterns_overlap;
 use sekali_node::config::Config;
 use sekali_node::config::args::note_env_file;
@@ -69,6 +69,11 @@ impl Draft {
         self.config.source.get(self.index)
     }
 
+    fn has_secrets_query(&self) -> bool {
+        self.existing_source()
+            .is_some_and(|source| source.secrets_query.is_some())
+    }
+
     fn add_source(&mut self, init: &Init) -> anyhow::Result<()> {
         let path = self.config.path().display();
         let preset = init
@@ -90,6 +95,11 @@ impl Draft {
         let Some(reference) = &init.api_key else {
             return Ok(());
         };
+        ensure!(
+            !self.has_secrets_query(),
+            "the file was not changed, because --api-key {}",
+            SecretsQuery::NO_API
+        );
         let has_tables = self.existing_source().is_some_and(|source| {
             source.api.is_some() || source.reconcile.is_some() || source.import.is_some()
         });
@@ -192,6 +202,11 @@ impl Draft {
             .existing_source()
             .map_or(init.source_id(), |source| &source.id)
             .to_owned();
+        ensure!(
+            !self.has_secrets_query(),
+            "the file was not changed, because source {id} has secrets_query. The handlers that init writes find an order by its id \
+             alone, so one tenant could pay another's; write them as in docs/use/tenants.md"
+        );
         self.config.ignore_environments();
         if self
             .config

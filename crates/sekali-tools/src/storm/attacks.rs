@@ -9,6 +9,7 @@ use sekali_model::clock::Clock;
 use sekali_verify::{Json, NoDocuments, Outgoing, RetryTimestamp, Secret, Verifier, Verify as _};
 
 use crate::samples::{Sample, edit};
+use crate::tenant::SigningIdentity;
 
 /// How long ago an expired request was signed, beyond the tolerance.
 const EXPIRED_FOR_MS: i64 = 24 * 3600 * 1000;
@@ -48,14 +49,24 @@ impl Attack {
 
 pub(super) struct Signer<'s> {
     source: &'s Source,
+    identity: SigningIdentity,
     /// The URL that the endpoint believes to have.
     url: String,
 }
 
 impl<'s> Signer<'s> {
     /// Fails if `sample` cannot be signed.
-    pub(super) fn new(source: &'s Source, url: String, sample: &Sample) -> anyhow::Result<Self> {
-        let signer = Self { source, url };
+    pub(super) fn new(
+        source: &'s Source,
+        identity: SigningIdentity,
+        url: String,
+        sample: &Sample,
+    ) -> anyhow::Result<Self> {
+        let signer = Self {
+            source,
+            identity,
+            url,
+        };
         signer.genuine(sample, Clock::System.now_ms())?;
         Ok(signer)
     }
@@ -87,12 +98,13 @@ impl<'s> Signer<'s> {
                 .next()
                 .cloned()
                 .unwrap_or(Method::POST),
+            tail: self.identity.tail.clone(),
             ..Outgoing::post(&self.url, sample.headers.clone(), sample.body.clone())
         }
     }
 
     pub(super) fn genuine(&self, sample: &Sample, at_ms: i64) -> anyhow::Result<Outgoing> {
-        let Some(verifier) = self.source.verifier() else {
+        let Some(verifier) = &self.identity.verifier else {
             return Ok(self.unsigned(sample));
         };
         let signed = verifier.sign_request(self.unsigned(sample), at_ms);
@@ -101,7 +113,11 @@ impl<'s> Signer<'s> {
 
     /// Returns the request of an attack, or why the scheme cannot detect it.
     pub(super) fn attack(&self, attack: Attack, sample: &Sample) -> Result<Outgoing, &'static str> {
-        let verifier = self.source.verifier().ok_or("the source is unsigned")?;
+        let verifier = self
+            .identity
+            .verifier
+            .as_ref()
+            .ok_or("the source is unsigned")?;
         let now_ms = Clock::System.now_ms();
         let is_refused = |request: &Outgoing| {
             verifier

@@ -19,6 +19,7 @@ pub(super) fn command(storm: &Storm, probe: &Probe, case: Option<&StormCase>) ->
     // The sender and its events.
     command.path("config", storm.config.config.as_deref());
     command.option("source", storm.source.as_ref());
+    command.option("tenant", storm.tenant.as_ref());
     command.option("preset", storm.preset.as_ref());
     command.option("secret", storm.secret.as_ref());
     for (name, value) in &storm.settings {

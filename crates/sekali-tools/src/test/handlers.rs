@@ -27,6 +27,9 @@ pub(super) fn skipped(test: &TestArgs, subject: &TestSubject) -> Option<TrialCas
     let mut storm = CommandLine::storm(&url, &test.files);
     storm.path("config", test.config.config.as_deref());
     storm.option("source", Some(&source.id));
+    if source.secrets_query().is_some() {
+        storm.option("tenant", Some(test.tenant.as_deref().unwrap_or("TENANT")));
+    }
     storm.samples(&test.samples);
     storm.option("database", Some("URL"));
     storm.option("reset", Some("STATEMENTS"));

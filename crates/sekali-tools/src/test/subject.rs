@@ -16,7 +16,10 @@ use sekali_node::config::Config;
 use super::{TestArgs, read_text};
 use crate::samples::scenarios::FinalState;
 use crate::samples::{Sample, describe};
+use crate::tenant::NEEDS_QUERY;
 
+/// The tenant of the events if `--tenant` names none. It fits a column of text or of numbers.
+const DEFAULT_TENANT: &str = "1";
 /// A busy CI machine must not turn an effect into a dead letter.
 const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough that no lease is renewed, which would interleave with the transaction that holds it.
@@ -83,6 +86,13 @@ impl TestSubject {
         if test.samples.scenario.is_some() {
             config.ignore_environments();
         }
+        let has_query = config
+            .source_or_only(test.source.as_deref())?
+            .secrets_query
+            .is_some();
+        anyhow::ensure!(has_query || test.tenant.is_none(), NEEDS_QUERY);
+        config.assume_tenant(test.tenant.as_deref().unwrap_or(DEFAULT_TENANT));
+
         let before = test
             .before
             .as_ref()
