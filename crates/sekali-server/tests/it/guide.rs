@@ -297,6 +297,11 @@ fn answering_the_sender() {
 }
 
 #[test]
+fn a_secret_for_each_tenant() {
+    with_python(APPLICATION).play(&manual("use/tenants"));
+}
+
+#[test]
 fn the_file_for_platforms_has_no_warning() {
     let server = Postgres::start(&[]);
     let (_, config) = blocks(&manual("run/platforms")).next().unwrap();

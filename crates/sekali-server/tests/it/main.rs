@@ -65,6 +65,7 @@ mod support;
 mod switch;
 mod synchronous;
 mod table_locks;
+mod tenants;
 mod test_command;
 mod traces;
 mod undone;

@@ -10,7 +10,7 @@ use crate::handlers::operations::{SOURCE, event};
 use crate::handlers::order::{STRIPE, send_as_stripe};
 use crate::handlers::post;
 use crate::support::{Connection, ORDERS, Server, Start, assert_has, eventually, hook, order};
-use crate::{customers, erase};
+use crate::{customers, erase, tenants};
 
 mod database;
 
@@ -652,6 +652,56 @@ fn a_receiver_without_tables_says_how_to_create_them_on_mariadb() {
         "create user tableless identified by 'fake-password'; grant select on * to tableless";
     mysql::query(&url, user);
     assert_asks_for_migrate(&url.replace("sekali:", "tableless:"));
+}
+
+/// The query of a source with `secrets_query` needs one more grant, and only the receiver needs it.
+fn secrets_need_a_grant(db: &RoleDatabase) {
+    db.owned(&format!("{} {}", tenants::TABLES, tenants::sign_up(&["a"])));
+    let grant = |what: &str| db.owned(&format!("grant {what} to {}", db.receiver_name()));
+    grant("select, insert, update on payments");
+    let with_role = |url: &str| {
+        let settings = format!("url = {url:?}\nallow_unsafe_durability = true");
+        let start = Start::new(&tenants::config("")).store(&settings);
+        let config = start
+            .read("sekali.toml")
+            .replace("setup = \"schema.sql\"\n", "");
+        start.file("sekali.toml", config)
+    };
+
+    let server = with_role(&db.receiver).serve();
+    assert_has(
+        &server.start.fails(&["check"]),
+        "lacks a privilege; grant select on shops to it",
+    );
+    assert_eq!(
+        tenants::pay(&server, "a", "o1"),
+        "503 unavailable key_unavailable"
+    );
+
+    grant("select (id, secret, next_secret, active) on shops");
+    server.start.succeeds(&["check"]);
+    assert_eq!(tenants::pay(&server, "a", "o1"), "202 accepted");
+    db.wait_applied();
+    eventually("the node has reported", || {
+        ran(&server.start, &["status"]).0 == Some(0)
+    });
+
+    let keeper = with_role(&db.keeper);
+    keeper.succeeds(&["entities", "erase", "shops", "--tenant", "a", "--yes"]);
+    keeper.succeeds(&["prune"]);
+    for role in [&db.keeper, &db.reader] {
+        assert!(db.ask(role, "select secret from shops").is_err());
+    }
+}
+
+#[test]
+fn secrets_need_a_grant_on_postgres() {
+    secrets_need_a_grant(&RoleDatabase::postgres());
+}
+
+#[test]
+fn secrets_need_a_grant_on_mariadb() {
+    secrets_need_a_grant(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 fn assert_asks_for_migrate(url: &str) {

@@ -5,6 +5,7 @@ use sekali_testkit::postgres::{self, Postgres};
 
 use crate::examples::the_examples_work;
 use crate::support::{Kind, Start, TestStore, assert_has, eventually, hook};
+use crate::tenants;
 
 const TRANSACTIONS: &str = "pool_mode = transaction";
 
@@ -157,4 +158,25 @@ fn a_slow_effect_is_stopped_without_ending_a_session_by_its_pid() {
     for statement in ["pg_terminate_backend", "LISTEN", "pg_temp"] {
         assert!(!log.contains(statement), "{statement}");
     }
+}
+
+#[test]
+fn a_query_for_secrets_leaves_no_session_read_only() {
+    let pooler = PgBouncer::start(postgres::server(), &[TRANSACTIONS]);
+    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    store.run(tenants::TABLES);
+    let server = store.receiver(&tenants::config(""), "").serve();
+    for shop in ["a", "b"] {
+        store.run(&tenants::sign_up(&[shop]));
+        assert_eq!(tenants::pay(&server, shop, "o1"), "202 accepted");
+    }
+    store.wait_applied();
+    assert_nothing_leaked(&pooler, &store);
+
+    let writing = server.start.read("sekali.toml").replace(
+        "select id, secret from shops",
+        "with gone as (delete from shops returning *) select id, secret from gone",
+    );
+    std::fs::write(server.folder().join("sekali.toml"), writing).unwrap();
+    assert_has(&server.start.fails(&["check"]), "it may not write");
 }

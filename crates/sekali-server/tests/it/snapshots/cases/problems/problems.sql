@@ -10,7 +10,13 @@ insert into webhook_nodes (id, seen_at, report) select 'a', later, json_object('
     'config', json('{"is_comparable": true, "lag": {"state": "failed", "error": "sekali.toml:3: a mistake"}}'),
     'store_failure', json_object('since', long_ago, 'refused', 3, 'cause', 'the disk is full'),
     'clock_offsets', json_object('late-clock', json_object('seconds', 400, 'at', long_ago))) from fixed;
-insert into webhook_nodes (id, seen_at, report) select 'b', later, '{"name": "web-2", "config": {"path": "/dev/fd/63"}}' from fixed;
+-- secrets_query_failed, no_tenants, and the notes about tenants
+insert into webhook_nodes (id, seen_at, report) select 'b', later, json_object('name', 'web-2', 'config', json('{"path": "/dev/fd/63"}'),
+    'tenants', json_object(
+        'shops', json_object('read_at', long_ago, 'failure', 'ran longer than 5 s', 'tenants', 30, 'rows_without_tenant', 1,
+            'unusable_count', 2, 'unusable', json('[{"tenant": "7", "cause": "the secret is null or empty"}]'),
+            'refused_count', 1, 'refused', json_array(json_object('tenant', '9', 'reason', 'signature_wrong', 'at', long_ago))),
+        'closed-shops', json_object('read_at', long_ago, 'tenants', 0))) from fixed;
 insert into webhook_outages select 'deliveries_lost', 'silent', long_ago, 'a', long_ago + 5000, 2, null from fixed;
 insert into webhook_outages select 'no_server', '', hours_ago - 60000, 'a', hours_ago, 0, null from fixed;
 
@@ -45,6 +51,8 @@ insert into events
     union all select 'orders', 'live', 'order.created', 'ignored_unmatched', 'no_effect', 'live_ignored', null, 1, null
     union all select 'orders', 'refund', 'order.created', 'ignored_transition', 'transition_timed_out', null, null, 1, null
     union all select 'orders', 'payment', 'order.created', 'processed', null, 'closed_by_other', null, 1, null
+    -- no_tenants
+    union all select 'closed-shops', 'e', 'a', 'processed', null, null, null, 1, null
     -- events_mismatched, and the event of the other rows
     union all select 'orders', 'empty', 'order.created', 'processed', null, 'no_columns', null, 1, null
     union all select 'orders', 'shifted', 'order.created', 'processed', null, null, null, 1, null;
@@ -52,6 +60,7 @@ insert into webhook_inbox (source, scope, event_id, event_type, entity_type, ent
         processed_at, processing_status, status_reason, status_detail, status_detail_at, error_message, attempts, next_attempt_at)
     select source, '', event_id, event_type, '', '', 0, x'00', x'00', hours_ago, hours_ago, status, reason, detail, hours_ago, error, attempts, next_attempt_at
     from events, fixed;
+update webhook_inbox set scope = '7' where source = 'closed-shops';
 create temp view shifted as select seq from webhook_inbox where event_id = 'shifted';
 
 -- inconsistent_duplicate, times_shifted, field_missing and field_changed
