@@ -173,8 +173,7 @@ impl TenantSecrets {
 
     /// Creates a verifier with a tenant's secrets. The error says why that is not possible, and is only for operators.
     ///
-    /// Verifiers are not kept. Creating one costs about as much as verifying a small body, and most tenants send nothing
-    /// before the next run of the query.
+    /// Verifiers are not kept. Each has a copy of the schemes, and most tenants send nothing before the next run of the query.
     pub fn verifier(&self, tenant: &str) -> Result<Verifier, &'static str> {
         const UNUSABLE: &str =
             "secrets_query returns no usable secret for this tenant; `sekali status` says why";

@@ -153,6 +153,11 @@ impl Mapping {
         self.id_places().iter().any(is_lost)
     }
 
+    /// Returns whether an event's tenant may have come from a part of the request that is not stored.
+    pub(crate) fn may_lose_tenant(&self) -> bool {
+        self.scope.iter().any(is_lost)
+    }
+
     /// Returns the time that the event would get with the current rules, in nanoseconds UTC. Returns `None` if its body is gone.
     #[doc(hidden)]
     pub fn stored_time(&self, event: ClaimedEvent) -> Option<i64> {

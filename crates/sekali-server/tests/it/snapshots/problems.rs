@@ -26,6 +26,8 @@ fn all_at_once_and_their_dismissals() {
     lock.lock().unwrap();
     transcript.run_both("status");
     transcript.run_both("doctor");
+    // Only a running node reports this problem.
+    transcript.run("sources dismiss closed-shops no_tenants");
     lock.unlock().unwrap();
     transcript.run_filtered("doctor", &["error  ", "no server"]);
 

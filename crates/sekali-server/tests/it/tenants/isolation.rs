@@ -211,7 +211,7 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
         "version = [\"/version\", \"/revision\"]",
     );
     shop.server.reload();
-    shop.succeeds("events redrive o2");
+    shop.succeeds("events redrive --unusable");
     let all = "a|o1|a b|o1|corrected b|o2|b";
     assert_eq!(rows(), all);
 
@@ -228,6 +228,25 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
     assert_eq!(
         shop.count("webhook_inbox where scope = 'a' and processing_status = 'processed'"),
         1
+    );
+}
+
+#[test]
+fn a_batch_that_is_read_again_keeps_its_tenant() {
+    let store = TestStore::sqlite();
+    let shop = platform(&store, &["a"], "unusable = 'store'");
+    let body =
+        r#"{"events":[{"order":"o1","by":"a","version":1},{"order":"o2","by":"a","version":1}]}"#;
+    let request = hook("e1", body).to("shops/a").secret(&secret_of("a"));
+    assert_eq!(request.send(&shop.server).status, 202);
+
+    shop.edit_config("unusable = 'store'", "batch = ['/events/*']");
+    shop.edit_config("header:X-Webhook-Id", "/order");
+    shop.server.reload();
+    shop.succeeds("events redrive --unusable");
+    assert_eq!(
+        shop.settled("select shop_id, order_id from payments"),
+        "a|o1 a|o2"
     );
 }
 

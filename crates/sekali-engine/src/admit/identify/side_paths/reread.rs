@@ -64,7 +64,10 @@ pub(crate) fn reread(
     if let Some((document, elements)) = delivery.batch_elements(&request).map_err(sentence)? {
         let mut events = Vec::new();
         for element in &elements {
-            let event = delivery.map_element(document, element).map_err(sentence)?;
+            let mut event = delivery.map_element(document, element).map_err(sentence)?;
+            if event.scope.is_empty() && source.mapping.may_lose_tenant() {
+                event.scope.clone_from(&stored.scope);
+            }
             events.push(with_stored_facts(event, stored, origin));
         }
         return Ok(RereadResult::Several(events));
