@@ -6,6 +6,8 @@
 //! A parameter is not converted by a column's type, as the values of other effects are. Its declared [`ParameterKind`] determines its
 //! SQL type on every database, so an amount never goes through a float.
 
+use std::collections::BTreeSet;
+
 use sekali_model::warning::{Warning, WarningCode};
 use serde::Deserialize;
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
@@ -101,6 +103,7 @@ pub struct Sql {
     /// What the statement writes, or `None` if that is unknown.
     changes: Option<Vec<TableChange>>,
     row_choices: Vec<RowChoice>,
+    conflict_keys: Vec<BTreeSet<usize>>,
     has_adding_merge: bool,
     /// Whether the parser knows the statement's syntax.
     is_parsed: bool,
@@ -192,6 +195,7 @@ impl Sql {
                     all
                 }),
             row_choices: parsed.map(choice::row_choices).unwrap_or_default(),
+            conflict_keys: parsed.map(choice::conflict_keys).unwrap_or_default(),
             has_adding_merge: parsed.is_some_and(changes::has_adding_merge),
             is_parsed: parsed.is_some(),
         })
@@ -210,6 +214,12 @@ impl Sql {
     /// Lists how the statement chooses the rows that it overwrites or deletes, as far as that is known.
     pub fn row_choices(&self) -> &[RowChoice] {
         &self.row_choices
+    }
+
+    /// Lists, for each insert that can overwrite a row, the indexes of the parameters in its `on conflict (…)`. An insert that
+    /// names no such columns has none.
+    pub fn conflict_keys(&self) -> &[BTreeSet<usize>] {
+        &self.conflict_keys
     }
 
     /// Returns whether the statement is a merge that computes a column's new value from its old one.

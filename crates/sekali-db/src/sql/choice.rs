@@ -130,6 +130,34 @@ pub(super) fn row_choices(parsed: &ParsedStatement) -> Vec<RowChoice> {
     choices
 }
 
+/// Lists, for each insert that can overwrite a row, the parameters of the columns that it names as its key.
+///
+/// MySQL's upsert and SQLite's `replace` name none. Any unique index then decides which row they overwrite.
+pub(super) fn conflict_keys(parsed: &ParsedStatement) -> Vec<PlaceholderNumbers> {
+    let Some(tree) = &parsed.tree else {
+        return Vec::new();
+    };
+
+    let mut keys = Vec::new();
+    walk(tree, |node| {
+        let SqlNode::Statement(Statement::Insert(insert)) = node else {
+            return;
+        };
+        let Some(numbers) = conflicting(insert) else {
+            return;
+        };
+        let names_key = matches!(&insert.on, Some(OnInsert::OnConflict(conflict))
+            if matches!(conflict.conflict_target, Some(ConflictTarget::Columns { .. })));
+        if names_key {
+            let uses = numbers.iter().filter_map(|at| parsed.uses.get(*at));
+            keys.push(uses.map(|(_, parameter)| *parameter).collect());
+        } else {
+            keys.push(PlaceholderNumbers::new());
+        }
+    });
+    keys
+}
+
 /// Returns the placeholders by which a statement chooses rows, or `None` if it overwrites and deletes nothing.
 fn matched_by(statement: &Statement) -> Option<MatchedPlaceholders> {
     match statement {

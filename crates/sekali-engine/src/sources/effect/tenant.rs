@@ -2,8 +2,6 @@
 //!
 //! This shows that `event:scope` is used, and not that it is used correctly. `source::tenant_risks` words the warning.
 
-use sekali_db::Sql;
-
 use super::{
     Effect, EffectAction, EventField, FieldRef, RowKey, Statements, ValueDefinition, ValuePath,
 };
@@ -47,17 +45,13 @@ impl Effect {
             }
         }
 
-        let sql = self.all_statements().find_map(Statements::without_tenant)?;
-        let start: Vec<&str> = sql.text().split_whitespace().take(3).collect();
-        Some(format!(
-            "`{} …` does not choose its rows by the tenant; compare a column with a parameter such as shop = \"event:scope\"",
-            start.join(" ")
-        ))
+        self.all_statements().find_map(Statements::tenant_risk)
     }
 }
 
 impl ValueDefinition {
-    /// Returns whether the value is the tenant, or is looked up by it. Such an event always has one, so no later path is read.
+    /// Returns whether the value is the tenant, or is looked up by it. Every event of such a source has a tenant, so a fallback
+    /// after `event:scope` is never read.
     fn is_tenant(&self) -> bool {
         self.from.0.first() == Some(&ValuePath::Field(FieldRef::Event(EventField::Scope)))
     }
@@ -71,21 +65,33 @@ impl RowKey {
 }
 
 impl Statements {
-    /// Returns the first statement that does not use the tenant, or that overwrites or deletes rows without comparing it.
-    ///
-    /// Example: `update orders set shop_id = :shop where id = :id` uses the tenant, but only to take the order over.
-    fn without_tenant(&self) -> Option<&Sql> {
-        let tenants: Vec<usize> = (0..self.lookups.len())
-            .filter(|index| self.parameter(*index).1.is_tenant())
-            .collect();
+    /// Describes the first statement that may read or write rows of any tenant.
+    fn tenant_risk(&self) -> Option<String> {
+        let is_tenant = |parameter: &usize| self.parameter(*parameter).1.is_tenant();
+        self.all().iter().find_map(|sql| {
+            let start = Vec::from_iter(sql.text().split_whitespace().take(3)).join(" ");
 
-        self.all().iter().find(|sql| {
-            let uses_tenant = tenants.iter().any(|index| sql.uses(*index));
-            let chooses_by_tenant = sql
-                .row_choices()
-                .iter()
-                .all(|choice| tenants.iter().any(|index| choice.always.contains(index)));
-            !uses_tenant || !chooses_by_tenant
+            // Each table that is written needs a column that is compared with the tenant, or that an insert sets to it. If the
+            // parser does not know what is written, it has to be enough that the statement gets the tenant.
+            //
+            // Example: `update orders set shop_id = :shop where id = :id` gets the tenant, but only to take the order over.
+            let gets_tenant = (0..self.lookups.len()).any(|index| is_tenant(&index) && sql.uses(index));
+            let mut changes = sql.changes().into_iter().flatten();
+            let pins_tenant = changes.all(|change| change.pinned.iter().any(|(_, index)| is_tenant(index)));
+            if !gets_tenant || !pins_tenant {
+                return Some(format!(
+                    "`{start} …` does not visibly choose its rows by the tenant; write shop_id = :shop for its table, with \
+                     parameters.shop = \"event:scope\", or accept this warning if a join or subquery does that"
+                ));
+            }
+
+            if !sql.conflict_keys().iter().all(|key| key.iter().any(is_tenant)) {
+                return Some(format!(
+                    "`{start} …` overwrites a row that is not chosen by the tenant; name the tenant's column in on conflict (…), \
+                     or accept this warning if every unique index of the table has that column"
+                ));
+            }
+            None
         })
     }
 }

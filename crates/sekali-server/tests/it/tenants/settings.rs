@@ -175,7 +175,7 @@ fn every_way_to_another_tenant_s_rows_is_a_warning() {
         assert_eq!(warning(&safe), None, "{safe}");
     }
 
-    let statement = "does not choose its rows by the tenant";
+    let statement = "does not visibly choose its rows by the tenant";
     for (risky, says) in [
         (row("", "'/by'"), "its key lacks the tenant"),
         (
@@ -230,6 +230,32 @@ fn every_way_to_another_tenant_s_rows_is_a_warning() {
             says,
         );
     }
+}
+
+#[test]
+fn a_statement_that_has_the_tenant_may_still_reach_another_s_row() {
+    let warning_of = |statement: &str| {
+        let parameters = "parameters = { shop = 'event:scope', id = '/order' }";
+        warning(&format!(
+            "kind = 'sql'\norder = 'none'\nno_row = 'skip'\n{parameters}\nstatements = [{statement:?}]"
+        ))
+    };
+    let values = "loose_lines (shop_id, sku) values (:shop, :id)";
+    for statement in [
+        format!("insert or replace into {values}"),
+        format!("insert into {values} on conflict (sku) do update set order_id = 'x'"),
+        format!("insert into {values} on conflict (sku) do update set order_id = order_id + 1"),
+        "update payments set paid_by = 'x' from shops where shops.id = :shop and order_id = :id"
+            .to_owned(),
+        "update payments set paid_by = paid_by + :shop where order_id = :id".to_owned(),
+        "insert into lines select :shop, order_id, paid_by from payments where order_id = :id"
+            .to_owned(),
+    ] {
+        assert!(warning_of(&statement).is_some(), "{statement}");
+    }
+
+    let upsert = "insert into payments (shop_id, order_id) values (:shop, :id) on conflict (shop_id, order_id) do update set paid_by = 'x'";
+    assert_eq!(warning_of(upsert), None);
 }
 
 #[test]
