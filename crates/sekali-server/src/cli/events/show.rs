@@ -118,6 +118,7 @@ fn print_details(history: &EventHistory) {
             "result",
             format!("{}: {}", event.result.kind, event.result.text()),
         ),
+        ("tenant", event.scope.clone()),
         ("type", event.event_type.clone()),
         ("announces", history.announced().unwrap_or_default()),
         (

@@ -234,7 +234,10 @@ impl ShowEvent {
         if found.len() > 1 {
             let matches: Vec<_> = found
                 .iter()
-                .map(|event| format!("#{} at {}", event.seq, event.source))
+                .map(|event| match &*event.scope {
+                    "" => format!("#{} at {}", event.seq, event.source),
+                    tenant => format!("#{} at {} of tenant {tenant}", event.seq, event.source),
+                })
                 .collect();
             let problem = format!(
                 "{} matches {} events: {}; select one by its #number",
