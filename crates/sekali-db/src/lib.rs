@@ -53,9 +53,9 @@ mod locks;
 mod migrations;
 mod namespace;
 mod network;
+mod read_only_query;
 pub mod rows;
 mod sandbox;
-mod secret_query;
 mod settings;
 mod sql;
 mod sqlite;
@@ -73,9 +73,9 @@ pub use migrations::Migration;
 pub use namespace::NamespaceSurvey;
 use network::CommitMode;
 pub use network::ListenerEvent;
+pub use read_only_query::{BytesRow, QueryFailure, ReadOnlyQuery};
 pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
-pub use secret_query::{QueryFailure, SecretQuery, SecretRow};
 pub use settings::{Compression, OtherTables, Pooler, Safeguard, Schema, StoreSettings};
 pub use sql::{ChangeKind, DataLossRisk, ParameterKind, RowChoice, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
@@ -262,7 +262,7 @@ enum Priority {
     /// The normal pool. On SQLite, a read has its own connection and waits in no queue.
     Read,
     /// A user's query for secrets, which has a pool of its own. On SQLite it is a read like any other.
-    SecretQuery,
+    ReadOnlyQuery,
 }
 
 impl Store {
@@ -401,7 +401,7 @@ impl Store {
         Box::pin(async move {
             match &self.inner.backend {
                 Backend::Sqlite(store)
-                    if matches!(priority, Priority::Read | Priority::SecretQuery) =>
+                    if matches!(priority, Priority::Read | Priority::ReadOnlyQuery) =>
                 {
                     store.read(transaction).await
                 }

@@ -77,7 +77,7 @@ pub(crate) struct NetworkStore<DB: Driver> {
     /// A connection that asks which locks slow transactions wait for. It is available even if they use all normal connections.
     lookout: ConnectionPool<DB>,
     /// The connections of users' queries for secrets. Deliveries wait for those, and their sessions are read-only.
-    secret_queries: ConnectionPool<DB>,
+    read_only: ConnectionPool<DB>,
     shared: DB::Shared,
     clock: Clock,
     pub(crate) warnings: Vec<Warning>,
@@ -111,7 +111,7 @@ impl<DB: Driver> NetworkStore<DB> {
         let pool = match priority {
             Priority::Admission | Priority::Report => &self.admission,
             Priority::Normal | Priority::Read => &self.normal,
-            Priority::SecretQuery => &self.secret_queries,
+            Priority::ReadOnlyQuery => &self.read_only,
         };
 
         let mut tries = TryCounter::default();

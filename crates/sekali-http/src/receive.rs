@@ -86,6 +86,13 @@ pub struct ReceiverOptions {
     pub lock: Option<Lock>,
 }
 
+impl ReceiverOptions {
+    /// Returns how many bytes of `max_in_flight` may be held by requests that wait for new secrets.
+    fn max_waiting(&self) -> usize {
+        self.max_in_flight / 4
+    }
+}
+
 impl Default for ReceiverOptions {
     fn default() -> Self {
         Self {
@@ -151,6 +158,8 @@ struct ReceiverState {
     keys: FetchedKeys,
     tenants: Tenants,
     budget: MemoryBudget,
+    /// Limits the requests that wait for new secrets. Their bodies count in `budget` too.
+    waiting_budget: MemoryBudget,
     throttle: Throttle,
     store_health: StoreHealth,
     stopping: AtomicBool,
@@ -184,6 +193,7 @@ impl Receiver {
             keys: FetchedKeys::new(&options.keys, engine.sources())?,
             tenants: Tenants::start(engine.store(), engine.sources()),
             budget: MemoryBudget::new(options.max_in_flight, largest_body),
+            waiting_budget: MemoryBudget::new(options.max_waiting(), options.max_waiting()),
             throttle: Throttle::new(options.unverified_rate, engine.sources()),
             config: options,
             store_health: StoreHealth::default(),

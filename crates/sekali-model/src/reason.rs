@@ -276,6 +276,19 @@ codes! {
 }
 
 impl Reason {
+    /// Returns whether a request was refused because its signature is wrong or missing.
+    #[doc(hidden)]
+    pub fn is_about_signature(self) -> bool {
+        matches!(
+            self,
+            Self::SignatureMissing
+                | Self::SignatureMalformed
+                | Self::SignatureWrong
+                | Self::SignatureTooMany
+                | Self::SignatureUntrustedKey
+        )
+    }
+
     /// Returns whether the effect was interrupted before it could succeed or fail.
     #[doc(hidden)]
     pub fn is_interruption(self) -> bool {

@@ -33,6 +33,8 @@ pub struct TenantReport {
     /// The time of the newest accepted request, in milliseconds UTC, rounded down to a multiple of 10 seconds. A tenant counts only
     /// if it was not refused since, and still has the same secrets.
     pub accepted_at: Option<i64>,
+    /// When a signed request last named none of the tenants, within the last day and rounded likewise.
+    pub unknown_at: Option<i64>,
 }
 
 /// A tenant whose secret cannot be used.

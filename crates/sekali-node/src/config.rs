@@ -415,7 +415,7 @@ impl Config {
             .map_err(|error| self.placed(error).into())
     }
 
-    /// Gives all events of a test this tenant, if their source has `secrets_query`. It applies to [`Self::sources_without_secrets`].
+    /// Sets the tenant of all events of a test, if their source has `secrets_query`. It applies to [`Self::sources_without_secrets`].
     pub fn assume_tenant(&mut self, tenant: &str) {
         self.test_tenant = Some(tenant.to_owned());
     }

@@ -116,7 +116,7 @@ pub async fn admit(
         what: "source",
         name: kept.source.clone(),
     })?;
-    let tenant_secrets = TenantSecrets::of(store, source).await?;
+    let tenant_secrets = TenantSecrets::read_if_configured(store, source).await?;
     let events = with_request(source, &kept, public_url, |request, arrival| {
         events_of(source, tenant_secrets.as_ref(), &kept, request, arrival)
     })

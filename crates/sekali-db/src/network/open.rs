@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_model::warning::{Warning, WarningCode};
-use sqlx::Connection as _;
+use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::driver::{Driver, ServerTraits, SessionSettings};
 use super::durability::Durability;
@@ -23,7 +23,7 @@ const ADMISSION_CONNECTIONS: usize = 2;
 /// The size of the pool for everything else.
 const NORMAL_CONNECTIONS: usize = 8;
 /// The size of the pool for queries for secrets. A source runs one at a time, and a connection is opened only if it is needed.
-const SECRET_QUERY_CONNECTIONS: usize = 4;
+const READ_ONLY_CONNECTIONS: usize = 4;
 /// Admission's lock timeout and idle transaction timeout. A node that freezes during admission holds locks on keys that
 /// other nodes need to insert.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(4);
@@ -110,7 +110,12 @@ impl<DB: Driver> NetworkStore<DB> {
         Ok(Self {
             admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
             lookout: ConnectionPool::new(&options, 1, normal.clone()),
-            secret_queries: ConnectionPool::new(&options, SECRET_QUERY_CONNECTIONS, normal.clone()),
+            // The driver would log the text of a slow query, which may have a key that decrypts the secrets.
+            read_only: ConnectionPool::new(
+                &options.clone().disable_statement_logging(),
+                READ_ONLY_CONNECTIONS,
+                normal.clone(),
+            ),
             normal: ConnectionPool::new(&options, NORMAL_CONNECTIONS, normal),
             shared: DB::Shared::default(),
             clock: settings.clock.clone(),

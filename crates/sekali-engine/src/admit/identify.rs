@@ -508,7 +508,7 @@ fn map_event(
     }
 }
 
-/// Makes a replay key count for one tenant. That is safe only if the signature proves the tenant, as it does with `secrets_query`.
+/// Returns a replay key that counts only for one tenant. That is safe only if the signature proves the tenant, as it does with `secrets_query`.
 ///
 /// Example: two shops share one account at the provider, and both get the same body. It is an event of each. With one key for
 /// the whole source, the second would be refused as a replay, and one tenant could block another's event by signing its body first.

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use sekali_db::error::Error;
-use sekali_db::{QueryFailure, SecretRow, Store};
+use sekali_db::{BytesRow, QueryFailure, Store};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_verify::{Scheme, Secret, Verifier, WeakSecret};
 
@@ -16,6 +16,9 @@ use crate::sources::source::{MAX_SECRET_ROWS, SecretsQuery, Source};
 
 /// How many bytes of a secret's end are indexed. No valid secret is shorter.
 const ENDING_LEN: usize = 8;
+
+/// The most secrets of one tenant. A wrong signature is compared with each, and a rotation needs two.
+const MAX_SECRETS_PER_TENANT: usize = 20;
 
 /// The secrets of all tenants of a source.
 #[derive(Debug)]
@@ -26,8 +29,8 @@ pub struct TenantSecrets {
     /// Every tenant that the query returns, with its usable secrets. There may be none.
     by_tenant: HashMap<Box<str>, Vec<Secret>>,
     unusable: BTreeMap<Box<str>, SecretFault>,
-    /// The values that could not be used. They are nearly secrets, so they are hidden like them.
-    mistyped: Vec<Secret>,
+    /// The values of the rows that verify nothing. They may still be real secrets, so [`Self::occurs_in`] finds them too.
+    unused: Vec<Secret>,
     rows_without_tenant: usize,
     /// All secrets by their last bytes. Many have the same first bytes, such as `whsec_`.
     by_ending: OnceLock<HashMap<[u8; ENDING_LEN], Vec<Secret>>>,
@@ -45,6 +48,9 @@ pub enum SecretFault {
     /// No scheme can derive a key from the value.
     #[error("the secret is not in the provider's format")]
     WrongFormat,
+    /// The tenant has too many other secrets.
+    #[error("only {MAX_SECRETS_PER_TENANT} secrets of a tenant are used")]
+    TooMany,
 }
 
 /// Why the query gave no result. It is displayed as a phrase that follows the query's name, and never has a secret.
@@ -75,8 +81,8 @@ impl fmt::Display for SecretsError {
 }
 
 impl TenantSecrets {
-    /// Runs a source's query, if it has one. The error names the setting.
-    pub async fn of(store: &Store, source: &Source) -> Result<Option<Self>, Error> {
+    /// Like [`Self::read`], for any source. Returns `None` if it has no query, and an error that names the setting.
+    pub async fn read_if_configured(store: &Store, source: &Source) -> Result<Option<Self>, Error> {
         let Some(query) = source.secrets_query() else {
             return Ok(None);
         };
@@ -93,7 +99,7 @@ impl TenantSecrets {
         source: &Source,
         query: &SecretsQuery,
     ) -> Result<Self, SecretsError> {
-        let rows = store.read_secrets(&query.query).await;
+        let rows = store.query_read_only(&query.query).await;
         let rows = rows.map_err(SecretsError::Query)?;
 
         // A key is derived from every secret. With many rows, that takes too long for a thread that serves requests.
@@ -107,7 +113,7 @@ impl TenantSecrets {
     fn from_rows(
         verifier: Verifier,
         query: SecretsQuery,
-        rows: Vec<SecretRow>,
+        rows: Vec<BytesRow>,
     ) -> Result<Self, SecretsError> {
         if rows.len() > MAX_SECRET_ROWS {
             return Err(SecretsError::TooManyRows);
@@ -119,14 +125,17 @@ impl TenantSecrets {
             query,
             by_tenant: HashMap::with_capacity(rows.len()),
             unusable: BTreeMap::new(),
-            mistyped: Vec::new(),
+            unused: Vec::new(),
             rows_without_tenant: 0,
             by_ending: OnceLock::new(),
         };
         for row in rows {
             let [tenant, secret] =
                 <[_; 2]>::try_from(row).map_err(|row| SecretsError::Columns(row.len()))?;
-            all.add(tenant, &secret.unwrap_or_default(), &schemes);
+            let value = secret.unwrap_or_default();
+            if !all.add(tenant, &value, &schemes) {
+                all.unused.extend(Secret::new(value.trim_ascii()).ok());
+            }
         }
 
         // A query for rotations has a second row for each tenant, whose secret is usually null. That is no mistake.
@@ -136,34 +145,31 @@ impl TenantSecrets {
         Ok(all)
     }
 
-    fn add(&mut self, tenant: Option<Vec<u8>>, value: &[u8], schemes: &[Scheme]) {
-        let secret = usable_secret(value, schemes);
-        let tenant = tenant.and_then(usable_tenant);
-        if secret.is_err() || tenant.is_none() {
-            self.mistyped.extend(Secret::new(value.trim_ascii()).ok());
-        }
-        let Some(tenant) = tenant else {
+    /// Adds one row. Returns whether its value has become a secret of its tenant.
+    fn add(&mut self, tenant: Option<Vec<u8>>, value: &[u8], schemes: &[Scheme]) -> bool {
+        let Some(tenant) = tenant.and_then(usable_tenant) else {
             self.rows_without_tenant += 1;
-            return;
+            return false;
         };
 
-        match secret {
-            Ok(secret) => {
-                let secrets = self.by_tenant.entry(tenant).or_default();
-                if !secrets.contains(&secret) {
-                    secrets.reserve_exact(1);
-                    secrets.push(secret);
-                }
+        let secrets = self.by_tenant.entry(tenant.clone()).or_default();
+        let fault = match usable_secret(value, schemes) {
+            Ok(secret) if secrets.contains(&secret) => return true,
+            Ok(secret) if secrets.len() < MAX_SECRETS_PER_TENANT => {
+                secrets.reserve_exact(1);
+                secrets.push(secret);
+                return true;
             }
-            Err(fault) => {
-                // A mistyped secret says more than a missing one.
-                let known = self.unusable.entry(tenant.clone()).or_insert(fault);
-                if *known == SecretFault::Missing {
-                    *known = fault;
-                }
-                self.by_tenant.entry(tenant).or_default();
-            }
+            Ok(_) => SecretFault::TooMany,
+            Err(fault) => fault,
+        };
+
+        // Any other fault of the tenant says more than a missing secret.
+        let known = self.unusable.entry(tenant).or_insert(fault);
+        if *known == SecretFault::Missing {
+            *known = fault;
         }
+        false
     }
 
     /// Returns a tenant's usable secrets, or `None` if the query does not return that tenant.
@@ -200,6 +206,18 @@ impl TenantSecrets {
         &self.unusable
     }
 
+    /// Returns whether the name of a tenant with an unusable secret could itself be a secret. It must then not be shown.
+    ///
+    /// Example: the query is `select webhook_secret, id` by mistake. Then `whsec_…` counts as a tenant, whose secret `7` is too
+    /// short. A name such as `7` is too short for a secret. And ids are not null or padded, so those faults show real names too.
+    pub fn name_may_be_secret(tenant: &str, fault: SecretFault) -> bool {
+        let value_may_be_id = matches!(
+            fault,
+            SecretFault::Weak(WeakSecret::TooShort) | SecretFault::WrongFormat
+        );
+        value_may_be_id && tenant.len() >= ENDING_LEN
+    }
+
     /// Returns the number of rows whose first column is null, or cannot be a tenant.
     pub fn rows_without_tenant(&self) -> usize {
         self.rows_without_tenant
@@ -209,7 +227,7 @@ impl TenantSecrets {
     pub fn occurs_in(&self, text: &[u8]) -> bool {
         let by_ending = self.by_ending.get_or_init(|| {
             let mut index = HashMap::<_, Vec<Secret>>::new();
-            for secret in self.by_tenant.values().flatten().chain(&self.mistyped) {
+            for secret in self.by_tenant.values().flatten().chain(&self.unused) {
                 if let Some(ending) = secret.reveal().last_chunk() {
                     index.entry(*ending).or_default().push(secret.clone());
                 }
@@ -300,6 +318,17 @@ mod tests {
         assert_eq!(unusable, expected);
         assert_eq!(all.rows_without_tenant(), 3);
         assert!(!format!("{all:?}").contains("ZmFrZS"));
+    }
+
+    #[test]
+    fn a_tenant_has_a_limited_number_of_secrets() {
+        let values = Vec::from_iter((1000..1030).map(|number| format!("whsec_ZmFrZS1z{number}")));
+        let all = secrets(&Vec::from_iter(
+            values.iter().map(|value| [Some("a"), Some(&**value)]),
+        ));
+        assert_eq!(all.get("a").unwrap().len(), MAX_SECRETS_PER_TENANT);
+        assert_eq!(all.unusable()["a"], SecretFault::TooMany);
+        assert!(all.occurs_in(values[29].as_bytes()));
     }
 
     #[test]

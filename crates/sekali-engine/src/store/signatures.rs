@@ -136,8 +136,7 @@ impl DeliverySample {
         Ok(Self {
             received_at_ms: row.get("received_at")?,
             reason,
-            has_wrong_signature: reason
-                .is_some_and(|reason| reason.code().starts_with("signature_")),
+            has_wrong_signature: reason.is_some_and(Reason::is_about_signature),
             has_valid_signature: row.get::<Option<i64>>("signature_valid")? == Some(1),
             is_rejected: !is_stored && (is_bad_request || is_denied),
             is_stored,

@@ -1,12 +1,12 @@
 //! Keeps the result of each source's `secrets_query`, and decides when to run the query again.
 //!
-//! A request uses the kept result, so it costs no statement. It waits for another run in two cases:
+//! A request uses the cached result, so it costs no statement. It waits for another run in two cases:
 //!
 //! - The result is [`MAX_AGE`] old. That is how a removed tenant or secret stops working.
 //! - The request fails against a result from before its arrival. That is how a new tenant or secret works at once.
 //!
 //! One task runs the query for all waiting requests, and pauses between runs. A request that fails waits for the end of that pause,
-//! and is not refused at once. The price is that a forged request holds its connection for up to a second. Without the wait, a flood
+//! and is not refused at once. The price is that a forged request holds its connection for about a second. Without the wait, a flood
 //! of unknown names would use up every run, and the first event of a new tenant would be refused.
 //!
 //! Example: a run starts at 0.0 s. Shop 7 signs up at 0.2 s, and its first event arrives at 0.3 s, among a thousand forged
@@ -31,10 +31,10 @@ use activity::TenantActivity;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// The least time between the starts of two runs.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// After a slow run, the interval is this many times its duration, so that a flood keeps the database busy for a fifth of the time.
-const INTERVAL_IN_RUNS: u32 = 5;
-/// The longest interval. After an outage in which runs have timed out, requests are refused until it ends.
-const MAX_INTERVAL: Duration = Duration::from_secs(10);
+/// After a slow run, the task pauses this many times as long. So a flood keeps the database busy for a fifth of the time.
+const PAUSE_FACTOR: u32 = 4;
+/// The longest pause. A new tenant's request may wait for the rest of one run, the pause and another run, and has ten seconds.
+const MAX_PAUSE: Duration = Duration::from_secs(3);
 
 /// The tenants of all sources that have a `secrets_query`. Clones share them.
 #[derive(Clone, Default)]
@@ -52,7 +52,7 @@ pub(super) struct SourceTenants {
 
 /// A result of the query.
 #[derive(Clone)]
-pub(super) struct KeptSecrets {
+pub(super) struct CachedSecrets {
     pub(super) secrets: Arc<TenantSecrets>,
     /// When its run started. It has every row that was committed before.
     pub(super) started: Instant,
@@ -61,7 +61,7 @@ pub(super) struct KeptSecrets {
 #[derive(Default)]
 struct LatestRuns {
     /// The last result. A failed run leaves it, or a forged request could take it away from all tenants.
-    success: Option<KeptSecrets>,
+    success: Option<CachedSecrets>,
     /// When the last failed run ended, and the reason to give to senders.
     failure: Option<(Instant, Reason)>,
 }
@@ -124,12 +124,12 @@ impl SourceTenants {
     }
 
     /// Returns a result that is younger than [`MAX_AGE`]. The error is the reason for a 503.
-    pub(super) async fn recent(&self) -> Result<KeptSecrets, Reason> {
+    pub(super) async fn recent(&self) -> Result<CachedSecrets, Reason> {
         self.wait_for(|started| started.elapsed() < MAX_AGE).await
     }
 
     /// Returns the result of a run that started at `time` or later. The error is the reason for a 503.
-    pub(super) async fn since(&self, time: Instant) -> Result<KeptSecrets, Reason> {
+    pub(super) async fn since(&self, time: Instant) -> Result<CachedSecrets, Reason> {
         self.wait_for(|started| started >= time).await
     }
 
@@ -137,15 +137,15 @@ impl SourceTenants {
     async fn wait_for(
         &self,
         is_late_enough: impl Fn(Instant) -> bool,
-    ) -> Result<KeptSecrets, Reason> {
+    ) -> Result<CachedSecrets, Reason> {
         let waiting_since = Instant::now();
         let mut runs = self.runs.clone();
         loop {
             match &*runs.borrow_and_update() {
                 LatestRuns {
-                    success: Some(kept),
+                    success: Some(cached),
                     ..
-                } if is_late_enough(kept.started) => return Ok(kept.clone()),
+                } if is_late_enough(cached.started) => return Ok(cached.clone()),
                 LatestRuns {
                     failure: Some((ended, reason)),
                     ..
@@ -190,11 +190,11 @@ impl QueryRunner {
     /// Runs the query whenever it is asked to, until the receiver is dropped.
     async fn serve(&mut self) {
         loop {
-            // While the node reports a mistake, the query also runs unasked. Otherwise an idle node would never see the correction.
+            // While the node reports a mistake, the query also runs without a request. Otherwise an idle node would never see the correction.
             let asked = tokio::time::timeout(MAX_AGE, self.asked.recv()).await;
             match asked {
                 Ok(None) => return,
-                Err(_) if !lock(&self.activity).has_findings() => continue,
+                Err(_) if !lock(&self.activity).reports_a_mistake() => continue,
                 Ok(Some(())) | Err(_) => {}
             }
 
@@ -215,11 +215,11 @@ impl QueryRunner {
         let _ = self.asked.try_recv();
         match result {
             Ok(secrets) => {
-                let kept = KeptSecrets { secrets, started };
+                let cached = CachedSecrets { secrets, started };
                 // The former result is dropped after the channel's lock is released, since that takes a while.
                 let mut former = None;
                 self.runs
-                    .send_modify(|runs| former = runs.success.replace(kept));
+                    .send_modify(|runs| former = runs.success.replace(cached));
             }
             Err(error) => {
                 tracing::warn!(
@@ -242,7 +242,8 @@ impl QueryRunner {
 
 /// Returns the time from the start of a run that took `duration` to the start of the next.
 fn interval_after(duration: Duration) -> Duration {
-    (duration * INTERVAL_IN_RUNS).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    let pause = (duration * PAUSE_FACTOR).min(MAX_PAUSE);
+    (duration + pause).max(MIN_INTERVAL)
 }
 
 fn is_outage(error: &SecretsError) -> bool {

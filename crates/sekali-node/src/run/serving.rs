@@ -216,7 +216,7 @@ impl RunningServices {
                 .map(SecretsQuery::text);
             let has_changed = source.secrets_query().map(SecretsQuery::text) != former_text;
             if has_changed && process.role.receives() {
-                TenantSecrets::of(&process.store, source).await?;
+                TenantSecrets::read_if_configured(&process.store, source).await?;
             }
         }
 

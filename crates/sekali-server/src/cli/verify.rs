@@ -280,16 +280,18 @@ async fn source_setup(
         format!("source {id} is not signed, so there is no signature to verify")
     })?;
 
-    // With `secrets_query`, the URL chooses the secrets. The tenant follows the source's public URL too.
+    // With `secrets_query`, the URL chooses the secrets. A source's `public_url` has no tenant, so that is appended.
     let mut public_url = source.public_url.clone();
     if source.secrets_query().is_some() {
         let own_tail = public_url
             .as_ref()
             .and_then(|url| called_url.strip_prefix(url)?.strip_prefix('/'));
         let tail = own_tail.map_or(tail(called_url), without_query);
-        if let Some(secrets) = TenantSecrets::of(&run::open_store(config).await?, source).await? {
+        if let Some(secrets) =
+            TenantSecrets::read_if_configured(&run::open_store(config).await?, source).await?
+        {
             verifier = secrets.verifier_for_tail(tail).map_err(|problem| {
-                anyhow!("the request is refused whatever its signature: {problem}. If the file lacks the URL, pass --url")
+                anyhow!("the request is refused whatever its signature: {problem}. To verify it for another URL, pass --url")
             })?;
         }
         public_url = public_url.map(|url| format!("{url}/{tail}"));

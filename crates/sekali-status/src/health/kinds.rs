@@ -195,7 +195,7 @@ problems! {
     WrongSignatures {
         means: "a source's last delivery and half of its last 20 within a day had a [wrong signature](#if-the-secret-is-wrong). \
             With `secrets_query`, [several tenants are refused and none succeeds](sources.md#if-a-tenant-is-refused)",
-        reported_after: "at once",
+        reported_after: "at once; with `secrets_query`, up to 15 min",
         subject: Source,
         link: "/refusals?source={subject}#kept",
     }

@@ -1,7 +1,7 @@
 //! Detects what is wrong with a source that has `secrets_query`, from the reports of the nodes that run the query.
 //!
-//! One tenant's mistake is a note, because the operator cannot correct a customer's secret and should not be woken for it. Only
-//! what stops all tenants is a problem. So the rules of `sources`, which count a source's refused deliveries, do not apply here.
+//! One tenant's refusals are a note, because the operator cannot correct a customer's secret and should not be woken for it. They
+//! are a problem only if no tenant succeeds. So the rules of `sources`, which count a source's refused deliveries, do not apply here.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -18,7 +18,7 @@ use crate::watch::traffic::{MINUTE_MS, Series};
 /// How many tenants must be refused for a problem.
 const SEVERAL: usize = 3;
 /// An accepted request shows that the source works if it came at most this long before those refusals, or after them.
-const PROOF_LASTS_MS: i64 = 15 * MINUTE_MS;
+const SUCCESS_COUNTS_FOR_MS: i64 = 15 * MINUTE_MS;
 /// The cause under which an empty result is dismissed.
 const NO_ROWS: &str = "secrets_query returns no rows";
 
@@ -28,7 +28,7 @@ pub(super) struct TenantFacts<'f> {
     /// The reports of the running nodes.
     reports: Vec<&'f TenantReport>,
     /// Whether the query returns no rows although tenants have sent events, unless that was dismissed.
-    has_lost_tenants: bool,
+    lacks_expected_rows: bool,
 }
 
 pub(super) async fn read<'f>(
@@ -52,7 +52,7 @@ pub(super) async fn read<'f>(
             latest.is_some_and(|report| report.failure.is_none() && report.tenants == Some(0));
         all.push(TenantFacts {
             source: &source.id,
-            has_lost_tenants: has_no_rows && expects_rows(store, facts, &source.id).await?,
+            lacks_expected_rows: has_no_rows && expects_rows(store, facts, &source.id).await?,
             reports,
         });
     }
@@ -94,7 +94,7 @@ pub(super) fn detect(facts: &HealthFacts, all: &[TenantFacts<'_>]) -> Vec<Detect
         let refused = tenants.refused();
         let problems = [
             tenants.failed_query(),
-            tenants.lost_tenants(facts.traffic.now_ms),
+            tenants.missing_rows(facts.traffic.now_ms),
             tenants
                 .all_refused(&refused)
                 .map(|problem| facts.blame_clock(problem, refused[0].reason)),
@@ -103,6 +103,7 @@ pub(super) fn detect(facts: &HealthFacts, all: &[TenantFacts<'_>]) -> Vec<Detect
             tenants.unusable_secrets(),
             tenants.refused_requests(&refused),
             tenants.rows_without_tenant(),
+            tenants.only_unknown_names(),
         ];
         findings.extend(problems.into_iter().flatten().map(DetectedProblem::Problem));
         findings.extend(notes.into_iter().flatten().map(DetectedProblem::Note));
@@ -124,8 +125,8 @@ impl TenantFacts<'_> {
         Some(problem.with_detail(format!("secrets_query {failure}")))
     }
 
-    fn lost_tenants(&self, now_ms: i64) -> Option<HealthProblem> {
-        if !self.has_lost_tenants {
+    fn missing_rows(&self, now_ms: i64) -> Option<HealthProblem> {
+        if !self.lacks_expected_rows {
             return None;
         }
         let text = format!(
@@ -153,10 +154,11 @@ impl TenantFacts<'_> {
 
     /// Returns how many tenants are refused, at least. Two nodes may count the same ones.
     fn refused_count(&self, named: &[&RefusedTenant]) -> usize {
-        self.highest(|report| report.refused_count).max(named.len())
+        self.max_of_nodes(|report| report.refused_count)
+            .max(named.len())
     }
 
-    fn highest(&self, count: fn(&TenantReport) -> usize) -> usize {
+    fn max_of_nodes(&self, count: fn(&TenantReport) -> usize) -> usize {
         self.reports
             .iter()
             .map(|report| count(report))
@@ -175,12 +177,12 @@ impl TenantFacts<'_> {
             .iter()
             .filter_map(|report| report.accepted_at)
             .max();
-        if accepted_at.is_some_and(|at| at > began_at - PROOF_LASTS_MS) {
+        if accepted_at.is_some_and(|at| at > began_at - SUCCESS_COUNTS_FOR_MS) {
             return None;
         }
 
         let RefusedTenant { reason, at, .. } = *refused[0];
-        let (kind, advice) = if reason.code().starts_with("signature_") {
+        let (kind, advice) = if reason.is_about_signature() {
             (
                 ProblemKind::WrongSignatures,
                 "check that the second column of secrets_query is the provider's webhook secret, and that it is not encrypted",
@@ -208,7 +210,7 @@ impl TenantFacts<'_> {
             .map(|one| (&*one.tenant, &*one.cause))
             .collect();
         let count = self
-            .highest(|report| report.unusable_count)
+            .max_of_nodes(|report| report.unusable_count)
             .max(named.len());
         if count == 0 {
             return None;
@@ -221,7 +223,7 @@ impl TenantFacts<'_> {
         );
         if named.is_empty() {
             return Some(format!(
-                "{head}; names are shown once any tenant has sent a request. Check that secrets_query selects the tenant first"
+                "{head}; if secrets_query had its columns swapped, a name would be a secret, so it is shown only after a request to its URL"
             ));
         }
         let items = named
@@ -251,8 +253,30 @@ impl TenantFacts<'_> {
         ))
     }
 
+    /// Returns a note if no request succeeds, and the URLs name no known tenant. The query may select the wrong column.
+    fn only_unknown_names(&self) -> Option<String> {
+        let at = self
+            .reports
+            .iter()
+            .filter_map(|report| report.unknown_at)
+            .max()?;
+        if self
+            .reports
+            .iter()
+            .any(|report| report.accepted_at.is_some())
+        {
+            return None;
+        }
+        Some(format!(
+            "source {} has refused a request whose URL names no known tenant (at {}), and no tenant has succeeded \
+             recently; check that the first column of secrets_query is what the URLs have",
+            self.source,
+            time(at)
+        ))
+    }
+
     fn rows_without_tenant(&self) -> Option<String> {
-        let count = self.highest(|report| report.rows_without_tenant);
+        let count = self.max_of_nodes(|report| report.rows_without_tenant);
         if count == 0 {
             return None;
         }
@@ -298,7 +322,7 @@ mod tests {
         let facts = TenantFacts {
             source: "stripe",
             reports: reports.iter().collect(),
-            has_lost_tenants: false,
+            lacks_expected_rows: false,
         };
         facts.all_refused(&facts.refused()).is_some()
     }

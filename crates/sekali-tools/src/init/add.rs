@@ -162,6 +162,12 @@ impl Draft {
             .context(UNUSUAL)?;
         self.add_api_key(init, plan.unfinished_query.as_deref())?;
         self.save()?;
+        if self.has_secrets_query() {
+            output::note(
+                "warning: the source has secrets_query, and the new effects do not choose their rows by the tenant. Add a column \
+                 such as shop_id = \"event:scope\" to each key, or one tenant can change another's rows",
+            );
+        }
         let test = trial::next_step(init, self.config.path(), &plan).await;
         self.note(&format!(
             "was changed\n\n{}{}{}",

@@ -465,7 +465,9 @@ fn a_genuine_request_has_a_wrong_signature_for_a_verifier_without_secrets() {
         let verdict = case.verify().map(drop);
         let is_wrong = matches!(
             verdict,
-            Err(Rejection::Signature(SignatureProblem::WrongSignature))
+            Err(Rejection::Signature(
+                SignatureProblem::WrongSignature | SignatureProblem::UntrustedKey
+            ))
         );
         assert!(is_wrong, "{}: {verdict:?}", vector["provider"]);
         checked += 1;

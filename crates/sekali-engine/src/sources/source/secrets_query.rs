@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use sekali_db::error::Result;
-use sekali_db::{SecretQuery, Sql};
+use sekali_db::{ReadOnlyQuery, Sql};
 use sekali_model::text::url_encode;
 use sekali_verify::{RequestField, Scheme, ValueSource, tail_segment};
 
@@ -21,7 +21,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A validated `secrets_query`.
 #[derive(Clone, Debug)]
 pub struct SecretsQuery {
-    pub(crate) query: SecretQuery,
+    pub(crate) query: ReadOnlyQuery,
     /// The `N` of `map.scope = "tail:N"`.
     tenant_segment: usize,
 }
@@ -71,7 +71,7 @@ impl<E> SourceDefinition<E> {
         self.check_verification(tenant_segment)?;
         self.check_no_api()?;
         Ok(Some(SecretsQuery {
-            query: SecretQuery {
+            query: ReadOnlyQuery {
                 sql,
                 within: QUERY_TIMEOUT,
                 // One more row shows that there are too many.
@@ -144,7 +144,7 @@ impl Source {
         self.secrets_query.as_ref()
     }
 
-    /// Makes a source with `secrets_query` read every event as this tenant's. Samples need that, since they have no URL.
+    /// Sets the tenant of all events, if the source has `secrets_query`. Samples need that, since they have no URL.
     #[doc(hidden)]
     #[must_use]
     pub fn assuming_tenant(mut self, tenant: &str) -> Self {

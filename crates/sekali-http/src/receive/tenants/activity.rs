@@ -23,9 +23,8 @@ pub(super) struct TenantActivity {
     secrets: Option<Arc<TenantSecrets>>,
     /// Only tenants of `secrets` have an entry, which bounds the size.
     requests: HashMap<Box<str>, LatestRequest>,
-    /// Whether a URL has named one of the tenants. Until then, the query may have its two columns the wrong way round, and
-    /// what counts as a tenant may be a secret.
-    are_names_proven: bool,
+    /// When a signed request last named no tenant of `secrets`.
+    unknown_at_ms: Option<i64>,
 }
 
 #[derive(Clone, Copy)]
@@ -46,7 +45,7 @@ impl TenantActivity {
             return;
         };
 
-        // A request says nothing about a tenant whose secrets have changed since. The change may have mended it, or broken it.
+        // A request says nothing about a tenant whose secrets have changed since. The change may have corrected a mistake, or made one.
         if let Some(former) = self.secrets.replace(secrets.clone()) {
             self.requests
                 .retain(|tenant, _| former.get(tenant) == secrets.get(tenant));
@@ -55,23 +54,27 @@ impl TenantActivity {
 
     pub(super) fn record_request(&mut self, tenant: &str, refusal: Option<Reason>, at_ms: i64) {
         let request = LatestRequest { refusal, at_ms };
+        // Uptime checks and scanners send no signature. That says nothing against a tenant whose provider's requests succeed.
+        let is_unsigned = refusal == Some(Reason::SignatureMissing);
         if let Some(latest) = self.requests.get_mut(tenant) {
-            *latest = request;
+            if !is_unsigned || latest.refusal.is_some() {
+                *latest = request;
+            }
             return;
         }
 
-        let is_known = self
-            .secrets
-            .as_ref()
-            .is_some_and(|secrets| secrets.get(tenant).is_some());
-        if is_known {
+        let Some(secrets) = &self.secrets else {
+            return;
+        };
+        if secrets.get(tenant).is_some() {
             self.requests.insert(tenant.into(), request);
-            self.are_names_proven = true;
+        } else if refusal.is_some() && !is_unsigned {
+            self.unknown_at_ms = Some(at_ms);
         }
     }
 
     /// Returns whether the report shows anything that a change to the table could correct.
-    pub(super) fn has_findings(&self) -> bool {
+    pub(super) fn reports_a_mistake(&self) -> bool {
         let has_bad_rows = self.secrets.as_ref().is_some_and(|secrets| {
             secrets.tenant_count() == 0
                 || secrets.rows_without_tenant() > 0
@@ -109,7 +112,7 @@ impl TenantActivity {
             tenants: secrets.map(TenantSecrets::tenant_count),
             rows_without_tenant: secrets.map_or(0, TenantSecrets::rows_without_tenant),
             unusable_count: secrets.map_or(0, |secrets| secrets.unusable().len()),
-            unusable: secrets.map_or_else(Vec::new, |secrets| self.name_unusable(secrets)),
+            unusable: secrets.map_or_else(Vec::new, |secrets| self.list_unusable(secrets)),
             refused_count: refused.len(),
             refused: refused
                 .into_iter()
@@ -121,20 +124,25 @@ impl TenantActivity {
                 })
                 .collect(),
             accepted_at: accepted_at_ms.map(rounded),
+            unknown_at: self
+                .unknown_at_ms
+                .filter(|at_ms| now_ms - at_ms < REMEMBERED_MS)
+                .map(rounded),
         })
     }
 
-    /// Names the first tenants whose secret is unusable. Mistyped secrets come first, since many tenants may have none yet.
+    /// Lists the first tenants whose secret is unusable. Mistyped secrets come first, since many tenants may have none yet.
     ///
-    /// Example: the query is `select webhook_secret, id` by mistake. Then `whsec_…` counts as a tenant, whose secret `7` is too short.
-    /// So such a name is shown only once the names are proven. One whose secret is null is safe, because an id never is.
-    fn name_unusable(&self, secrets: &TenantSecrets) -> Vec<UnusableTenant> {
-        let all = secrets.unusable().iter();
-        let missing = all
+    /// A name that could be a secret is listed only if a request's URL had it, which shows that it is an id.
+    fn list_unusable(&self, secrets: &TenantSecrets) -> Vec<UnusableTenant> {
+        let shown = secrets.unusable().iter().filter(|(tenant, fault)| {
+            !TenantSecrets::name_may_be_secret(tenant, **fault)
+                || self.requests.contains_key(*tenant)
+        });
+        let mistyped = shown
             .clone()
-            .filter(|(_, fault)| **fault == SecretFault::Missing);
-        let mistyped =
-            all.filter(|(_, fault)| self.are_names_proven && **fault != SecretFault::Missing);
+            .filter(|(_, fault)| **fault != SecretFault::Missing);
+        let missing = shown.filter(|(_, fault)| **fault == SecretFault::Missing);
         mistyped
             .chain(missing)
             .take(MAX_NAMED_TENANTS)

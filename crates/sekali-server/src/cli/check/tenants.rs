@@ -18,7 +18,7 @@ pub(super) async fn check(
     awaits_setup: bool,
     report: &mut CheckReport,
 ) -> anyhow::Result<()> {
-    match TenantSecrets::of(store, source).await {
+    match TenantSecrets::read_if_configured(store, source).await {
         Ok(None) => return Ok(()),
         Ok(Some(secrets)) => report.line(&format!("  {}", describe(&secrets))),
         Err(error) if awaits_setup => {

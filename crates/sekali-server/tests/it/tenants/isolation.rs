@@ -188,6 +188,11 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
         assert_eq!(pay(&shop.server, tenant, "o1"), ACCEPTED);
     }
 
+    assert_has(
+        &shop.fails("events show o1"),
+        "#1 at shops of tenant a, #2 at shops of tenant b",
+    );
+
     // An accepted variant.
     let corrected = r#"{"order":"o1","by":"corrected","version":1}"#;
     assert_eq!(
@@ -217,6 +222,7 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
 
     // A replay, a rebuild and an erasure.
     shop.succeeds("events replay o2 --force --because test");
+    store.wait_applied();
     store.run("delete from payments");
     shop.succeeds("rebuild payments");
     assert_eq!(rows(), all);

@@ -9,8 +9,8 @@ use super::{
     secret_of, sign_up,
 };
 use crate::support::{
-    Database, Kind, Shop, Start, TestStore, assert_has, at_once, eventually, on_each_server,
-    on_each_store, within,
+    Connection, Database, Kind, Shop, Start, TestStore, assert_has, at_once, eventually, hook,
+    on_each_server, on_each_store, within,
 };
 
 on_each_store! {
@@ -229,6 +229,55 @@ fn a_removed_tenant_stops_although_no_request_fails() {
         std::thread::sleep(Duration::from_millis(200));
         answer.status == 401
     });
+}
+
+#[test]
+fn requests_that_wait_for_the_query_leave_memory_for_the_others() {
+    let store = TestStore::sqlite();
+    let start = receiver(&store, &["a"], "");
+    let limits = "[server]\nmax_in_flight = '4MiB'\nmax_body = '1MiB'\n";
+    let config = start.read("sekali.toml").replace("[server]\n", limits);
+    let shop = Shop::serve(&store, start.file("sekali.toml", config));
+    let large = |tenant: &str, order: &str| {
+        let body = serde_json::json!({ "order": order, "by": "a", "version": 1, "text": "x".repeat(300_000) });
+        hook(order, body.to_string())
+            .to(&format!("shops/{tenant}"))
+            .secret(&secret_of("a"))
+    };
+    assert_eq!(pay(&shop.server, "a", "o0"), ACCEPTED);
+
+    // The forged requests come one after another, and none is read. Together they are more than the whole budget.
+    let mut waiting = Vec::new();
+    for number in 1..=20 {
+        let forged = large("nobody", "o1");
+        let mut connection = Connection::open(shop.server.address());
+        connection.write(&[forged.head(), forged.content()].concat());
+        waiting.push(connection);
+        assert_eq!(
+            large("a", &format!("o{number}")).send(&shop.server).says(),
+            ACCEPTED
+        );
+    }
+    for mut connection in waiting {
+        assert!(matches!(connection.read().unwrap().status, 401 | 503));
+    }
+}
+
+#[test]
+fn a_slow_query_still_finds_a_new_tenant_and_is_not_logged_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let start = receiver(&store, &["a"], "");
+    store.run(
+        "create function decrypt(secret text, key text) returns text language plpgsql as $$ \
+         begin raise warning 'decrypting %', secret; return secret; end $$",
+    );
+    let query = "select id, decrypt(secret, 'fake-secret-of-the-column') from shops, pg_sleep(2)";
+    let shop = Shop::serve(&store, with_query(start, query));
+    assert_eq!(pay(&shop.server, "a", "o1"), ACCEPTED);
+
+    store.run(&sign_up(&["b"]));
+    assert_eq!(pay(&shop.server, "b", "o1"), ACCEPTED);
+    assert_no_secret(&shop.server.log());
 }
 
 #[test]

@@ -142,19 +142,46 @@ fn an_empty_result_is_a_problem_once_tenants_have_sent_events(store: &TestStore)
 
 #[test]
 fn swapped_columns_show_no_secret_as_a_name() {
-    let store = TestStore::sqlite();
-    let start = receiver(&store, &["7", "long-enough-for-a-secret"], "");
-    let swapped = start
-        .read("sekali.toml")
-        .replace(QUERY, "select secret, id from shops");
-    let shop = Shop::serve(&store, start.file("sekali.toml", swapped));
+    let only_second = "select id, secret from shops union all select secret, id from shops";
+    for (query, answer, note) in [
+        (
+            "select secret, id from shops",
+            WRONG,
+            "names no known tenant",
+        ),
+        (only_second, ACCEPTED, "a name would be a secret"),
+    ] {
+        let store = TestStore::sqlite();
+        let start = receiver(&store, &["7", "long-enough-for-a-secret"], "");
+        let swapped = start.read("sekali.toml").replace(QUERY, query);
+        let shop = Shop::serve(&store, start.file("sekali.toml", swapped));
 
-    assert_eq!(pay(&shop.server, "7", "o1"), WRONG);
-    shop.wait_for_status("Check that secrets_query selects the tenant first");
-    for command in ["status", "check", "doctor"] {
-        assert_no_secret(&shop.prints(command));
+        assert_eq!(pay(&shop.server, "7", "o1"), answer);
+        assert_eq!(pay(&shop.server, "8", "o1"), WRONG);
+        eventually("the node has reported", || {
+            shop.count("webhook_nodes where report like '%unknown_at\":1%'") == 1
+        });
+        shop.wait_for_status(note);
+        for command in ["status", "check", "doctor"] {
+            assert_no_secret(&shop.prints(command));
+        }
+        assert_no_secret(&store.query("select report from webhook_nodes"));
     }
-    assert_no_secret(&store.query("select report from webhook_nodes"));
+}
+
+#[test]
+fn a_request_without_a_signature_does_not_undo_a_tenant_s_success() {
+    let store = TestStore::sqlite();
+    let shop = platform(&store, &["a", "b", "c", "d"], "");
+    for tenant in ["a", "b", "c"] {
+        assert_eq!(pay(&shop.server, tenant, "o1"), ACCEPTED);
+    }
+    for tenant in ["a", "b", "c", "d"] {
+        let unsigned = payment(tenant, tenant, "o2").without("x-webhook-signature");
+        assert_eq!(unsigned.send(&shop.server).status, 401);
+    }
+    shop.wait_for_status("the latest request of 1 tenant: d (signature_missing");
+    assert_has(&shop.succeeds("status"), "All is well");
 }
 
 #[test]
@@ -173,8 +200,13 @@ fn a_kept_request_has_no_secret_of_any_tenant() {
         assert_eq!(requests[index].send(&shop.server).status, 401)
     });
 
+    // The node has not read this shop's secret yet, and the request has no signature.
+    store.run(&super::sign_up(&["new"]));
+    let unsigned = payment(&secret_of("new"), "new", "o1").without("x-webhook-signature");
+    assert_eq!(unsigned.send(&shop.server).status, 401);
+
     eventually("all are kept", || {
-        shop.count("webhook_rejected_requests") == 5
+        shop.count("webhook_rejected_requests") == 6
     });
     assert_no_secret(
         &store.query("select url, headers, cast(body as text) from webhook_rejected_requests"),

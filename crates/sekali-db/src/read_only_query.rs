@@ -19,11 +19,11 @@ use crate::sqlite::GUARD_STEPS;
 use crate::{Conn, Priority, Sql, Store, Transaction, unboxed};
 
 /// The values of a row, with `None` for NULL. A value is in its text form, unless it is binary.
-pub type SecretRow = Vec<Option<Vec<u8>>>;
+pub type BytesRow = Vec<Option<Vec<u8>>>;
 
 /// A user's query without parameters.
 #[derive(Clone, Debug)]
-pub struct SecretQuery {
+pub struct ReadOnlyQuery {
     /// The statement.
     pub sql: Sql,
     /// How long it may run.
@@ -32,7 +32,7 @@ pub struct SecretQuery {
     pub max_rows: usize,
 }
 
-/// Why a [`SecretQuery`] has failed. It is displayed as a phrase that follows the query's name.
+/// Why a [`ReadOnlyQuery`] has failed. It is displayed as a phrase that follows the query's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryFailure {
     /// The database is down or cannot be reached.
@@ -58,45 +58,49 @@ pub enum QueryFailure {
 impl Store {
     /// Runs a query on a connection that serves only such queries. It neither waits for a worker nor delays admission.
     #[doc(hidden)]
-    pub async fn read_secrets(&self, query: &SecretQuery) -> Result<Vec<SecretRow>, QueryFailure> {
-        let boxed = BoxedTransaction::new(RunSecretQuery(query.clone()));
-        self.run_boxed(boxed, Priority::SecretQuery, CommitMode::Autocommit)
+    pub async fn query_read_only(
+        &self,
+        query: &ReadOnlyQuery,
+    ) -> Result<Vec<BytesRow>, QueryFailure> {
+        let boxed = BoxedTransaction::new(RunReadOnlyQuery(query.clone()));
+        self.run_boxed(boxed, Priority::ReadOnlyQuery, CommitMode::Autocommit)
             .await
             .map(unboxed)
             .map_err(|error| QueryFailure::of(&error, query))
     }
 }
 
-struct RunSecretQuery(SecretQuery);
+struct RunReadOnlyQuery(ReadOnlyQuery);
 
-impl Transaction for RunSecretQuery {
-    type Output = Vec<SecretRow>;
+impl Transaction for RunReadOnlyQuery {
+    type Output = Vec<BytesRow>;
     const STEP: &'static str = "read secrets";
 
     fn within(&self) -> Duration {
         self.0.within
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<SecretRow>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<BytesRow>> {
         self.0.rows(conn).await.step(Self::STEP)
     }
 }
 
-impl SecretQuery {
-    async fn rows(&self, conn: &mut Conn<'_>) -> Result<Vec<SecretRow>, DbError> {
+impl ReadOnlyQuery {
+    async fn rows(&self, conn: &mut Conn<'_>) -> Result<Vec<BytesRow>, DbError> {
         // The text may have a second statement in this database's syntax, which could allow writes again.
         if self.sql.problem(conn).is_some() {
             return Err(DbError::OtherStore);
         }
 
-        // Only these queries use the session, so it may stay read-only. Behind a pooler, it is lent for one transaction.
+        // Only these queries use the session, so it may stay read-only. Behind a pooler, other clients use it after this transaction.
+        // PostgreSQL's notices are turned off, because the driver logs them, and a function may quote a secret in one.
         match conn {
             Conn::Sqlite { db, .. } => self.sqlite_rows(db),
             Conn::Postgres { db, wire, .. } => {
                 let read_only = if wire.is_behind_pooler() {
-                    "set local transaction_read_only = on"
+                    "set local transaction_read_only = on; set local client_min_messages = error"
                 } else {
-                    "set default_transaction_read_only = on"
+                    "set default_transaction_read_only = on; set client_min_messages = error"
                 };
                 self.server_rows::<sqlx::Postgres>(db, read_only, postgres_value)
                     .await
@@ -114,7 +118,7 @@ impl SecretQuery {
         db: &mut DB::Connection,
         read_only: &'static str,
         value: impl Fn(&DB::Row, usize) -> sqlx::Result<Option<Vec<u8>>>,
-    ) -> Result<Vec<SecretRow>, DbError>
+    ) -> Result<Vec<BytesRow>, DbError>
     where
         for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
     {
@@ -132,7 +136,7 @@ impl SecretQuery {
     }
 
     /// Runs the query on a reader's connection, which was opened read-only. Other reads use it too, so the deadline is removed again.
-    fn sqlite_rows(&self, db: &rusqlite::Connection) -> Result<Vec<SecretRow>, DbError> {
+    fn sqlite_rows(&self, db: &rusqlite::Connection) -> Result<Vec<BytesRow>, DbError> {
         let read = || {
             let mut statement = db.prepare(self.sql.text())?;
             let column_count = statement.column_count();
@@ -152,13 +156,14 @@ impl SecretQuery {
     }
 }
 
-/// The codes with which PostgreSQL, MySQL and SQLite refuse a write. For any other statement, they mean that the server is a standby.
+/// The codes with which PostgreSQL, MySQL and SQLite refuse a write. Elsewhere they show an outage, such as a failover.
+/// Here they mean that the query tries to write.
 const READ_ONLY_CODES: [&str; 3] = ["25006", "1792", "8"];
 /// MySQL's code for a missing privilege on a function.
 const MAY_NOT_EXECUTE: &str = "1370";
 
 impl QueryFailure {
-    fn of(error: &Error, query: &SecretQuery) -> Self {
+    fn of(error: &Error, query: &ReadOnlyQuery) -> Self {
         let Error::Store { source, .. } = error else {
             return Self::Outage;
         };
