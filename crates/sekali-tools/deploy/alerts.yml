@@ -42,6 +42,7 @@ groups:
         annotations:
           summary: Known ids of {{ $labels.source }} arrived again with different content. `sekali events show ID` compares them.
 
+      # Leave out a source with secrets_query. One tenant can cause this share, and SekaliHasAProblem covers the rest.
       - alert: SekaliRefusesSignatures
         expr: |
           sum by (source) (rate(sekali_deliveries_total{outcome="rejected_signature"}[10m]))
@@ -114,7 +115,7 @@ groups:
           summary: "{{ $labels.subject }} no longer sends a mapped field. `sekali status` has the details."
 
       - alert: SekaliHasAProblem
-        expr: max by (kind, subject) (sekali_problem{kind=~"no_server|store_unavailable|config_not_loaded|wrong_signatures|signature_contradicted|wrong_environment|transition_ignored|certificate_expiring|handler_.*|deliveries_.*|.*_failing"}) > 0
+        expr: max by (kind, subject) (sekali_problem{kind=~"no_server|store_unavailable|config_not_loaded|secrets_query_failed|no_tenants|wrong_signatures|signature_contradicted|wrong_environment|transition_ignored|certificate_expiring|handler_.*|deliveries_.*|.*_failing"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
