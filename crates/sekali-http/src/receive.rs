@@ -53,7 +53,7 @@ mod throttle;
 pub use body::{MemoryBudget, MemoryShare};
 pub use idempotency::{Idempotent, Once};
 pub use public_url::PublicUrl;
-pub use tenants::Tenants;
+pub use tenants::{TenantReporter, Tenants};
 
 use keys::FetchedKeys;
 use store_health::StoreHealth;
@@ -163,7 +163,7 @@ struct ReceiverState {
     throttle: Throttle,
     store_health: StoreHealth,
     stopping: AtomicBool,
-    /// Nothing is sent on this channel. It closes when this state is dropped, which completes [`Receiver::gone`].
+    /// Nothing is sent on this channel. It closes when this state is dropped and the tasks of `tenants` have ended, which completes [`Receiver::gone`].
     drop_signal: watch::Sender<()>,
 }
 
@@ -183,6 +183,7 @@ impl Receiver {
             .filter_map(|source| source.max_body())
             .fold(options.max_body, usize::max);
 
+        let drop_signal = watch::Sender::new(());
         let state = ReceiverState {
             admission: engine.admission().clone(),
             applier: engine.applier().clone(),
@@ -191,14 +192,14 @@ impl Receiver {
             clock: engine.clock().clone(),
             observer: engine.observer().clone(),
             keys: FetchedKeys::new(&options.keys, engine.sources())?,
-            tenants: Tenants::start(engine.store(), engine.sources()),
+            tenants: Tenants::start(engine.store(), engine.sources(), &drop_signal),
             budget: MemoryBudget::new(options.max_in_flight, largest_body),
             waiting_budget: MemoryBudget::new(options.max_waiting(), options.max_waiting()),
             throttle: Throttle::new(options.unverified_rate, engine.sources()),
             config: options,
             store_health: StoreHealth::default(),
             stopping: AtomicBool::new(false),
-            drop_signal: watch::channel(()).0,
+            drop_signal,
         };
         Ok(Self {
             state: Arc::new(state),

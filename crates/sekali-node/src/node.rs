@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
-use sekali_http::receive::Tenants;
+use sekali_http::receive::TenantReporter;
 use sekali_model::clock::Clock;
 use sekali_model::error::{chain, storable};
 use sekali_model::handled::HandlerResults;
@@ -55,7 +55,7 @@ pub(crate) struct LocalNode {
     unrecorded: Mutex<UnrecordedOutages>,
     handlers: HandlerLog,
     /// The tenants of the configuration that runs.
-    tenants: Mutex<Tenants>,
+    tenants: Mutex<TenantReporter>,
     /// The certificate that the node serves, if it terminates TLS.
     tls: Option<Arc<Tls>>,
 }
@@ -160,7 +160,7 @@ impl LocalNode {
     }
 
     /// Sets the tenants that the node reports about.
-    pub(crate) fn set_tenants(&self, tenants: Tenants) {
+    pub(crate) fn set_tenants(&self, tenants: TenantReporter) {
         *lock(&self.tenants) = tenants;
     }
 

@@ -36,10 +36,15 @@ const PAUSE_FACTOR: u32 = 4;
 /// The longest pause. A new tenant's request may wait for the rest of one run, the pause and another run, and has ten seconds.
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 
-/// The tenants of all sources that have a `secrets_query`. Clones share them.
-#[derive(Clone, Default)]
+/// The tenants of all sources that have a `secrets_query`.
 pub struct Tenants {
-    by_source: Arc<HashMap<Arc<str>, SourceTenants>>,
+    by_source: HashMap<Arc<str>, SourceTenants>,
+}
+
+/// Reports on the [`Tenants`] of a receiver. It keeps neither the receiver nor its store alive.
+#[derive(Default)]
+pub struct TenantReporter {
+    by_source: Vec<(Arc<str>, Arc<Mutex<TenantActivity>>)>,
 }
 
 /// The tenants of one source. Dropping this ends the task that runs its query.
@@ -68,13 +73,15 @@ struct LatestRuns {
 
 impl Tenants {
     /// Starts a task for each source with a query. No query runs until a request or [`Self::read_now`] asks for it.
-    pub(super) fn start(store: &Store, sources: &Sources) -> Self {
+    ///
+    /// Each task holds a clone of `drop_signal`, so that a shutdown waits until it has released the store.
+    pub(super) fn start(store: &Store, sources: &Sources, drop_signal: &watch::Sender<()>) -> Self {
         let start = |source: &Arc<Source>| {
-            let tenants = SourceTenants::start(store, source, source.secrets_query()?);
+            let tenants = SourceTenants::start(store, source, source.secrets_query()?, drop_signal);
             Some((source.id.clone(), tenants))
         };
         Self {
-            by_source: Arc::new(sources.iter().filter_map(start).collect()),
+            by_source: sources.iter().filter_map(start).collect(),
         }
     }
 
@@ -87,17 +94,34 @@ impl Tenants {
         self.by_source.values().for_each(SourceTenants::ask_for_run);
     }
 
+    /// Creates a reporter.
+    pub fn reporter(&self) -> TenantReporter {
+        let all = self.by_source.iter();
+        TenantReporter {
+            by_source: all
+                .map(|(id, tenants)| (id.clone(), tenants.activity.clone()))
+                .collect(),
+        }
+    }
+}
+
+impl TenantReporter {
     /// Returns a report for each source whose query has run. `now_ms` is the time of the receiver's clock.
     pub fn reports(&self, now_ms: i64) -> BTreeMap<String, TenantReport> {
         self.by_source
             .iter()
-            .filter_map(|(id, tenants)| Some((id.to_string(), tenants.activity().report(now_ms)?)))
+            .filter_map(|(id, activity)| Some((id.to_string(), lock(activity).report(now_ms)?)))
             .collect()
     }
 }
 
 impl SourceTenants {
-    fn start(store: &Store, source: &Arc<Source>, query: &SecretsQuery) -> Self {
+    fn start(
+        store: &Store,
+        source: &Arc<Source>,
+        query: &SecretsQuery,
+        drop_signal: &watch::Sender<()>,
+    ) -> Self {
         let (ask, asked) = mpsc::channel(1);
         let (publish, runs) = watch::channel(LatestRuns::default());
         let activity = Arc::<Mutex<TenantActivity>>::default();
@@ -109,12 +133,13 @@ impl SourceTenants {
             asked,
             runs: publish,
             activity: activity.clone(),
+            _drop_signal: drop_signal.clone(),
         };
         let runner = Arc::new(tokio::sync::Mutex::new(runner));
         store
             .supervisor()
             .spawn("reading secrets", runner, |runner| async move {
-                runner.lock().await.serve().await;
+                runner.lock().await.serve_until_dropped().await;
             });
         Self {
             runs,
@@ -168,11 +193,7 @@ impl SourceTenants {
 
     /// Records how a request for a tenant has ended. `refusal` is `None` if it was accepted.
     pub(super) fn record(&self, tenant: &str, refusal: Option<Reason>, at_ms: i64) {
-        self.activity().record_request(tenant, refusal, at_ms);
-    }
-
-    fn activity(&self) -> MutexGuard<'_, TenantActivity> {
-        lock(&self.activity)
+        lock(&self.activity).record_request(tenant, refusal, at_ms);
     }
 }
 
@@ -184,10 +205,21 @@ struct QueryRunner {
     asked: mpsc::Receiver<()>,
     runs: watch::Sender<LatestRuns>,
     activity: Arc<Mutex<TenantActivity>>,
+    /// This field is dropped after `store`.
+    _drop_signal: watch::Sender<()>,
 }
 
 impl QueryRunner {
-    /// Runs the query whenever it is asked to, until the receiver is dropped.
+    /// Serves until the [`SourceTenants`] are dropped. That also ends a run or a pause.
+    async fn serve_until_dropped(&mut self) {
+        let runs = self.runs.clone();
+        tokio::select! {
+            () = runs.closed() => {}
+            () = self.serve() => {}
+        }
+    }
+
+    /// Runs the query whenever a request asks for it.
     async fn serve(&mut self) {
         loop {
             // While the node reports a mistake, the query also runs without a request. Otherwise an idle node would never see the correction.

@@ -156,7 +156,7 @@ impl RunningServices {
         if process.role.receives() {
             receiver.tenants().read_now();
         }
-        process.node.set_tenants(receiver.tenants().clone());
+        process.node.set_tenants(receiver.tenants().reporter());
         let health = HealthSettings {
             own_node: Some(process.node.report()),
             ..config.health()

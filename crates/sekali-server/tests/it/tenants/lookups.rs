@@ -281,6 +281,19 @@ fn a_slow_query_still_finds_a_new_tenant_and_is_not_logged_on_postgres() {
 }
 
 #[test]
+fn a_shutdown_closes_the_file_even_after_a_reload() {
+    let store = TestStore::sqlite();
+    let mut shop = platform(&store, &["a"], "");
+    shop.server.reload();
+    assert_eq!(pay(&shop.server, "a", "o1"), ACCEPTED);
+
+    shop.server.terminate();
+    assert!(shop.server.wait_ended().success());
+    let log = format!("{}-wal", store.url.trim_start_matches("sqlite:"));
+    assert!(!std::path::Path::new(&log).exists());
+}
+
+#[test]
 fn a_reload_waits_until_its_new_query_runs() {
     let store = TestStore::sqlite();
     let shop = platform(&store, &["a"], "");
