@@ -335,6 +335,8 @@ impl<'f> FileKinds<'f> {
                 .flat_map(|effect| effect.type_patterns())
                 .map(|own| own.replace('*', "updated")),
         );
+
+        // The name that the user gave is an object, a whole type, or a part of some types.
         let takes = |own: &str| writers().any(|effect| effect.matches(own));
         match self.name {
             Some(name)
@@ -357,6 +359,8 @@ impl<'f> FileKinds<'f> {
             None if all.is_empty() => return Ok(vec!["updated".to_owned()]),
             None => {}
         }
+
+        // Keep the types that only report a change. They can be used if all of them are about one kind of object.
         let mut stems = BTreeSet::new();
         let mut types = Vec::new();
         for (word, own) in CHANGE_WORDS
@@ -371,6 +375,7 @@ impl<'f> FileKinds<'f> {
         if stems.len() == 1 {
             return Ok(types);
         }
+
         let named =
             BTreeSet::from_iter(writers().flat_map(|effect| effect.type_patterns()).cloned());
         Err(format!(

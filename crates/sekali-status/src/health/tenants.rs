@@ -223,7 +223,8 @@ impl TenantFacts<'_> {
         );
         if named.is_empty() {
             return Some(format!(
-                "{head}; if secrets_query had its columns swapped, a name would be a secret, so it is shown only after a request to its URL"
+                "{head}. A tenant is named once a request comes to its URL, because swapped columns in secrets_query would make \
+                 a secret look like a tenant"
             ));
         }
         let items = named

@@ -136,6 +136,7 @@ impl Draft {
         {
             return self.add_only_api_key(init, Some(&format!("already writes {table}")));
         }
+
         let (preset, sample) = init.payload()?;
         let finder = Finder {
             init,
@@ -153,6 +154,7 @@ impl Draft {
                 });
             bail!("there is no such table: {table}; {hint}");
         }
+
         // A row must be written before the same event looks it up.
         let is_needed = effects
             .iter()
@@ -162,6 +164,7 @@ impl Draft {
             .context(UNUSUAL)?;
         self.add_api_key(init, plan.unfinished_query.as_deref())?;
         self.save()?;
+
         if self.has_secrets_query() {
             output::note(
                 "warning: the source has secrets_query, and the new effects do not choose their rows by the tenant. Add a column \
@@ -213,6 +216,7 @@ impl Draft {
             "the file was not changed, because source {id} has secrets_query. The handlers that init writes find an order by its id \
              alone, so one tenant could pay another's; write them as in docs/use/tenants.md"
         );
+
         self.config.ignore_environments();
         if self
             .config
@@ -222,6 +226,7 @@ impl Draft {
         {
             return self.add_only_api_key(init, Some(&format!("already sends {id} to handlers")));
         }
+
         let existing = find_app(&self.config)?;
         let mut summary = app::add_effect(
             &mut self.text,
@@ -243,6 +248,7 @@ impl Draft {
                 in_container: false,
             }
         };
+
         let project = Project::new(framework, init.preset.as_deref(), &id, target)?;
         self.add_api_key(init, None)?;
         self.save()?;

@@ -2,13 +2,15 @@
 //!
 //! This shows that `event:scope` is used, and not that it is used correctly. `source::tenant_risks` words the warning.
 
+use sekali_db::Sql;
+
 use super::{
     Effect, EffectAction, EventField, FieldRef, RowKey, Statements, ValueDefinition, ValuePath,
 };
 
 impl Effect {
     /// The risk of all code that Sekali cannot read.
-    pub(crate) const APPLICATION_RISK: &str = "Sekali cannot see whether your application checks that; use the event's tenant \
+    pub(crate) const APPLICATION_RISK: &str = "Sekali cannot see whether your application checks whose data it changes; use the event's tenant \
         in each of its queries, and then accept this warning";
 
     /// Returns how the effect could reach another tenant's data, and what to do about it.
@@ -50,8 +52,9 @@ impl Effect {
 }
 
 impl ValueDefinition {
-    /// Returns whether the value is the tenant, or is looked up by it. Every event of such a source has a tenant, so a fallback
-    /// after `event:scope` is never read.
+    /// Returns whether the value is the tenant, or is looked up by it.
+    ///
+    /// Only the first path counts. With `secrets_query` every event has a tenant, so a fallback after `event:scope` is never read.
     fn is_tenant(&self) -> bool {
         self.from.0.first() == Some(&ValuePath::Field(FieldRef::Event(EventField::Scope)))
     }
@@ -67,31 +70,47 @@ impl RowKey {
 impl Statements {
     /// Describes the first statement that may read or write rows of any tenant.
     fn tenant_risk(&self) -> Option<String> {
-        let is_tenant = |parameter: &usize| self.parameter(*parameter).1.is_tenant();
-        self.all().iter().find_map(|sql| {
-            let start = Vec::from_iter(sql.text().split_whitespace().take(3)).join(" ");
+        let tenants: Vec<usize> = (0..self.lookups.len())
+            .filter(|index| self.parameter(*index).1.is_tenant())
+            .collect();
 
-            // Each table that is written needs a column that is compared with the tenant, or that an insert sets to it. If the
-            // parser does not know what is written, it has to be enough that the statement gets the tenant.
-            //
-            // Example: `update orders set shop_id = :shop where id = :id` gets the tenant, but only to take the order over.
-            let gets_tenant = (0..self.lookups.len()).any(|index| is_tenant(&index) && sql.uses(index));
-            let mut changes = sql.changes().into_iter().flatten();
-            let pins_tenant = changes.all(|change| change.pinned.iter().any(|(_, index)| is_tenant(index)));
-            if !gets_tenant || !pins_tenant {
+        for sql in self.all() {
+            let start = Vec::from_iter(sql.text().split_whitespace().take(3)).join(" ");
+            if !chooses_rows_by(sql, &tenants) {
                 return Some(format!(
                     "`{start} …` does not visibly choose its rows by the tenant; write shop_id = :shop for its table, with \
                      parameters.shop = \"event:scope\", or accept this warning if a join or subquery does that"
                 ));
             }
-
-            if !sql.conflict_keys().iter().all(|key| key.iter().any(is_tenant)) {
+            if !conflicts_only_within(sql, &tenants) {
                 return Some(format!(
                     "`{start} …` overwrites a row that is not chosen by the tenant; name the tenant's column in on conflict (…), \
                      or accept this warning if every unique index of the table has that column"
                 ));
             }
-            None
-        })
+        }
+        None
     }
+}
+
+/// Returns whether each table that a statement writes has a column that is compared with the tenant, or that an insert sets to it.
+/// `tenants` has the indexes of the parameters whose value is the tenant.
+///
+/// If the parser does not know what the statement writes, any use of the tenant is enough.
+///
+/// Example: `update orders set shop_id = :shop where id = :id` uses the tenant, but only to take the order over.
+fn chooses_rows_by(sql: &Sql, tenants: &[usize]) -> bool {
+    let uses_tenant = tenants.iter().any(|index| sql.uses(*index));
+    let mut changes = sql.changes().into_iter().flatten();
+    let pins_tenant = changes.all(|change| {
+        let mut pinned = change.pinned.iter();
+        pinned.any(|(_, index)| tenants.contains(index))
+    });
+    uses_tenant && pins_tenant
+}
+
+/// Returns whether every insert that can overwrite a row names the tenant's column in its `on conflict (…)`.
+fn conflicts_only_within(sql: &Sql, tenants: &[usize]) -> bool {
+    let mut keys = sql.conflict_keys().iter();
+    keys.all(|key| tenants.iter().any(|index| key.contains(index)))
 }

@@ -112,7 +112,7 @@ impl<E> SourceDefinition<E> {
         let mut handshakes = self.handshake.iter().flatten();
         if let Some(handshake) = handshakes.find(|one| one.needs_secret() || one.brings_secret()) {
             let problem = format!(
-                "cannot be used, because the handshake {} uses or brings one secret for the whole source; \
+                "cannot be used, because the handshake {} is answered with a secret, or delivers one; \
                  give each tenant a source of its own, or write handshake = [] if the provider never sends it",
                 handshake.name
             );

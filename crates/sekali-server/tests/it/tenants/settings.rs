@@ -49,8 +49,8 @@ fn nothing_but_the_tenant_s_secret_can_verify() {
         (token, "the part of the URL that has the secret"),
         ("preset = 'aws-sns'", "signs with keys of its own"),
         ("preset = 'app-store'", "signs with keys of its own"),
-        ("preset = 'zoom'", "the handshake url_validation uses"),
-        ("preset = 'asana'", "the handshake hook_secret uses"),
+        ("preset = 'zoom'", "the handshake url_validation is"),
+        ("preset = 'asana'", "the handshake hook_secret is"),
     ] {
         assert_refused("scheme = \"timestamped\"", scheme, says);
     }
@@ -222,7 +222,7 @@ fn every_way_to_another_tenant_s_rows_is_a_warning() {
         ),
         (
             "kind = 'message'\nto = 'app'".to_owned(),
-            "whether your application checks that",
+            "whether your application checks",
         ),
     ] {
         assert_has(
