@@ -70,31 +70,35 @@ impl Binding {
     }
 
     /// Returns the rows as a table expression. If `is_numbered`, a last column numbers them from 1.
+    ///
+    /// Arrays are unnested in the select list, where PostgreSQL reads them in step. After `from`, it would first copy each array
+    /// into a table of its own, which takes twice the instructions.
     pub(super) fn rows(self, kinds: impl Iterator<Item = Kind>, is_numbered: bool) -> String {
-        let parameters: Vec<String> = kinds
-            .zip(1..)
-            .map(|(kind, number)| {
-                let name = match kind {
-                    Kind::Int => "bigint",
-                    Kind::Text | Kind::Key => "text",
-                    Kind::Bytes => "bytea",
-                };
-                match self {
-                    // The `select` hides the array's length from the planner, which would otherwise plan again for each short array.
-                    Self::Arrays if is_numbered && number == 1 => format!("(select $1::{name}[])"),
-                    Self::Arrays => format!("${number}::{name}[]"),
-                    Self::Values => format!("${number}::{name}"),
-                }
+        let type_name = |kind| match kind {
+            Kind::Int => "bigint",
+            Kind::Text | Kind::Key => "text",
+            Kind::Bytes => "bytea",
+        };
+        let types: Vec<&str> = kinds.map(type_name).collect();
+
+        let mut columns: Vec<String> = (1..)
+            .zip(&types)
+            .map(|(number, name)| match self {
+                Self::Arrays => format!("unnest(${number}::{name}[])"),
+                Self::Values => format!("${number}::{name}"),
             })
             .collect();
-
-        let parameters = parameters.join(", ");
-        match (self, is_numbered) {
-            (Self::Arrays, true) => format!("unnest({parameters}) with ordinality"),
-            (Self::Arrays, false) => format!("unnest({parameters})"),
-            (Self::Values, true) => format!("(select {parameters}, 1::bigint)"),
-            (Self::Values, false) => format!("(select {parameters})"),
+        if is_numbered {
+            columns.push(match self {
+                // The inner `select` hides the length from the planner, which would otherwise plan again for each short array.
+                Self::Arrays => format!(
+                    "unnest(array(select generate_series(1::bigint, cardinality($1::{}[]))))",
+                    types[0]
+                ),
+                Self::Values => "1::bigint".to_owned(),
+            });
         }
+        format!("(select {})", columns.join(", "))
     }
 
     /// Returns the rows as the table `v`, with the columns `c0`, `c1`, … and, if `is_numbered`, `n`.

@@ -358,7 +358,7 @@ mod tests {
         );
         assert_eq!(
             texts.postgres.get(Binding::Arrays),
-            "insert into t (a, b) select v.c0, v.c1 from unnest($1::bigint[], $2::bytea[]) as v(c0, c1) \
+            "insert into t (a, b) select v.c0, v.c1 from (select unnest($1::bigint[]), unnest($2::bytea[])) as v(c0, c1) \
              on conflict do nothing returning a"
         );
         assert_eq!(
