@@ -19,7 +19,16 @@ impl PgBouncer {
     ///
     /// A pooler that cannot be started fails the test.
     pub fn start(server: &Postgres, settings: &[&str]) -> Self {
-        let (folder, port, server_port) = (folder(USER), crate::free_port(), server.port());
+        Self::in_front_of(server.port(), settings)
+    }
+
+    /// Starts a pooler for the server at a port of this machine.
+    ///
+    /// # Panics
+    ///
+    /// A pooler that cannot be started fails the test.
+    pub fn in_front_of(server_port: u16, settings: &[&str]) -> Self {
+        let (folder, port) = (folder(USER), crate::free_port());
         let file = folder.path().join("pgbouncer.ini");
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={server_port} user={USER}\n\
@@ -40,6 +49,11 @@ impl PgBouncer {
             port,
             server_port,
         }
+    }
+
+    /// Returns the port at which the pooler listens.
+    pub fn port(&self) -> u16 {
+        self.port
     }
 
     /// Returns the URL that leads through the pooler to the database at `direct`.

@@ -147,6 +147,13 @@ impl Proxy {
             .count()
     }
 
+    /// Returns the number of connections that are open now.
+    pub fn open_connections(&self) -> usize {
+        let state = self.shared.lock();
+        let is_open = |connection: &&Arc<Connection>| !connection.has_ended();
+        state.connections.iter().filter(is_open).count()
+    }
+
     /// Returns the number of connections so far, including refused ones.
     pub fn came(&self) -> usize {
         self.shared.came.load(Ordering::SeqCst)

@@ -28,6 +28,8 @@ pub(crate) struct Reader {
     unread: Vec<u8>,
     has_started: bool,
     is_in_transaction: bool,
+    /// Whether PostgreSQL has been sent a statement since the last `Sync`, which is when a client waits.
+    has_unsynced_statement: bool,
     /// The text of each prepared statement, by its name or id.
     prepared: HashMap<Vec<u8>, String>,
     /// The statement whose id is in MySQL's next answer.
@@ -41,6 +43,7 @@ impl Reader {
             unread: Vec::new(),
             has_started: false,
             is_in_transaction: false,
+            has_unsynced_statement: false,
             prepared: HashMap::new(),
             preparing: None,
         }
@@ -82,9 +85,15 @@ impl Reader {
         const QUERY: u8 = b'Q';
         const PARSE: u8 = b'P';
         const BIND: u8 = b'B';
+        const SYNC: u8 = b'S';
+
+        self.has_unsynced_statement |= matches!(kind, PARSE | BIND);
+        if kind == QUERY || (kind == SYNC && self.has_unsynced_statement) {
+            transcript.round_trips += 1;
+            self.has_unsynced_statement = false;
+        }
 
         let field = |index| body.split(|byte| *byte == 0).nth(index).unwrap();
-        transcript.round_trips += usize::from(matches!(kind, QUERY | PARSE | BIND));
         match kind {
             QUERY => self.run(&text(field(0)), transcript),
             PARSE => _ = self.prepared.insert(field(0).to_vec(), text(field(1))),

@@ -4,8 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use sekali_testkit::proxy::Proxy;
-use sekali_testkit::wire::{Protocol, Transcript};
-use sekali_testkit::{mysql, postgres};
+use sekali_testkit::wire::Transcript;
 use serde_json::json;
 
 use crate::support::{
@@ -160,14 +159,9 @@ struct Counted {
 
 impl Counted {
     fn start(kind: Kind, effects: &str) -> Self {
-        let (port, protocol) = match kind {
-            Kind::Postgres => (postgres::server().port(), Protocol::Postgres),
-            Kind::MySql(flavor) => (mysql::server(flavor).port(), Protocol::MySql),
-        };
-        let (store, proxy) = (TestStore::on(kind), Proxy::recording(port, protocol));
-        let settings = store
-            .settings
-            .replace(&format!(":{port}/"), &format!(":{}/", proxy.port()));
+        let store = TestStore::on(kind);
+        let (proxy, url) = store.recorded();
+        let settings = store.settings.replace(&store.url, &url);
         let start = Start::new(&format!("{SOURCE}{effects}")).store(&settings);
         let kinds = [Kind::Postgres, Kind::MARIADB, Kind::MYSQL];
         Self {

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use sekali_testkit::proxy::Proxy;
+use sekali_testkit::wire::Protocol;
 use sekali_testkit::{Session, mysql, postgres};
 use tempfile::TempDir;
 
@@ -72,6 +74,19 @@ impl TestStore {
             return start.file("sekali.toml", config);
         }
         start.file("schema.sql", schema)
+    }
+
+    /// Starts a proxy in front of the shared server that records statements, and returns it with this database's URL behind it.
+    pub(crate) fn recorded(&self) -> (Proxy, String) {
+        let (port, protocol) = match self.kind.unwrap() {
+            Kind::Postgres => (postgres::server().port(), Protocol::Postgres),
+            Kind::MySql(flavor) => (mysql::server(flavor).port(), Protocol::MySql),
+        };
+        let proxy = Proxy::recording(port, protocol);
+        let url = self
+            .url
+            .replace(&format!(":{port}/"), &format!(":{}/", proxy.port()));
+        (proxy, url)
     }
 
     /// Runs statements.
