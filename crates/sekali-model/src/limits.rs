@@ -48,7 +48,7 @@ pub struct Limits {
     pub apply_budget: Duration,
     /// The timeout for the statements of one event.
     pub effect_timeout: Duration,
-    /// How often to poll for work that came without a notification. An idle node on PostgreSQL polls less often.
+    /// How often to poll for work that came without a notification. An idle node on a database server polls less often.
     pub poll: Duration,
 }
 

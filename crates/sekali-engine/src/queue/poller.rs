@@ -1,8 +1,8 @@
 //! Finds unannounced work: retries that come due, expired leases, and work that other processes queued.
 //!
 //! One task looks for all such work with one statement, every [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks
-//! concerned. The poller backs off while it is idle and notifications can reach it. It never sleeps past a due time that it knows.
-//! Nor does it sleep longer than a lease, so it sees every other node's lease before that lease ends.
+//! concerned. The poller backs off while it is idle: far if notifications can reach it, and otherwise a little. It never sleeps past a
+//! due time that it knows. Nor does it sleep longer than a lease, so it sees every other node's lease before that lease ends.
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,10 @@ use crate::store::{ReadNextDue, WorkKind};
 
 /// The longest sleep, in poll intervals.
 const MAX_BACKOFF: u32 = 30;
+/// The longest sleep if no notification can arrive, in poll intervals. Work from another process then starts within five seconds.
+const MAX_BACKOFF_WITHOUT_NOTIFICATIONS: u32 = 4;
+/// Without notifications, the poller backs off only after this many idle polls. More work is likely soon after the last.
+const IDLE_POLLS_WITHOUT_NOTIFICATIONS: u32 = 30;
 /// The shortest sleep before a due time. Retries that are due close together are then claimed together.
 const MIN_SLEEP: Duration = Duration::from_millis(50);
 /// A poll counts as slow after this time. While an old snapshot is open, a poll reads dead rows that a claim skips.
@@ -84,11 +88,12 @@ impl Poller {
         let mut timer = PollTimer::new(self.interval, self.shortest_lease);
 
         loop {
-            let is_announced = self.sleep(timer.next_sleep()).await;
+            let is_announced = self.sleep(timer.next_sleep(self.wake.is_listening())).await;
             let due = self.poll(&kinds).await;
             let is_busy = self.wake_subscribers(&due) || is_announced;
             if is_real_time {
-                let may_back_off = !is_busy && self.wake.is_listening();
+                // A poll of a SQLite file costs next to nothing.
+                let may_back_off = !is_busy && !self.store.is_alone();
                 timer.record(&due, may_back_off);
             }
         }
@@ -200,10 +205,21 @@ impl PollTimer {
         };
     }
 
-    fn next_sleep(&self) -> Duration {
-        self.backoff
-            .delay(self.idle_polls)
-            .min(self.next_due.max(MIN_SLEEP))
+    /// Returns how long to sleep. `is_listening` says whether work from another process will be announced.
+    fn next_sleep(&self, is_listening: bool) -> Duration {
+        let backoff = if is_listening {
+            self.backoff.delay(self.idle_polls)
+        } else {
+            let longest = self
+                .backoff
+                .first
+                .saturating_mul(MAX_BACKOFF_WITHOUT_NOTIFICATIONS);
+            let doublings = self
+                .idle_polls
+                .saturating_sub(IDLE_POLLS_WITHOUT_NOTIFICATIONS);
+            self.backoff.delay(doublings).min(longest)
+        };
+        backoff.min(self.next_due.max(MIN_SLEEP))
     }
 }
 
@@ -219,11 +235,26 @@ mod tests {
             let mut timer = PollTimer::new(SECOND, SECOND * lease);
             for expected in sleeps {
                 timer.record(&[], true);
-                assert_eq!(timer.next_sleep(), SECOND * expected);
+                assert_eq!(timer.next_sleep(true), SECOND * expected);
             }
             timer.record(&[], false);
-            assert_eq!(timer.next_sleep(), SECOND);
+            assert_eq!(timer.next_sleep(true), SECOND);
         }
+    }
+
+    #[test]
+    fn without_notifications_it_backs_off_late_and_little() {
+        let mut timer = PollTimer::new(SECOND, SECOND * 30);
+        let sleep_after_poll = |_| {
+            timer.record(&[], true);
+            timer.next_sleep(false).as_secs()
+        };
+        let sleeps: Vec<u64> = (0..34).map(sleep_after_poll).collect();
+        assert_eq!(sleeps[..30], [1; 30]);
+        assert_eq!(sleeps[30..], [2, 4, 4, 4]);
+
+        timer.record(&[], false);
+        assert_eq!(timer.next_sleep(false), SECOND);
     }
 
     #[test]
@@ -231,7 +262,7 @@ mod tests {
         let mut timer = PollTimer::new(SECOND, SECOND * 30);
         for (due_ms, sleep_ms) in [(300, 300), (1, 50), (0, 1000)] {
             timer.record(&[(WorkKind::Events, Duration::from_millis(due_ms))], false);
-            assert_eq!(timer.next_sleep().as_millis(), sleep_ms);
+            assert_eq!(timer.next_sleep(true).as_millis(), sleep_ms);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads when work is next due. This is the only statement that an idle node repeats.
+//! Reads when work is next due. This is the only statement that an idle engine repeats.
 
 use std::time::Duration;
 
