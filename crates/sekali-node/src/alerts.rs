@@ -22,6 +22,7 @@ use sekali_model::error::chain;
 use sekali_model::reason::Outcome;
 use sekali_model::timings;
 use sekali_status::health::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
+use sekali_status::idle::{IdleWatch, MAX_REST};
 use sekali_status::reports::{AwaitsRetry, Latest, ReadLatest};
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +100,15 @@ type SentAlerts = BTreeMap<ConditionKey, (i64, Option<Alert>)>;
 /// expensive.
 const PAUSE_FACTOR: u32 = 10;
 
+/// Whether time alone can make an alert due within [`MAX_REST`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outlook {
+    /// It cannot. The next checks are needed only if the database changes.
+    Quiet,
+    /// It may, or an alert is due now.
+    Unsettled,
+}
+
 /// The task that emits alerts.
 #[derive(Clone)]
 pub(crate) struct Alerts {
@@ -123,6 +133,7 @@ impl Alerts {
         let every = self.settings.every.0;
         let mut checked_at = Instant::now();
         let mut took = Duration::ZERO;
+        let mut idle = IdleWatch::default();
         loop {
             tokio::time::sleep(
                 timings::ALERT_INTERVAL
@@ -132,14 +143,21 @@ impl Alerts {
             )
             .await;
 
-            // An active node checks after every pause, so that it alerts quickly. An idle node checks only at `alerts.every`.
-            if checked_at.elapsed() < every && !self.node.is_active() {
+            // An active node checks after every pause, so that it alerts quickly. An idle node checks only at `alerts.every`, and
+            // only if something may have changed.
+            let is_active = self.node.is_active();
+            if checked_at.elapsed() < every && !is_active {
+                continue;
+            }
+            checked_at = Instant::now();
+            if idle.can_skip_round(&self.store).await && !is_active {
                 continue;
             }
 
-            checked_at = Instant::now();
-            took = match self.check(direct).await {
-                Ok(()) => checked_at.elapsed(),
+            let checked = self.check(direct).await;
+            idle.end_round(matches!(checked, Ok(Outlook::Quiet)));
+            took = match checked {
+                Ok(_) => checked_at.elapsed(),
                 Err(error) => {
                     tracing::warn!(
                         target: "sekali::alerts",
@@ -153,7 +171,8 @@ impl Alerts {
         }
     }
 
-    async fn check(&self, direct: &DirectAlertState) -> Result<()> {
+    /// Emits the alerts that are due.
+    async fn check(&self, direct: &DirectAlertState) -> Result<Outlook> {
         let source = ALERTS.to_owned();
         let sent = parse_sent(self.store.read(ReadLatest { source }).await?);
 
@@ -164,28 +183,33 @@ impl Alerts {
             } else {
                 self.emitter.emit(&alert.body()).await?;
             }
-            return Ok(());
+            return Ok(Outlook::Unsettled);
         }
 
         let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
-        let health = Health::read(&self.store, &self.health, &is_alerted).await?;
+        let (health, forecast) =
+            Health::read_with_forecast(&self.store, &self.health, &is_alerted, MAX_REST).await?;
 
         // An outage may have ended before any node could store an alert about it. It counts as active for this one check.
         let unreported = health
             .facts
             .ended_outages()
             .filter(|outage| is_unreported(outage, &sent));
-        let active = unreported
-            .chain(health.problems.iter().cloned())
-            .map(|problem| ((problem.kind, problem.subject.clone()), problem))
-            .collect();
+        let active = by_condition(unreported.chain(health.problems.iter().cloned()));
 
-        for alert in due(
-            &active,
+        let (now_ms, again_ms) = (health.facts.traffic.now_ms, millis(self.settings.again));
+        let due_now = due(&active, &sent, now_ms, again_ms);
+        let due_later = due(
+            &by_condition(forecast),
             &sent,
-            health.facts.traffic.now_ms,
-            millis(self.settings.again),
-        ) {
+            now_ms + millis(MAX_REST),
+            again_ms,
+        );
+        // Pending work can stall or keep failing without a trace in the database, which the forecast would miss.
+        let is_quiet =
+            due_now.is_empty() && due_later.is_empty() && !health.facts.depth.has_pending();
+
+        for alert in due_now {
             if self.is_premature(&alert.data, &health).await? {
                 continue;
             }
@@ -201,7 +225,11 @@ impl Alerts {
                 );
             }
         }
-        Ok(())
+        Ok(if is_quiet {
+            Outlook::Quiet
+        } else {
+            Outlook::Unsettled
+        })
     }
 
     /// Returns whether an alert would report failures as resolved although their retry has not succeeded yet.
@@ -219,6 +247,11 @@ impl Alerts {
         };
         self.store.read(question).await
     }
+}
+
+fn by_condition(problems: impl IntoIterator<Item = HealthProblem>) -> ActiveConditions {
+    let with_key = |problem: HealthProblem| ((problem.kind, problem.subject.clone()), problem);
+    problems.into_iter().map(with_key).collect()
 }
 
 /// Returns whether an outage that has ended still needs an alert, because it is newer than the last alert of its kind.

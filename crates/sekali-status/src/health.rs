@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::source::{Source, SourceDefinition};
+use sekali_model::clock::millis;
 use tokio::sync::watch;
 
 use crate::findings::ProviderJob;
@@ -152,6 +153,57 @@ impl From<&SourceDefinition> for WatchedSource {
 /// Returns whether an alert is active for a kind and a subject.
 pub type IsAlerted<'a> = &'a (dyn Fn(ProblemKind, &str) -> bool + Sync);
 
+/// What each detector has read beside the [`HealthFacts`].
+struct DetectorFacts<'a> {
+    receiver: receiver::ReceiverFacts,
+    sources: sources::SourceFacts,
+    tenants: Vec<tenants::TenantFacts<'a>>,
+    queues: queues::QueueFacts,
+    ignored: Vec<ignored::EventFacts>,
+    lost_order: Vec<LostOrder>,
+    providers: Vec<provider::ProviderFacts<'a>>,
+    lost_events: Vec<missing::LostEventFacts<'a>>,
+}
+
+impl<'a> DetectorFacts<'a> {
+    async fn read(
+        store: &Store,
+        facts: &'a HealthFacts,
+        settings: &'a HealthSettings,
+    ) -> Result<Self> {
+        Ok(Self {
+            receiver: receiver::read(store, facts).await,
+            sources: sources::read(store, facts, settings).await?,
+            tenants: tenants::read(store, facts, settings).await?,
+            queues: queues::read(store, facts, settings).await?,
+            ignored: ignored::read(store, facts, settings).await?,
+            lost_order: order::read(store, settings).await,
+            providers: provider::read(store, settings).await?,
+            lost_events: missing::read(store, facts, settings).await?,
+        })
+    }
+
+    fn detect(
+        &self,
+        facts: &HealthFacts,
+        settings: &HealthSettings,
+        is_alerted: IsAlerted<'_>,
+    ) -> Vec<DetectedProblem> {
+        let findings = [
+            receiver::detect(facts, &self.receiver, settings),
+            sources::detect(facts, &self.sources, settings, is_alerted),
+            tenants::detect(facts, &self.tenants),
+            handlers::detect(facts, settings),
+            queues::detect(facts, &self.queues, settings, is_alerted),
+            ignored::detect(&self.ignored),
+            order::detect(facts, &self.lost_order),
+            provider::detect(&self.providers),
+            missing::detect(&self.lost_events),
+        ];
+        findings.into_iter().flatten().collect()
+    }
+}
+
 /// The problems, and the facts in which they were found.
 pub struct Health {
     /// All problems, also those that the verdict omits.
@@ -176,44 +228,43 @@ impl Health {
         store: &'a Store,
         settings: &'a HealthSettings,
     ) -> BoxFuture<'a, Result<Self>> {
-        Box::pin(Self::read(store, settings, &|_, _| false))
+        Box::pin(async move {
+            let facts = HealthFacts::read(store, settings).await?;
+            let details = DetectorFacts::read(store, &facts, settings).await?;
+            let findings = details.detect(&facts, settings, &|_, _| false);
+            let causes = queues::outage_causes(&facts, &details.queues);
+            Ok(Self::new(facts, causes, findings))
+        })
     }
 
-    /// Reads the problems. Some have a laxer threshold while their alert is active, so that the alert does not flap.
-    pub async fn read(
+    /// Reads the problems for alerts. Some have a laxer threshold while their alert is active, so that the alert does not flap.
+    ///
+    /// Also returns the problems that there will be after the time `ahead`, if nothing changes in the database. A source may have been
+    /// silent for too long by then, or a secret may be about to expire.
+    pub async fn read_with_forecast(
         store: &Store,
         settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
-    ) -> Result<Self> {
+        ahead: Duration,
+    ) -> Result<(Self, Vec<HealthProblem>)> {
         let facts = HealthFacts::read(store, settings).await?;
-        let receiver = receiver::read(store, &facts).await;
-        let sources = sources::read(store, &facts, settings).await?;
-        let tenants = tenants::read(store, &facts, settings).await?;
-        let queues = queues::read(store, &facts, settings).await?;
-        let ignored = ignored::read(store, &facts, settings).await?;
-        let lost_order = order::read(store, settings).await;
-        let providers = provider::read(store, settings).await?;
-        let lost_events = missing::read(store, &facts, settings).await?;
+        let details = DetectorFacts::read(store, &facts, settings).await?;
+        let findings = details.detect(&facts, settings, is_alerted);
+        let causes = queues::outage_causes(&facts, &details.queues);
 
-        let findings = [
-            receiver::detect(&facts, &receiver, settings),
-            sources::detect(&facts, &sources, settings, is_alerted),
-            tenants::detect(&facts, &tenants),
-            handlers::detect(&facts, settings),
-            queues::detect(&facts, &queues, settings, is_alerted),
-            ignored::detect(&ignored),
-            order::detect(&facts, &lost_order),
-            provider::detect(&providers),
-            missing::detect(&lost_events),
-        ];
-        let causes = queues::outage_causes(&facts, &queues);
-        Ok(Self::new(facts, causes, findings.into_iter().flatten()))
+        let mut later = facts.clone();
+        later.traffic.now_ms += millis(ahead);
+        later.traffic.complete_until = later.traffic.now_ms;
+        let later_findings = details.detect(&later, settings, is_alerted);
+        let forecast = Self::new(later, BTreeMap::new(), later_findings).problems;
+
+        Ok((Self::new(facts, causes, findings), forecast))
     }
 
     fn new(
         facts: HealthFacts,
         causes: BTreeMap<String, FailureCause>,
-        findings: impl Iterator<Item = DetectedProblem>,
+        findings: Vec<DetectedProblem>,
     ) -> Self {
         let mut health = Self {
             problems: Vec::new(),

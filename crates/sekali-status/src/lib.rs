@@ -1,6 +1,7 @@
 //! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
 //!
 //! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`] and [`findings`] collect its evidence.
+//! - [`idle`] tells a node when it need not look for problems, because nothing has changed.
 //! - [`reports`] and [`customers`] read what is stored, and [`display`] prepares it for people.
 //!
 //! Nothing here changes an event, a message or a user's table. That is the job of `sekali_repair`.
@@ -15,7 +16,7 @@
 //! ```text
 //! test_delivery
 //! health
-//! customers handlers
+//! customers handlers idle
 //! display nodes watch
 //! findings matching outages reports
 //! ```
@@ -25,6 +26,7 @@ pub mod display;
 pub mod findings;
 pub mod handlers;
 pub mod health;
+pub mod idle;
 pub mod matching;
 pub mod nodes;
 pub mod outages;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use sekali_db::Store;
+use sekali_db::error::Result;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
+use sekali_status::idle::IdleWatch;
 use sekali_status::watch::event_types::count_event_types;
 use sekali_status::watch::fields::watch_fields;
 use sekali_status::watch::traffic::TrafficRecorder;
@@ -17,6 +19,15 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// count those rows itself.
 const BUSY_ROWS: i64 = 1_000;
 
+/// What a round has left for later rounds.
+#[derive(Default)]
+struct Unrecorded {
+    /// The rows of the audit trail that are not summed up yet.
+    rows: i64,
+    /// Whether messages wait, so that the next bar needs a sample too.
+    has_backlog: bool,
+}
+
 /// Records until the future is dropped. Returns if the database role has no privileges on the history's tables.
 pub(super) async fn record(store: Store, sources: Sources, config: Config) {
     let interval = config
@@ -24,22 +35,23 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
         .as_ref()
         .map_or(INTERVAL, |alerts| INTERVAL.min(alerts.every.0));
     let mut recorder = TrafficRecorder::default();
+    let mut idle = IdleWatch::default();
     loop {
-        let round = async {
-            if config.admin.is_some() && !config.destination.is_empty() {
-                recorder.record_backlog(&store).await?;
-            }
-            let left = if config.admin.is_some() || config.alerts.is_some() {
-                recorder.record(&store).await?
-            } else {
-                0
-            };
-            watch_fields(&store, &sources).await?;
-            count_event_types(&store, &sources).await.map(|()| left)
-        };
+        if idle.can_skip_round(&store).await {
+            tokio::time::sleep(interval).await;
+            continue;
+        }
 
-        let pause = match round.await {
-            Ok(BUSY_ROWS..) => interval.min(TrafficRecorder::SETTLE_TIME),
+        let round = record_round(&store, &sources, &config, &mut recorder).await;
+        idle.end_round(matches!(
+            round,
+            Ok(Unrecorded {
+                rows: 0,
+                has_backlog: false
+            })
+        ));
+        let pause = match round {
+            Ok(left) if left.rows >= BUSY_ROWS => interval.min(TrafficRecorder::SETTLE_TIME),
             Ok(_) => interval,
             Err(error) if error.is_forbidden() => {
                 tracing::warn!(
@@ -62,4 +74,23 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
         };
         tokio::time::sleep(pause).await;
     }
+}
+
+async fn record_round(
+    store: &Store,
+    sources: &Sources,
+    config: &Config,
+    recorder: &mut TrafficRecorder,
+) -> Result<Unrecorded> {
+    let mut left = Unrecorded::default();
+    if config.admin.is_some() && !config.destination.is_empty() {
+        left.has_backlog = recorder.sample_backlog(store).await?;
+    }
+    if config.admin.is_some() || config.alerts.is_some() {
+        left.rows = recorder.record(store).await?;
+    }
+
+    watch_fields(store, sources).await?;
+    count_event_types(store, sources).await?;
+    Ok(left)
 }

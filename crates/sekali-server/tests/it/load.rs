@@ -4,4 +4,5 @@ mod bursts;
 mod counts;
 mod idle;
 mod mixed;
+mod resting;
 mod sqlite_writers;

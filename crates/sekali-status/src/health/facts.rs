@@ -16,6 +16,7 @@ use crate::reports::{
 use crate::watch::traffic::Traffic;
 
 /// What the database shows of the whole receiver.
+#[derive(Clone)]
 pub struct HealthFacts {
     /// The recent traffic, and the database's time.
     pub traffic: Traffic,

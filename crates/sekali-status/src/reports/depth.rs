@@ -38,6 +38,13 @@ impl Depth {
     pub fn pending(&self) -> i64 {
         self.sources.values().map(|depth| depth.pending).sum()
     }
+
+    /// Returns whether any event or message is pending.
+    #[doc(hidden)]
+    pub fn has_pending(&self) -> bool {
+        let mut queues = self.sources.values().chain(self.destinations.values());
+        queues.any(|depth| depth.pending > 0)
+    }
 }
 
 /// Reads the queue depths without scanning finished rows.

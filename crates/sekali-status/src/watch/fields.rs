@@ -17,7 +17,7 @@ use sekali_model::limits::MAX_KEY_BYTES;
 
 use super::cursor::{WatchBatch, Watcher, follow};
 use state::{FieldState, MIN_STEADY};
-use store::{CURSOR, FieldStates, ListSamples, ReadFieldProgress, ReadFieldStates, TypeKey};
+use store::{FieldStates, ListSamples, ReadFieldProgress, ReadFieldStates, TypeKey};
 
 mod problems;
 mod state;
@@ -25,6 +25,7 @@ mod store;
 
 pub use problems::{DismissFields, FieldFault, FieldProblems, ReadFieldProblems};
 pub use problems::{ReadVanishedFields, VanishedField};
+pub(crate) use store::CURSOR;
 
 /// A round samples this many of a type's oldest new events, and as many of its newest. So a single round can both learn that a
 /// field is steady, and find that it has vanished.

@@ -41,7 +41,7 @@ fn to_json<T: Serialize>(fields: &FieldStates, part: impl Fn(&FieldState) -> T) 
 }
 
 /// The name of the cursor in `webhook_cursors`.
-pub(super) const CURSOR: &str = "webhook_fields";
+pub(crate) const CURSOR: &str = "webhook_fields";
 pub(super) const STEP: &str = "record which fields events had";
 
 /// The facts that decide whether a round has work.

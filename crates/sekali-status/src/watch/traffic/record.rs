@@ -47,16 +47,23 @@ impl TrafficRecorder {
 
     /// Records how many messages wait for each destination now.
     pub async fn record_backlog(&self, store: &Store) -> Result<()> {
+        self.sample_backlog(store).await.map(drop)
+    }
+
+    /// Does the work of [`Self::record_backlog`], and returns whether any message waits.
+    #[doc(hidden)]
+    pub async fn sample_backlog(&self, store: &Store) -> Result<bool> {
         let mut depths = store.read(ReadDepth).await?.destinations;
         depths.retain(|_, depth| depth.pending > 0);
         if depths.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         let now = store.read(ReadClock).await?;
         let counts = depths
             .into_iter()
             .map(|(id, depth)| (Series::Backlog, id, Bucket::new(depth.pending, now, now)));
-        store.write(AddCounts(counts.collect())).await
+        store.write(AddCounts(counts.collect())).await?;
+        Ok(true)
     }
 }
 
