@@ -320,7 +320,7 @@ impl Conn<'_> {
             // New tables belong in the user's schema, and the statements may set a search path of their own.
             self.script(&path.users_first()).await?;
             self.script(sql).await?;
-            return self.script(&path.for_both()).await;
+            return self.script(&path.for_both(&[])).await;
         }
 
         self.script(sql).await?;

@@ -40,6 +40,7 @@ use crate::{Compression, Priority};
 
 pub(crate) mod driver;
 pub(crate) mod durability;
+mod fillfactor;
 mod lookout;
 pub(crate) mod migrate;
 pub(crate) mod mysql;

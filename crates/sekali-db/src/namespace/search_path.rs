@@ -63,12 +63,14 @@ impl SearchPath {
         Warning::new(WarningCode::HiddenTable, message)
     }
 
-    /// Sets the path for a session that runs both Sekali's statements and the user's.
-    pub(crate) fn for_both(&self) -> String {
+    /// Sets the path for a session that runs both Sekali's statements and the user's. The first statement also evaluates `others`.
+    pub(crate) fn for_both(&self, others: &[String]) -> String {
+        let with_others = |select: String| [&[select], others].concat().join(", ");
         if self.namesakes.is_empty() {
-            format!("{}; {}", self.users_first(), self.own_first_if_hidden())
+            let check = self.own_first_if_hidden();
+            format!("{}; {check}", with_others(self.users_first()))
         } else {
-            self.own_first()
+            with_others(self.own_first())
         }
     }
 

@@ -157,6 +157,14 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         settings: &StoreSettings,
     ) -> impl Future<Output = Result<()>> + Send;
 
+    /// Raises the `fillfactor` of the tables that grow with each event, if the database has one. Leaves nothing in the session.
+    fn raise_fillfactor(
+        _db: &mut Self::Connection,
+        _namespace: Option<&str>,
+    ) -> impl Future<Output = Result<(), DbError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Returns whether a connection error with this SQLSTATE or MySQL error number may be temporary.
     fn may_be_starting(code: &str, number: Option<u16>) -> bool;
 }

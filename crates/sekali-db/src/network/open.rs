@@ -97,6 +97,16 @@ impl<DB: Driver> NetworkStore<DB> {
             location = DB::locate_tables(&mut db, &normal, settings).await?;
         }
 
+        if settings.schema == Schema::Make
+            && let Err(error) = DB::raise_fillfactor(&mut db, namespace).await
+        {
+            let message = format!(
+                "could not raise the fillfactor of Sekali's tables ({error}), so events take more disk than they need; \
+                 the next start or `sekali migrate` tries again"
+            );
+            warnings.push(Warning::new(WarningCode::UnfinishedUpgrade, message));
+        }
+
         warnings.extend(location.warning);
         if let Some(path) = location.search_path.map(Arc::new) {
             admission.search_path = Some(path.clone());

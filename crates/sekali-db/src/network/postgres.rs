@@ -1,5 +1,6 @@
 //! The [`Driver`] for PostgreSQL.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use sqlx::postgres::{PgConnectOptions, PgRow, PgSslMode};
@@ -7,7 +8,7 @@ use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres
 
 use super::driver::{BeginReply, Driver, SessionSettings};
 use super::durability::{self, ServerSettings};
-use super::{CommitMode, migrate, pooler, tls};
+use super::{CommitMode, fillfactor, migrate, pooler, tls};
 use crate::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::error::{DbError, Result};
 use crate::namespace::{Location, NamespaceSurvey};
@@ -16,10 +17,10 @@ use crate::{StatementBatch, StoreSettings};
 
 /// Every statement finds its rows by key, a batch at a time, so none needs a sequential scan. Without this setting, the planner would
 /// choose a scan for a new, small table, and keep that plan after the table has grown.
-const NO_SEQSCAN: &str = "enable_seqscan = off";
+const NO_SEQSCAN: (&str, &str) = ("enable_seqscan", "off");
 /// JIT compiles a statement with a high cost estimate on every execution. A claim on a large inbox has such an
 /// estimate, although it only reads the head of an index.
-const NO_JIT: &str = "jit = off";
+const NO_JIT: (&str, &str) = ("jit", "off");
 /// Admission has a few statements whose plans do not depend on their values, and which take long to plan.
 const GENERIC_PLANS: &str = "force_generic_plan";
 /// Flushes a session's writes early. Otherwise they pile up until a checkpoint syncs them all, which stalls concurrent
@@ -27,8 +28,8 @@ const GENERIC_PLANS: &str = "force_generic_plan";
 const FLUSH_AFTER: &str = "256kB";
 /// Makes the server notice within a moment that the pooler closed the connection of an abandoned statement. Otherwise the
 /// statement keeps its locks until `statement_timeout`. PostgreSQL has this since version 14, and not on every system.
-const WATCH_CLIENT: &str = "select set_config('client_connection_check_interval', '250', true) \
-    where current_setting('client_connection_check_interval', true) = '0' and version() like '%linux%'";
+const WATCH_CLIENT: &str = "case when current_setting('client_connection_check_interval', true) = '0' \
+    and version() like '%linux%' then set_config('client_connection_check_interval', '250', true) end";
 
 /// Allocates the transaction id before reading the time. Once no transaction with a lower id is running, no row with an
 /// earlier time can still be written.
@@ -66,11 +67,8 @@ impl Driver for Postgres {
     ) -> sqlx::Result<ServerSettings> {
         if !session.is_pooled {
             // Use statements, because poolers refuse these settings as start-up parameters.
-            let sql = format!(
-                "set default_transaction_isolation = 'read committed'; {}",
-                settings(session)
-            );
-            set_up(db, session, sql).await?;
+            let isolation = set_config("default_transaction_isolation", "read committed", false);
+            set_up(db, session, settings(session, &[&isolation])).await?;
         }
 
         let rows = db.fetch_all(durability::POSTGRES).await?;
@@ -100,10 +98,11 @@ impl Driver for Postgres {
         statement_timeout: Duration,
     ) -> sqlx::Result<BeginReply> {
         let begin = if session.is_pooled {
+            let timeout_ms = i32::try_from(statement_timeout.as_millis()).unwrap_or(i32::MAX);
+            let timeout = set_config("statement_timeout", timeout_ms, true);
             format!(
-                "begin isolation level read committed; {}; set local statement_timeout = {}; {WATCH_CLIENT}",
-                settings(session),
-                i32::try_from(statement_timeout.as_millis()).unwrap_or(i32::MAX)
+                "begin isolation level read committed; {}",
+                settings(session, &[&timeout, WATCH_CLIENT])
             )
         } else if let Some(path) = &session.search_path
             && !session.is_admission
@@ -185,6 +184,13 @@ impl Driver for Postgres {
         migrate::postgres(db, settings).await
     }
 
+    async fn raise_fillfactor(
+        db: &mut PgConnection,
+        namespace: Option<&str>,
+    ) -> Result<(), DbError> {
+        fillfactor::raise(db, namespace).await
+    }
+
     fn may_be_starting(code: &str, _number: Option<u16>) -> bool {
         // Starting up, shutting down, or too many connections.
         matches!(code, "57P03" | "57P01" | "57P02" | "53300")
@@ -204,38 +210,52 @@ async fn set_up(
     Ok(rows)
 }
 
-/// Returns the statements that apply Sekali's settings. Behind a transaction pooler they only last for the transaction.
-fn settings(session: &SessionSettings) -> String {
+/// Returns the SQL that applies Sekali's settings, and evaluates the expressions `others` too.
+///
+/// Behind a transaction pooler, the settings last only for one transaction. They share one statement, because every poll repeats them.
+fn settings(session: &SessionSettings, others: &[&str]) -> String {
     let is_local = session.is_pooled;
-    let set = if is_local { "set local" } else { "set" };
     let plans = if session.is_admission {
         GENERIC_PLANS
     } else {
         "auto"
     };
-    let mut sql = format!(
-        "{set} timezone = 'UTC'; {set} client_min_messages = 'warning'; {set} {NO_SEQSCAN}; {set} {NO_JIT}; \
-         {set} plan_cache_mode = {plans}; {set} lock_timeout = {}; {set} idle_in_transaction_session_timeout = {}; \
-         select set_config('backend_flush_after', '{FLUSH_AFTER}', {is_local}) \
-         where current_setting('backend_flush_after', true) = '0'",
-        session.lock_wait.as_millis(),
-        session.idle.as_millis()
-    );
+    let lock_wait_ms = session.lock_wait.as_millis().to_string();
+    let idle_ms = session.idle.as_millis().to_string();
+    let always = [
+        ("timezone", "UTC"),
+        ("client_min_messages", "warning"),
+        NO_SEQSCAN,
+        NO_JIT,
+        ("plan_cache_mode", plans),
+        ("lock_timeout", &lock_wait_ms),
+        ("idle_in_transaction_session_timeout", &idle_ms),
+    ];
+    let mut calls = Vec::from_iter(always.map(|(name, value)| set_config(name, value, is_local)));
 
+    let set_if = |name, has_values, value| {
+        let call = set_config(name, value, is_local);
+        format!("case when current_setting('{name}', true) in ({has_values}) then {call} end")
+    };
+    calls.push(set_if("backend_flush_after", "'0'", FLUSH_AFTER));
     if session.durability.is_required {
         // A role or a database may have set `synchronous_commit` to `off`, or to `local`, which does not wait for the standby.
-        sql += &format!(
-            "; select set_config('synchronous_commit', 'on', {is_local}) \
-             where current_setting('synchronous_commit') in ('off', 'local')"
-        );
+        calls.push(set_if("synchronous_commit", "'off', 'local'", "on"));
     }
+
+    calls.extend(others.iter().map(ToString::to_string));
 
     match &session.search_path {
         // Admission runs none of the user's statements, so Sekali's namespace can always come first.
-        Some(path) if session.is_admission => format!("{sql}; {}", path.own_first()),
-        Some(path) => format!("{sql}; {}", path.for_both()),
-        None => sql,
+        Some(path) if session.is_admission => format!("{}, {}", path.own_first(), calls.join(", ")),
+        Some(path) => path.for_both(&calls),
+        None => format!("select {}", calls.join(", ")),
     }
+}
+
+/// Returns the expression that changes one of the server's settings, for the session or only for the transaction.
+fn set_config(name: &str, value: impl Display, is_local: bool) -> String {
+    format!("set_config('{name}', '{value}', {is_local})")
 }
 
 /// Ends a transaction with `statement`.

@@ -31,7 +31,7 @@ impl PostgresOuterTransaction {
             && survey.suits_sandbox(key)
         {
             let path = search_path.insert(survey.search_path(key, false));
-            db.script(&path.for_both()).await.step(SET_PATH)?;
+            db.script(&path.for_both(&[])).await.step(SET_PATH)?;
         }
 
         Ok(Self {
@@ -94,7 +94,7 @@ impl PostgresOuterTransaction {
              execute $sql{tag}${sql}$sql{tag}$; perform set_config('search_path', path, false); end $block{tag}$"
         );
         let block = match &self.search_path {
-            Some(path) => [path.users_first(), block, path.for_both()].join("; "),
+            Some(path) => [path.users_first(), block, path.for_both(&[])].join("; "),
             None => block,
         };
 

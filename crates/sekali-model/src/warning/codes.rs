@@ -310,11 +310,12 @@ warnings! {
         meaning: "an id is made of a field in `admin.private`, and ids are not hidden",
         remedy: "map another id, or accept this",
     }
-    /// A setting waits until no node of an earlier version runs.
+    /// A setting waits until no node of an earlier version runs, or a change of the tables was postponed.
     UnfinishedUpgrade {
         strict: FromEdition2, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "`store.compression` has no effect, because nodes from before an [upgrade](../run/upgrade.md#012) may still run",
-        remedy: "once none does, run `sekali migrate --finish` and restart",
+        meaning: "`store.compression` has no effect, because nodes from before an [upgrade](../run/upgrade.md#012) may still run. Or a long vacuum has kept a start from raising the \
+            [`fillfactor`](databases.md#versions-and-settings)",
+        remedy: "once no such node runs, run `sekali migrate --finish` and restart. After the vacuum, run `sekali migrate`",
     }
     /// A table on the search path has the name of one of Sekali's tables in `store.schema`.
     HiddenTable {
