@@ -57,6 +57,7 @@ mod read_only_query;
 pub mod rows;
 mod sandbox;
 mod settings;
+mod sizes;
 mod sql;
 mod sqlite;
 mod statement_batch;
@@ -77,6 +78,7 @@ pub use read_only_query::{BytesRow, QueryFailure, ReadOnlyQuery};
 pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
 pub use settings::{Compression, OtherTables, Pooler, Safeguard, Schema, StoreSettings};
+pub use sizes::{ReadTableSizes, TableSizes};
 pub use sql::{ChangeKind, DataLossRisk, ParameterKind, RowChoice, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
@@ -180,6 +182,19 @@ impl Database {
     #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<std::io::Result<u64>> {
         self.file().map(sqlite::file::free_bytes)
+    }
+
+    /// Returns whether the address is one of Neon's, whose databases sleep while they get no query.
+    #[doc(hidden)]
+    pub fn is_at_neon(&self) -> bool {
+        let Self::Postgres(url) = self else {
+            return false;
+        };
+        url.parse()
+            .is_ok_and(|options: sqlx::postgres::PgConnectOptions| {
+                let host = options.get_host().to_ascii_lowercase();
+                host.trim_end_matches('.').ends_with(".neon.tech")
+            })
     }
 
     fn file(&self) -> Option<&std::path::Path> {
@@ -512,6 +527,31 @@ fn unboxed<T: 'static>(output: BoxedOutput) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_host_makes_an_address_one_of_neon() {
+        for (url, is_at_neon) in [
+            (
+                "postgres://me:fake@ep-a.eu-central-1.aws.neon.tech/shop",
+                true,
+            ),
+            (
+                "postgresql://EP-A-pooler.azure.NEON.tech:5432/shop?sslmode=require",
+                true,
+            ),
+            ("postgres:///shop?host=ep-a.aws.neon.tech", true),
+            ("postgres://me:a.neon.tech@localhost/a.neon.tech", false),
+            ("postgres://db.neon.tech.example.com/shop", false),
+            ("postgres://db.notneon.tech/shop", false),
+            ("sqlite:a.neon.tech", false),
+        ] {
+            assert_eq!(
+                Database::parse(url).unwrap().is_at_neon(),
+                is_at_neon,
+                "{url}"
+            );
+        }
+    }
 
     #[test]
     fn databases_are_read_and_shown_without_their_password() {

@@ -9,6 +9,7 @@ pub mod actions;
 pub mod bulk;
 pub mod corrections;
 pub mod erasure;
+pub mod growth;
 pub mod handler_replay;
 pub mod import_keys;
 pub mod messages;

@@ -23,7 +23,7 @@ pub struct Retention {
 
 impl Retention {
     /// Returns the retention of messages. They contain payload data, so they must not outlive payloads.
-    fn messages_ms(&self) -> Option<i64> {
+    pub(crate) fn messages_ms(&self) -> Option<i64> {
         [self.audit_ms, self.payloads_ms]
             .into_iter()
             .flatten()

@@ -1,6 +1,6 @@
 //! The `[retention]` table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -101,8 +101,14 @@ impl Config {
         }
     }
 
+    /// Returns the retention periods of each source that overrides some.
+    pub fn retention_overrides(&self) -> HashMap<String, Retention> {
+        let ids = self.retention.source.keys();
+        ids.map(|id| (id.clone(), self.retention_of(id))).collect()
+    }
+
     /// Returns the default retention periods.
-    pub(crate) fn retention(&self) -> Retention {
+    pub fn retention(&self) -> Retention {
         Retention {
             payloads_ms: self.retention.payloads.ms(),
             audit_ms: self.retention.audit.ms(),

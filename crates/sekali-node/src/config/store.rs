@@ -49,6 +49,14 @@ impl Config {
         )
     }
 
+    /// Returns what the user should know and do if `store.url` names a database that is billed for the time it is awake.
+    pub fn serverless_warning(&self) -> Option<(&'static str, &'static str)> {
+        const COST: &str = "store.url leads to Neon, and a running Sekali never lets a database sleep; by Neon's published limits, \
+            its free plan then runs out around the 17th of each month, and stops the database for your application too";
+        const REMEDY: &str = "use a paid plan, or a database that is always on; see docs/run/platforms.md#serverless-databases";
+        self.database().ok()?.is_at_neon().then_some((COST, REMEDY))
+    }
+
     fn database_at(&self, key: &str, url: &str) -> anyhow::Result<Database> {
         Ok(match parse_database(key, &self.resolver.url(key, url)?)? {
             Database::Sqlite(path) => Database::Sqlite(self.resolver.path(path)),

@@ -70,12 +70,7 @@ pub async fn prune_all(
     mut from: Cursor,
 ) -> Result<(Pruned, Cursor)> {
     let mut all = Pruned::default();
-    let of_sources = config
-        .retention
-        .source
-        .keys()
-        .map(|id| (id.clone(), config.retention_of(id)));
-    let of_sources = Arc::new(of_sources.collect());
+    let of_sources = Arc::new(config.retention_overrides());
 
     while !from.is_done() {
         let step = Prune {

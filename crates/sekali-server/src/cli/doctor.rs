@@ -1,7 +1,7 @@
 //! `sekali doctor`: checks the receiver's environment and suggests a fix for each problem.
 //!
 //! While `check` validates the configuration, `doctor` probes what it refers to. It tests the database's clock and a
-//! write, free disk space, connections to destinations and Redis, the handlers of applications, and whether Sekali answers at the
+//! write, the size of the tables, free disk space, connections to destinations and Redis, the handlers of applications, and whether Sekali answers at the
 //! public URL.
 
 use std::convert::identity;
@@ -35,6 +35,7 @@ use super::warnings::{SEE_REFERENCE, search_database};
 use destinations::TestResults;
 
 mod destinations;
+mod disk;
 mod endpoint;
 mod handlers;
 
@@ -43,8 +44,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CLOCK_SKEW_MS: i64 = 1000;
 /// How long before a secret expires the warning starts.
 const EXPIRY_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
-/// Less free disk space than this causes a warning.
-const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// The result of one check.
 struct DoctorFinding {
@@ -134,6 +133,9 @@ async fn run_checks(
     for warning in config.warnings(&sources, WarningCommand::Doctor) {
         report(warned(warning.to_string(), SEE_REFERENCE));
     }
+    if let Some((cost, remedy)) = config.serverless_warning() {
+        report(warned(cost.to_owned(), remedy));
+    }
     check_secret_expiry(&config)
         .into_iter()
         .for_each(&mut report);
@@ -151,6 +153,7 @@ async fn run_checks(
                 .await
                 .into_iter()
                 .for_each(&mut report);
+            report(disk::check_growth(&store, &config).await);
             check_stored(&store, &sources, &config)
                 .await
                 .into_iter()
@@ -184,7 +187,7 @@ async fn run_checks(
     }
 
     if let Some(free) = config.database()?.free_bytes() {
-        report(check_disk_space(free));
+        report(disk::check_free_space(free));
     }
     if let Some(lock) = &config.lock {
         report(check_redis(lock, &config).await?);
@@ -450,27 +453,6 @@ fn database_finding(warning: DatabaseWarning) -> DoctorFinding {
                 seconds / 60
             ),
             "find it in pg_stat_activity by xact_start; set idle_in_transaction_session_timeout to end idle transactions",
-        ),
-    }
-}
-
-/// Checks the free space on the disk of a SQLite file.
-fn check_disk_space(free: std::io::Result<u64>) -> DoctorFinding {
-    match free {
-        Ok(free) => {
-            let text = format!("{} MB free on the database's disk", free >> 20);
-            if free < MIN_FREE_BYTES {
-                warned(
-                    text,
-                    "free up disk space; `sekali prune` deletes data that is older than its retention period",
-                )
-            } else {
-                passed(text)
-            }
-        }
-        Err(error) => warned(
-            format!("could not check the database's disk: {error}"),
-            "make sure that the database's folder exists",
         ),
     }
 }

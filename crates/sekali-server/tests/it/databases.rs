@@ -1,5 +1,7 @@
 //! Database servers as they are deployed: behind poolers, with default logins, or managed by a cloud provider.
 
+mod costs;
+mod fillfactor;
 mod logins;
 mod poolers;
 mod schemas;

@@ -60,6 +60,9 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     database.store.url.clone_from(&init.store);
     // `init` only reads. `serve` reports unsafe durability settings later.
     database.store.allow_unsafe_durability = true;
+    if let Some((cost, remedy)) = database.serverless_warning() {
+        sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
+    }
     config += &super::store_schema::line(&database).await;
 
     let plan = match (&init.table, &sample, preset) {

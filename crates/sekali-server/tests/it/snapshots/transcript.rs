@@ -22,6 +22,10 @@ const MASKS: &[(&str, &str)] = &[
     ),
     (r"(postgres|mysql)://[\w.:@]+/\w+", "[database]"),
     (r"(127\.0\.0\.1|localhost):\d+", "[address]"),
+    (
+        r"tables take [\d.]+ MB; .* [\d.]+ MB",
+        "tables take [size and estimate]",
+    ),
     (r"\d+ MB free", "[some] MB free"),
     (r"\bnode [\w.-]+:\d+", "node [name]"),
     (r#""node": "[^"]+""#, r#""node": "[name]""#),

@@ -1,0 +1,89 @@
+//! The findings about the disk: how much Sekali's tables take and will take, and how much is free.
+
+use sekali_db::{Store, TableSizes};
+use sekali_model::error::chain;
+use sekali_model::text::counted;
+use sekali_node::config::Config;
+use sekali_repair::growth::{EstimateGrowth, GrowthEstimate};
+
+use super::{DoctorFinding, passed, warned};
+
+/// Less free disk space than this causes a warning.
+const MIN_FREE_BYTES: u64 = 1 << 30;
+
+/// Reports the size of Sekali's tables, and the size at which they will settle.
+pub(super) async fn check_growth(store: &Store, config: &Config) -> DoctorFinding {
+    let estimate = EstimateGrowth {
+        retention: config.retention(),
+        of_sources: config.retention_overrides(),
+    };
+    match store.read(estimate).await {
+        Ok(estimate) => passed(describe(&estimate)),
+        Err(error) => warned(
+            chain(&error),
+            "estimate their size with docs/understand/performance.md#what-it-costs",
+        ),
+    }
+}
+
+fn describe(estimate: &GrowthEstimate) -> String {
+    let today = match &estimate.sizes {
+        TableSizes::Tables(tables) => {
+            let bytes: i64 = tables.values().sum();
+            format!("Sekali's tables take {}", size(bytes as f64))
+        }
+        TableSizes::WholeFile(bytes) => {
+            format!("Sekali's tables are in a file of {}", size(*bytes as f64))
+        }
+    };
+
+    let events = counted(estimate.events_a_day.ceil(), "event");
+    let mut traffic = match estimate.measured_days {
+        Some(1) => format!("with {events} a day, as in the last day"),
+        Some(days) => format!("with {events} a day, as in the last {days} days"),
+        None => format!("if {events} arrive a day"),
+    };
+    if estimate.is_size_assumed {
+        traffic += ", and if a body has 1 KB";
+    }
+
+    let settled = size(estimate.settled_bytes);
+    if estimate.bytes_a_year > 0.0 {
+        let yearly = size(estimate.bytes_a_year);
+        format!(
+            "{today}; {traffic}, they will reach about {settled}, plus {yearly} each year because a retention is \"forever\""
+        )
+    } else {
+        format!("{today}; {traffic}, they will settle at about {settled}")
+    }
+}
+
+/// Formats bytes in decimal units, as hosting plans do.
+fn size(bytes: f64) -> String {
+    match bytes {
+        ..1e7 => format!("{:.1} MB", bytes / 1e6),
+        ..1e9 => format!("{:.0} MB", bytes / 1e6),
+        _ => format!("{:.1} GB", bytes / 1e9),
+    }
+}
+
+/// Checks the free space on the disk of a SQLite file.
+pub(super) fn check_free_space(free: std::io::Result<u64>) -> DoctorFinding {
+    match free {
+        Ok(free) => {
+            let text = format!("{} MB free on the database's disk", free >> 20);
+            if free < MIN_FREE_BYTES {
+                warned(
+                    text,
+                    "free up disk space; `sekali prune` deletes data that is older than its retention period",
+                )
+            } else {
+                passed(text)
+            }
+        }
+        Err(error) => warned(
+            format!("could not check the database's disk: {error}"),
+            "make sure that the database's folder exists",
+        ),
+    }
+}
