@@ -23,6 +23,7 @@ part_of() {
 
     it::handlers::conformance::* | it::handlers::under_kills::* | it::handlers::storm::* | it::handlers::one_handler::*) part=libraries ;;
     it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::* | it::handlers::released::*) part=libraries ;;
+    it::handlers::round_trips::*) part=libraries ;;
     *::poolers::*) part=poolers ;;
     *browser*) part=browser ;;
 

@@ -21,6 +21,8 @@ class Attempt:
         self.request, self.plan, self.prepared, self.tx = request, plan, prepared, tx
         self.head, self.event, self.token = request.head, request.event, secrets.token_hex(16)
         self.calls = CallWriter(tx, request.tasks, request.event, request.base)
+        self._is_newest: dict[str, bool] = {}
+        """Whether the event has moved each position that it has tried so far."""
 
     async def run_all(self) -> Outcome:
         tx, key, first_key = self.tx, self.event.key, self.head["first_key"]
@@ -57,15 +59,28 @@ class Attempt:
 
     async def _take_receipt(self) -> bool:
         """Inserts the receipt, or locks it for `only`. That statement also shows whether the hook sees statements."""
-        take = store.lock_receipt if self.request.action == "only" else store.open_receipt
         probe, database = Scope(self.event.key, self.tx.connection), self.request.database
         with probe.entered():
-            is_taken = await take(self.tx, self.event.key, self.token)
+            if self.request.action == "only":
+                is_taken = await store.lock_receipt(self.tx, self.event.key, self.token)
+            else:
+                is_taken = await self._open_receipt()
         if database.is_strict and probe.connection is not None and not probe.has_seen_connection:
             cause = database.hook_error or "it did not see the library's own statement"
             raise Unavailable(f"strict cannot work, because the hook that watches statements does not: {cause}")
         self.request.has_reached_tables |= not is_taken
         return is_taken
+
+    async def _open_receipt(self) -> bool:
+        """Inserts the receipt. On PostgreSQL, the usual event moves its first position in the same statement."""
+        tx, key, positions = self.tx, self.event.key, self.plan.positions.values()
+        is_usual = not self.head["first_key"] and not any(handler.by for handler in self.plan.inside)
+        if tx.dialect != "postgresql" or not positions or not is_usual:
+            return await store.open_receipt(tx, key, self.token)
+
+        first = min(positions)
+        is_new, self._is_newest[first] = await store.open_and_advance(tx, key, first, self.token, self.head["order"])
+        return is_new
 
     async def _was_forwarded(self) -> bool:
         """Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds."""
@@ -84,9 +99,10 @@ class Attempt:
         keys, outcome = self.plan.positions, Outcome(duplicate=was_forwarded)
         own_keys = {keys[handler.name] for handler in self.plan.inside if handler.by}
         # In sorted order, so that two events cannot wait for each other.
-        is_newest = {key: await self._advance(key, key in own_keys) for key in sorted({*keys.values()})}
+        for key in sorted({*keys.values()} - self._is_newest.keys()):
+            self._is_newest[key] = await self._advance(key, key in own_keys)
         for handler in [] if was_forwarded else self.plan.inside:
-            if handler.kind == "latest" and not is_newest[keys[handler.name]]:
+            if handler.kind == "latest" and not self._is_newest[keys[handler.name]]:
                 outcome.late.append(handler.name)
             else:
                 outcome.response = await self._run_handler(handler) or outcome.response

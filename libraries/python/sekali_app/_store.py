@@ -9,8 +9,18 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal, Protocol
 
 Dialect = Literal["postgresql", "mysql", "sqlite"]
-_POSITION = "into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)"
+_INTO_POSITIONS = "into sekali_positions (id, token, entity, entity_order, time_order)"
+_POSITION = f"{_INTO_POSITIONS} values (?, ?, ?, ?, ?)"
 _INSERT_POSITION = f"insert {_POSITION}"
+_IS_NEWER = "case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end"
+_OR_MOVE_ON_MYSQL = (
+    f"on duplicate key update entity_order = if({_IS_NEWER}, ?, entity_order), entity = if({_IS_NEWER}, ?, entity), "
+    f"time_order = if({_IS_NEWER}, ?, time_order), token = if({_IS_NEWER}, values(token), token)"
+)
+"""Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
+
+The texts are parameters, because on MariaDB an assignment to a `text` column also changes its `values(…)`.
+"""
 
 
 class Transaction(Protocol):
@@ -122,21 +132,44 @@ async def take_unchanged_lock(tx: Transaction, key: str, seen: str | None) -> bo
 
 async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str]) -> bool:
     """Moves a position to this event and locks it. Returns False if a newer event has it."""
-    entity, position, at = order["entity"], order["position"], order["time"]
-    update = "token = ?, entity = ?, entity_order = ?, time_order = ?"
-    as_bytes = {"postgresql": '{} collate "C"', "mysql": "cast({} as binary)", "sqlite": "{}"}[tx.dialect].format
-    is_newer = (
-        f"case when sekali_positions.entity = ? then {as_bytes('sekali_positions.entity_order')} <= ? "
-        f"else {as_bytes('sekali_positions.time_order')} < ? end"
-    )
-    values = [token, entity, position, at]
+    entity, position, at = place = [order["entity"], order["position"], order["time"]]
     if tx.dialect != "mysql":
-        sql = f"{_INSERT_POSITION} on conflict (id) do update set {update} where {is_newer}"
-        return await tx.execute(sql, [key, *values, *values, entity, position, at]) == 1
-    # MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
-    await tx.execute(f"{_INSERT_POSITION} on duplicate key update id = id", [key, "", "", "", ""])
-    sql = f"update sekali_positions set {update} where id = ? and {is_newer}"
-    return await tx.execute(sql, [*values, key, entity, position, at]) == 1
+        return await tx.execute(f"{_INSERT_POSITION} {_or_move(tx.dialect)}", [key, token, *place]) == 1
+
+    # MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the row is
+    # sent twice, with different tokens. A new position then counts 3, a moved one 4, and a late event at most 2.
+    rows = [key, "", *place, key, token, *place]
+    moves = [*place, position, *place, entity, *place, at, *place]
+    return await tx.execute(f"{_INSERT_POSITION}, (?, ?, ?, ?, ?) {_OR_MOVE_ON_MYSQL}", [*rows, *moves]) > 2
+
+
+async def open_and_advance(
+    tx: Transaction, key: str, position_key: str, token: str, order: Mapping[str, str]
+) -> tuple[bool, bool]:
+    """Does `open_receipt` and `advance` in one statement on PostgreSQL, and returns both results.
+
+    A known key moves no position.
+    """
+    sql = (
+        f"with receipt as ({_insert_if_new(tx)} returning 1), "
+        f"moved as (insert {_INTO_POSITIONS} select ?, ?, ?, ?, ? from receipt {_or_move(tx.dialect)} returning 1) "
+        "select true as written from receipt union all select true from moved"
+    )
+    position = [position_key, token, order["entity"], order["position"], order["time"]]
+    written = await tx.fetch(sql, [key, token, int(time.time()), "", *position])
+    return len(written) > 0, len(written) > 1
+
+
+def _or_move(dialect: Dialect) -> str:
+    """Returns the end of an insert on PostgreSQL or SQLite, which moves an existing position unless that is newer."""
+    columns = ("token", "entity", "entity_order", "time_order")
+    as_bytes = 'collate "C"' if dialect == "postgresql" else ""
+    moves = ", ".join(f"{column} = excluded.{column}" for column in columns)
+    return (
+        f"on conflict (id) do update set {moves} where case when sekali_positions.entity = excluded.entity "
+        f"then sekali_positions.entity_order {as_bytes} <= excluded.entity_order "
+        f"else sekali_positions.time_order {as_bytes} < excluded.time_order end"
+    )
 
 
 async def prune_some(tx: Transaction, before: int) -> int:

@@ -2,6 +2,10 @@ import type { Pool, PoolConnection, ResultSetHeader, RowDataPacket } from "mysql
 import type { AdapterOptions, Database } from "./database.js";
 import { hookPool } from "./hooks.js";
 
+/** The flags in the status that the server sends with each result. */
+const IN_TRANSACTION = 1;
+const AUTOCOMMIT = 2;
+
 /** Runs handlers on a pool of `mysql2/promise`. They get a connection. */
 export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Database<PoolConnection> {
   if (!("getConnection" in pool) || "promise" in pool) throw new TypeError('pass a pool of "mysql2/promise", since each event needs a connection of its own');
@@ -9,6 +13,8 @@ export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Data
   const core: Pool["pool"] | undefined = pool.pool;
   if (core) hookPool(core, "getConnection");
   const probes = { statement: [() => pool.query("select 1"), () => pool.execute("select 1")], connection: [async () => (await pool.getConnection()).release()] };
+  // The connections whose transaction the library's last statement has committed, by turning autocommit on again.
+  const committed = new WeakSet<PoolConnection>();
   return {
     dialect: "mysql",
     timeoutMs,
@@ -17,9 +23,10 @@ export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Data
     async transaction(work) {
       const connection = await pool.getConnection();
       try {
+        committed.delete(connection);
         await connection.beginTransaction();
         const value = await work(connection);
-        await connection.commit();
+        if (!committed.has(connection)) await connection.commit();
         return value;
       } catch (error) {
         await connection.rollback().catch(() => connection.destroy());
@@ -28,7 +35,12 @@ export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Data
         connection.release();
       }
     },
-    execute: async (connection, sql, values) => (await connection.query<ResultSetHeader>(sql, values))[0].affectedRows,
+    async execute(connection, sql, values) {
+      const [{ affectedRows, serverStatus }] = await connection.query<ResultSetHeader>(sql, values);
+      if ((serverStatus & (IN_TRANSACTION | AUTOCOMMIT)) === AUTOCOMMIT) committed.add(connection);
+      else committed.delete(connection);
+      return affectedRows;
+    },
     query: async (connection, sql, values) => (await connection.query<RowDataPacket[]>(sql, values))[0],
     nesting,
   };

@@ -32,8 +32,14 @@ function orMove(collation: string): string {
 }
 
 const OR_MOVE = { postgresql: orMove('collate "C"'), sqlite: orMove("") };
-const MOVE_ON_MYSQL = `update sekali_positions set token = ?, entity = ?, entity_order = ?, time_order = ?
-  where id = ? and case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end`;
+
+const IS_NEWER_ON_MYSQL = "case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end";
+/**
+ * Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
+ * The texts are parameters, because on MariaDB an assignment to a `text` column also changes its `values(…)`.
+ */
+const OR_MOVE_ON_MYSQL = `on duplicate key update entity_order = if(${IS_NEWER_ON_MYSQL}, ?, entity_order), entity = if(${IS_NEWER_ON_MYSQL}, ?, entity),
+  time_order = if(${IS_NEWER_ON_MYSQL}, ?, time_order), token = if(${IS_NEWER_ON_MYSQL}, values(token), token)`;
 
 export function schema(dialect: Dialect): string[] {
   const key = "id varchar(64) primary key, token varchar(32) not null";
@@ -113,11 +119,14 @@ export async function lockIfUnchanged(tx: Tx, id: string, token: string, seen: s
 /** Moves a position to this event and locks it. Returns false if a newer event has it. */
 export async function advance(tx: Tx, id: string, token: string, { entity, position, time }: Head["order"]): Promise<boolean> {
   const insert = `${INSERT_POSITION} values (?, ?, ?, ?, ?)`;
-  const values = [token, entity, position, time];
-  if (tx.dialect !== "mysql") return (await tx.execute(`${insert} ${OR_MOVE[tx.dialect]}`, [id, ...values])) === 1;
-  // MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
-  await tx.execute(`${insert} on duplicate key update id = id`, [id, "", "", "", ""]);
-  return (await tx.execute(MOVE_ON_MYSQL, [...values, id, entity, position, time])) === 1;
+  const place = [entity, position, time];
+  if (tx.dialect !== "mysql") return (await tx.execute(`${insert} ${OR_MOVE[tx.dialect]}`, [id, token, ...place])) === 1;
+
+  // MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the row is sent twice, with
+  // different tokens. A new position then counts 3, a moved one 4, and a late event at most 2.
+  const rows = [id, "", ...place, id, token, ...place];
+  const moves = [...place, position, ...place, entity, ...place, time, ...place];
+  return (await tx.execute(`${insert}, (?, ?, ?, ?, ?) ${OR_MOVE_ON_MYSQL}`, [...rows, ...moves])) > 2;
 }
 
 export function pruneSome(tx: Tx, beforeSeconds: number): Promise<number> {

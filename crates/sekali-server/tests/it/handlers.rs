@@ -12,6 +12,7 @@ mod one_handler;
 pub(crate) mod operations;
 pub(crate) mod order;
 mod released;
+mod round_trips;
 mod stack;
 mod starters;
 mod states;

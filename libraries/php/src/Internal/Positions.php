@@ -68,22 +68,38 @@ final class Positions
      */
     public function advance(string $id, string $token, array $order): bool
     {
-        $driver = $this->store->driver();
-        $update = 'token = ?, entity = ?, entity_order = ?, time_order = ?';
-        $asBytes = ['pgsql' => '%s collate "C"', 'mysql' => 'cast(%s as binary)'][$driver] ?? '%s';
-        $isNewer = sprintf(
-            "case when sekali_positions.entity = ? then $asBytes <= ? else $asBytes < ? end",
-            'sekali_positions.entity_order',
-            'sekali_positions.time_order',
-        );
         $place = [$order['entity'], $order['position'], $order['time']];
-        if ($driver !== 'mysql') {
-            $sql = self::INSERT . " on conflict (id) do update set $update where $isNewer";
-            return $this->store->run($sql, [$id, $token, ...$place, $token, ...$place, ...$place])->rowCount() === 1;
+        if ($this->store->driver() === 'mysql') {
+            return $this->advanceOnMysql($id, $token, $place);
         }
-        // MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
-        $this->store->run(self::INSERT . ' on duplicate key update id = id', [$id, '', '', '', '']);
-        $sql = "update sekali_positions set $update where id = ? and $isNewer";
-        return $this->store->run($sql, [$token, ...$place, $id, ...$place])->rowCount() === 1;
+
+        $asBytes = $this->store->driver() === 'pgsql' ? 'collate "C"' : '';
+        $sql = self::INSERT . ' on conflict (id) do update set token = ?, entity = ?, entity_order = ?, time_order = ?'
+            . " where case when sekali_positions.entity = ? then sekali_positions.entity_order $asBytes <= ?"
+            . " else sekali_positions.time_order $asBytes < ? end";
+        return $this->store->run($sql, [$id, $token, ...$place, $token, ...$place, ...$place])->rowCount() === 1;
+    }
+
+    /**
+     * MySQL counts 1 for an insert and 2 for an update. With MYSQL_ATTR_FOUND_ROWS, it also counts 1 for a refused
+     * update. So the row is sent twice, with different tokens. A new position then counts 3, a moved one 4, and a
+     * late event at most 2.
+     *
+     * @param array{string, string, string} $place the entity, the position and the time
+     */
+    private function advanceOnMysql(string $id, string $token, array $place): bool
+    {
+        // Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
+        // The texts are parameters, because on MariaDB an assignment to a `text` column also changes its `values(…)`.
+        $isNewer = 'case when entity = ? then cast(entity_order as binary) <= ?'
+            . ' else cast(time_order as binary) < ? end';
+        $sql = self::INSERT . ', (?, ?, ?, ?, ?) on duplicate key update'
+            . " entity_order = if($isNewer, ?, entity_order), entity = if($isNewer, ?, entity),"
+            . " time_order = if($isNewer, ?, time_order), token = if($isNewer, values(token), token)";
+
+        [$entity, $position, $time] = $place;
+        $rows = [$id, '', ...$place, $id, $token, ...$place];
+        $moves = [...$place, $position, ...$place, $entity, ...$place, $time, ...$place];
+        return $this->store->run($sql, [...$rows, ...$moves])->rowCount() > 2;
     }
 }

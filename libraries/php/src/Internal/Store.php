@@ -7,8 +7,10 @@ namespace Sekali\App\Internal;
 use PDO;
 use PDOException;
 use PDOStatement;
+use ReflectionClass;
 use RuntimeException;
 use Sekali\App\Database;
+use Sekali\App\PdoDatabase;
 use Throwable;
 
 /**
@@ -91,7 +93,7 @@ final class Store
     /** @param list<string|int> $values */
     public function run(string $sql, array $values): PDOStatement
     {
-        $statement = $this->database->pdo()->prepare($sql);
+        $statement = $this->database->pdo()->prepare($sql, $this->statementOptions());
         if ($statement === false || !$statement->execute($values)) {
             throw new RuntimeException("could not run: $sql");
         }
@@ -125,6 +127,22 @@ final class Store
     }
 
     /**
+     * On PostgreSQL, PDO would take three round trips to prepare, run and drop a statement. This makes it one.
+     * The values are still sent apart from the SQL.
+     *
+     * @return array<int, bool>
+     */
+    private function statementOptions(): array
+    {
+        if ($this->database->pdo()->getAttribute(PDO::ATTR_DRIVER_NAME) !== 'pgsql') {
+            return [];
+        }
+        // PHP 8.4 has moved the constant, and 8.5 deprecates its former name.
+        $name = PHP_VERSION_ID >= 80400 ? 'Pdo\Pgsql::ATTR_DISABLE_PREPARES' : 'PDO::PGSQL_ATTR_DISABLE_PREPARES';
+        return [(int) constant($name) => true];
+    }
+
+    /**
      * A deadlock ends the transaction. If a handler catches it, its later statements must not commit by themselves.
      *
      * @template T
@@ -142,7 +160,13 @@ final class Store
         $pdo->exec('set @sekali_autocommit = @@autocommit, autocommit = 0');
         self::$changed = $pdo;
         try {
-            $value = $this->database->transaction($work);
+            if ($this->isPlainPdo()) {
+                // Without autocommit, the first statement begins the transaction.
+                $value = $work();
+                $pdo->exec('commit');
+            } else {
+                $value = $this->database->transaction($work);
+            }
         } catch (Throwable $error) {
             self::abandon($this->database->pdo());
             throw $error;
@@ -151,6 +175,12 @@ final class Store
         }
         $this->database->pdo()->exec(self::RESTORE_AUTOCOMMIT);
         return $value;
+    }
+
+    /** Returns whether only the server keeps track of transactions. A framework or a subclass of PDO may count them. */
+    private function isPlainPdo(): bool
+    {
+        return $this->database instanceof PdoDatabase && (new ReflectionClass($this->database->pdo()))->isInternal();
     }
 
     /** Returns false if the connection is lost, which must not hide the cause. */
