@@ -1,15 +1,17 @@
-// Express + Redis + PostgreSQL, the receiver that applies an event before it answers.
+// Express + PostgreSQL, the receiver that applies an event before it answers.
 //
-// A lock for the event in Redis (SET NX PX, 15 s); then one transaction: the event's row with `on conflict do nothing`, the
-// document where the event is newer, and one more in its counter where that changed a row; then the lock is released.
-// 200 after the commit, 200 for an event that was applied before, 429 while another request holds its lock.
+// One transaction inserts the event's row with `on conflict do nothing`, updates the document if the event is newer, and then
+// adds one to its counter. It answers 200 after the commit, and for an event that was applied before.
+// With REDIS_URL, it also holds a lock for the event in Redis (SET NX PX, 15 s), as many articles do, and answers 429 while
+// another request holds it. The unique index makes that lock needless.
+// The driver has the settings of express-handlers.mjs: statements are prepared, and `begin` and `commit` are pipelined.
 // It keeps no body, no trace of duplicates and no attempts; if the process dies, nobody tries again but the sender.
 import pg from 'pg';
 import { Redis } from 'ioredis';
 import { serve } from './common.mjs';
 
-const redis = new Redis(process.env.REDIS_URL);
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10) });
+const redis = process.env.REDIS_URL && new Redis(process.env.REDIS_URL);
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10), pipeline: true });
 
 const LOG = {
   name: 'log',
@@ -27,25 +29,22 @@ serve(async (req, res) => {
   const event = JSON.parse(req.body);
   const { entity_id: entity, source_version: version } = event.entity;
   const lock = `lock:webhook:${event.event_id}`;
-  if (!(await redis.set(lock, 'processing', 'PX', 15000, 'NX'))) return res.status(429).json({ outcome: 'in_progress' });
+  if (redis && !(await redis.set(lock, 'processing', 'PX', 15000, 'NX'))) return res.status(429).json({ outcome: 'in_progress' });
   try {
     const isNew = await apply(event, entity, version);
     res.json({ outcome: isNew ? 'processed' : 'duplicate' });
   } finally {
-    await redis.del(lock);
+    if (redis) await redis.del(lock);
   }
 });
 
 async function apply(event, entity, version) {
   const client = await pool.connect();
   try {
-    await client.query('begin');
-    const log = await client.query({ ...LOG, values: [event.event_id, entity, event.event_type] });
-    if (log.rowCount === 1) {
-      const document = await client.query({ ...DOCUMENT, values: [entity, version, event.data.summary] });
-      if (document.rowCount === 1) await client.query({ ...COUNTER, values: [entity] });
-    }
-    await client.query('commit');
+    const [, log] = await Promise.all([client.query('begin'), client.query({ ...LOG, values: [event.event_id, entity, event.event_type] })]);
+    const document = log.rowCount === 1 && (await client.query({ ...DOCUMENT, values: [entity, version, event.data.summary] }));
+    const counter = document && document.rowCount === 1 && client.query({ ...COUNTER, values: [entity] });
+    await Promise.all([counter, client.query('commit')]);
     return log.rowCount === 1;
   } catch (error) {
     await client.query('rollback');

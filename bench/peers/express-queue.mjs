@@ -18,7 +18,7 @@ import { serve } from './common.mjs';
 
 const QUEUE = 'webhooks';
 const connection = { connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10) };
-const pool = new pg.Pool(connection);
+const pool = new pg.Pool({ ...connection, pipeline: true });
 const boss = new PgBoss(connection).on('error', console.error);
 
 const LOG = { name: 'log', text: 'insert into processed_webhooks (event_id, entity_id, event_type) values ($1, $2, $3) on conflict do nothing' };
@@ -35,12 +35,10 @@ const COUNTER = { name: 'counter', text: 'update counters set applied = applied 
 async function apply({ data: { event_id, event_type, entity, data } }) {
   const client = await pool.connect();
   try {
-    await client.query('begin');
-    if ((await client.query({ ...LOG, values: [event_id, entity.entity_id, event_type] })).rowCount === 1) {
-      const document = await client.query({ ...DOCUMENT, values: [entity.entity_id, entity.source_version, data.summary] });
-      if (document.rowCount === 1) await client.query({ ...COUNTER, values: [entity.entity_id] });
-    }
-    await client.query('commit');
+    const [, log] = await Promise.all([client.query('begin'), client.query({ ...LOG, values: [event_id, entity.entity_id, event_type] })]);
+    const document = log.rowCount === 1 && (await client.query({ ...DOCUMENT, values: [entity.entity_id, entity.source_version, data.summary] }));
+    const counter = document && document.rowCount === 1 && client.query({ ...COUNTER, values: [entity.entity_id] });
+    await Promise.all([counter, client.query('commit')]);
   } catch (error) {
     await client.query('rollback');
     throw error;

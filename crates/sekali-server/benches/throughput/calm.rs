@@ -1,4 +1,4 @@
-//! Measures processor time and disk writes per event at 10 and 200 deliveries a second, and the cost of idling.
+//! Measures processor time and disk writes per event at 10 and 200 deliveries a second.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::peer::Kind;
 use crate::product::Mode;
 use crate::quiet;
 use crate::report::{Spread, heading, mark};
-use crate::servers::{Servers, Store};
+use crate::servers::Store;
 
 const RATES: [usize; 2] = [10, 200];
 /// Sent at full speed first, so that code is compiled and statements are prepared.
@@ -42,7 +42,7 @@ const fn entrant(
 
 #[rustfmt::skip]
 const ENTRANTS: [Entrant; 6] = [
-    entrant("Express + Redis + PostgreSQL", ContenderKind::Peer(Kind::ExpressApply), Store::Postgres, None),
+    entrant("Express + PostgreSQL", ContenderKind::Peer(Kind::ExpressWithoutLock), Store::Postgres, None),
     entrant("upsert on PostgreSQL", SEKALI, Store::Postgres, Some(0)),
     entrant("handlers on PostgreSQL", ContenderKind::Handlers, Store::Postgres, Some(0)),
     entrant("PHP + MariaDB", ContenderKind::Peer(Kind::Php), Store::MariaDb, None),
@@ -86,10 +86,7 @@ pub(crate) async fn measure(harness: &mut Harness<'_>) -> Result<String> {
             db.remove();
         }
     }
-    if settings.only.is_some() {
-        return Ok(table(&samples));
-    }
-    Ok(table(&samples) + &idle(&mut harness.servers).await?)
+    Ok(table(&samples))
 }
 
 async fn sample(contender: &Contender, rate: usize, first: usize, events: usize) -> Result<Sample> {
@@ -112,19 +109,6 @@ async fn sample(contender: &Contender, rate: usize, first: usize, events: usize)
         kilobytes: (bytes_written()? - written) / 1024.0 / events,
         is_disturbed: used.is_disturbed,
     })
-}
-
-async fn idle(servers: &mut Servers) -> Result<String> {
-    let db = servers.create_database(Store::Postgres)?;
-    let contender = Contender::start(SEKALI, &db, servers).await?;
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let before = contender.usage();
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    let used = before.until(&contender.usage());
-    let percent = (used.receiver + used.servers) / used.took * 100.0;
-    Ok(format!(
-        "\nIdle for a minute, Sekali and PostgreSQL together take {percent:.2} % of one processor.\n"
-    ))
 }
 
 fn table(samples: &[Vec<Sample>]) -> String {

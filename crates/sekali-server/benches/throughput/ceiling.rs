@@ -57,25 +57,29 @@ pub(crate) fn run() -> Result<()> {
         .enable_all()
         .build()?
         .block_on(async {
-            let window = Window {
-                past_ms: 300_000,
-                future_ms: 300_000,
-            };
-            let schemes = [Scheme::standard()];
-            let verifier = Verifier::new(
-                &schemes,
-                &[Secret::new(SECRET)?],
-                Settings::default(),
-                window,
-            )?;
             let router = axum::Router::new()
                 .route("/hooks/research", post(answer))
-                .with_state(Arc::new(verifier));
+                .with_state(Arc::new(verifier()?));
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
             println!("{}", listener.local_addr()?);
             axum::serve(listener, router).await?;
             Ok(())
         })
+}
+
+/// Returns the verifier of the example's source.
+pub(crate) fn verifier() -> Result<Verifier> {
+    let window = Window {
+        past_ms: 300_000,
+        future_ms: 300_000,
+    };
+    let (schemes, secrets) = ([Scheme::standard()], [Secret::new(SECRET)?]);
+    Ok(Verifier::new(
+        &schemes,
+        &secrets,
+        Settings::default(),
+        window,
+    )?)
 }
 
 async fn answer(

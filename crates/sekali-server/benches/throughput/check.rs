@@ -85,9 +85,10 @@ pub(crate) async fn check(
 fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
     let newest = ENTITIES + 1;
     match who {
-        ContenderKind::Product(Mode::Admit) => None,
+        ContenderKind::Product(Mode::Admit) | ContenderKind::Peer(Kind::EmptyHandler(_)) => None,
         // The older version is stored, but updates nothing.
-        ContenderKind::Product(Mode::Answer) | ContenderKind::Peer(Kind::ExpressApply) => {
+        ContenderKind::Product(Mode::Answer)
+        | ContenderKind::Peer(Kind::ExpressApply | Kind::ExpressWithoutLock) => {
             Some(("select sum(applied) from counters", events - 1))
         }
         // Two events of an entity may run in either order.
@@ -102,7 +103,7 @@ fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
             "select sum(quantity) from items i join orders o on o.id = i.order_id join customers c on c.id = o.customer_id",
             5 * events,
         )),
-        ContenderKind::Product(_) | ContenderKind::Peer(Kind::Php) => Some((
+        ContenderKind::Product(_) | ContenderKind::Peer(Kind::Php | Kind::Limit) => Some((
             "select current_source_version from research_documents where entity_id = 'doc_000001'",
             newest,
         )),

@@ -185,7 +185,10 @@ impl Contender {
     /// Warms up, measures, and counts the rows. Also returns the next event number.
     pub(crate) async fn measure(&self, traffic: Traffic) -> Result<(Figures, usize)> {
         let within = match self {
-            Self::Product(_) => traffic.within / 10,
+            Self::Product(_)
+            | Self::Peer(Peer {
+                kind: Kind::Limit, ..
+            }) => traffic.within / 10,
             Self::Peer(_) | Self::Handlers(..) => COMPILE_TIME,
         };
         let warm = Traffic { within, ..traffic };

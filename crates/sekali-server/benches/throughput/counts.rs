@@ -1,4 +1,4 @@
-//! Counts what an event costs. Unlike times, counts do not vary with the machine's speed.
+//! Counts what an event and an idle node cost. Unlike times, counts do not vary with the machine's speed.
 //!
 //! The receiver is the unchanged binary, so `SEKALI` can name any release. Each case runs twice: once for the counts of
 //! the database, and once under Callgrind, which would slow it down until polls fall into every round.
@@ -11,9 +11,12 @@ use crate::report::heading;
 use crate::servers::Store;
 
 mod application;
+mod at_rest;
 mod callgrind;
 mod cost;
 mod database;
+mod idle;
+mod libraries;
 mod rounds;
 
 use cost::{Cost, Count};
@@ -58,8 +61,32 @@ fn cases(application: u16) -> [Case; 6] {
     ]
 }
 
-/// Counts every case on every database, and returns the section.
+/// Runs all counts, and returns the section.
 pub(crate) async fn measure(harness: &mut Harness<'_>) -> Result<String> {
+    let tables = [
+        idle::measure(harness).await?,
+        at_rest::measure(harness).await?,
+        libraries::measure(harness).await?,
+        count_events(harness).await?,
+    ];
+    Ok(tables.concat())
+}
+
+/// Formats a table under its heading. A table without rows, as after `--only`, is left out.
+fn table(title: &str, columns: &[&str], rows: &str) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let rule = " --- |".repeat(columns.len());
+    let columns = columns.join(" | ");
+    format!(
+        "{}| {columns} |\n|{rule}\n{rows}\n",
+        heading(title, "counts")
+    )
+}
+
+/// Counts every case on every database, and returns a table for each database.
+async fn count_events(harness: &mut Harness<'_>) -> Result<String> {
     let cases = cases(application::start().await?);
     let mut text = String::new();
     for store in STORES {
@@ -71,12 +98,12 @@ pub(crate) async fn measure(harness: &mut Harness<'_>) -> Result<String> {
                 rows += &count(harness, case, store).await?;
             }
         }
-        if !rows.is_empty() {
-            let titles = Count::ALL.map(Count::title).join(" | ");
-            let rule = " --- |".repeat(Count::ALL.len() + 2);
-            text += &heading(&format!("One event on {}", store.title()), "counts");
-            text += &format!("| what | in a batch of | {titles} |\n|{rule}\n{rows}\n");
-        }
+        let columns = [
+            ["what", "in a batch of"].as_slice(),
+            &Count::ALL.map(Count::title),
+        ]
+        .concat();
+        text += &table(&format!("One event on {}", store.title()), &columns, &rows);
     }
     Ok(text)
 }

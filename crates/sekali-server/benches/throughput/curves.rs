@@ -24,7 +24,7 @@ const FILE: &str = "curves.svg";
 /// Handlers are left out. Their results are recorded up to half a second late, which would look like falling behind.
 #[rustfmt::skip]
 const CASES: [Case; 4] = [
-    Case::new("Express + Redis + PostgreSQL", ContenderKind::Peer(Kind::ExpressApply), Store::Postgres),
+    Case::new("Express + PostgreSQL", ContenderKind::Peer(Kind::ExpressWithoutLock), Store::Postgres),
     Case::new("Sekali, upsert on PostgreSQL", APPLY, Store::Postgres),
     Case::new("PHP + MariaDB", ContenderKind::Peer(Kind::Php), Store::MariaDb),
     Case::new("Sekali, upsert on MariaDB", APPLY, Store::MariaDb),

@@ -36,6 +36,7 @@ mod event;
 mod fill;
 mod harness;
 mod latencies;
+mod limit;
 mod load;
 mod machine;
 mod part;
@@ -85,6 +86,7 @@ fn main() -> Result<()> {
     let args = Args(std::env::args().skip(1).collect());
     match args.0.first().map(String::as_str) {
         Some("ceiling") => return ceiling::run(),
+        Some("limit") => return limit::run(),
         Some("hold") => return servers::hold(args.text("hold").unwrap_or_default()),
         _ => {}
     }

@@ -21,16 +21,32 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Kind {
     ExpressInsert,
     ExpressApply,
+    /// The same without its lock in Redis.
+    ExpressWithoutLock,
     ExpressOrders,
     ExpressQueue,
     /// The application behind Sekali. It takes no deliveries itself.
     ExpressHandlers,
     FastApiInsert,
     Php,
+    /// The program of [`crate::limit`].
+    Limit,
+    /// An application with one empty handler in a library's language. It takes no deliveries itself.
+    EmptyHandler(Language),
+}
+
+/// The language of a library for handlers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Language {
+    TypeScript,
+    Python,
+    Php,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Limit,
+        Self::ExpressWithoutLock,
         Self::ExpressQueue,
         Self::ExpressInsert,
         Self::ExpressOrders,
@@ -39,7 +55,7 @@ impl Kind {
         Self::Php,
     ];
 
-    /// Returns the name of its files.
+    /// Returns its name for `--peer` and for the script `start`.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ExpressInsert => "express-insert",
@@ -49,6 +65,11 @@ impl Kind {
             Self::ExpressHandlers => "express-handlers",
             Self::FastApiInsert => "fastapi-insert",
             Self::Php => "php",
+            Self::ExpressWithoutLock => "express-without-lock",
+            Self::Limit => "limit",
+            Self::EmptyHandler(Language::TypeScript) => "empty-handler.mjs",
+            Self::EmptyHandler(Language::Python) => "empty_handler.py",
+            Self::EmptyHandler(Language::Php) => "empty-handler.php",
         }
     }
 
@@ -62,16 +83,29 @@ impl Kind {
 
     /// Returns whether the peer applies an event before it answers.
     pub(crate) fn applies(self) -> bool {
-        matches!(self, Self::ExpressApply | Self::ExpressOrders | Self::Php)
+        matches!(
+            self,
+            Self::ExpressApply
+                | Self::ExpressWithoutLock
+                | Self::ExpressOrders
+                | Self::Php
+                | Self::Limit
+        )
     }
 
-    fn schema(self) -> &'static str {
-        match self {
+    /// Returns the file with its tables, unless it needs only those of a library.
+    fn schema(self) -> Option<&'static str> {
+        Some(match self {
             Self::ExpressInsert | Self::FastApiInsert => "insert.sql",
-            Self::ExpressApply | Self::ExpressQueue | Self::ExpressHandlers => "apply.sql",
+            Self::ExpressApply
+            | Self::ExpressWithoutLock
+            | Self::ExpressQueue
+            | Self::ExpressHandlers => "apply.sql",
             Self::ExpressOrders => "orders.sql",
             Self::Php => "php.sql",
-        }
+            Self::Limit => "../../examples/research-sync/schema.sql",
+            Self::EmptyHandler(_) => return None,
+        })
     }
 }
 
@@ -92,19 +126,30 @@ impl Peer {
         db: BenchDatabase,
         servers: &mut Servers,
     ) -> Result<Self> {
-        db.sql(&std::fs::read_to_string(
-            Path::new(PEERS).join(kind.schema()),
-        )?);
+        let url = db.on_server()?.url.clone();
+        Self::start_at(kind, db, &url, servers).await
+    }
+
+    /// Starts a peer that reaches its database at another URL, such as that of a proxy.
+    pub(crate) async fn start_at(
+        kind: Kind,
+        db: BenchDatabase,
+        url: &str,
+        servers: &mut Servers,
+    ) -> Result<Self> {
+        if let Some(schema) = kind.schema() {
+            db.sql(&std::fs::read_to_string(Path::new(PEERS).join(schema))?);
+        }
         db.checkpoint();
-        let (BenchDatabase::Postgres(database) | BenchDatabase::MySql(database)) = &db else {
-            return Err("a peer needs a server".into());
-        };
         let port = sekali_testkit::free_port();
-        let mut command = Command::new(Path::new(PEERS).join("start"));
+        let mut command = match kind {
+            Kind::Limit => Command::new(std::env::current_exe()?),
+            _ => Command::new(Path::new(PEERS).join("start")),
+        };
         command
             .arg(kind.name())
             .env("PORT", port.to_string())
-            .env("DATABASE_URL", &database.url)
+            .env("DATABASE_URL", url)
             .env("WEBHOOK_SECRET", SECRET);
         let mut server_ids = vec![db.server()];
         if kind == Kind::ExpressApply {
@@ -160,10 +205,15 @@ impl Peer {
     pub(crate) fn count(&self, events: usize) -> Result<()> {
         let sql = match self.kind {
             Kind::ExpressInsert | Kind::FastApiInsert => "select count(*) from events",
-            Kind::ExpressApply | Kind::ExpressOrders | Kind::ExpressQueue => {
-                "select count(*) from processed_webhooks"
-            }
-            Kind::ExpressHandlers => "select count(*) from sekali_receipts",
+            Kind::ExpressApply
+            | Kind::ExpressWithoutLock
+            | Kind::ExpressOrders
+            | Kind::ExpressQueue => "select count(*) from processed_webhooks",
+            Kind::ExpressHandlers | Kind::EmptyHandler(_) => "select count(*) from sekali_receipts",
+            // It stores no events, so this only shows that the newest has reached its row.
+            Kind::Limit => &format!(
+                "select least(max(current_source_version) + 1, {events}) from research_documents"
+            ),
             Kind::Php => "select count(*) from webhook_idempotency_keys where status = 'completed'",
         };
         let rows: usize = self.db.sql(sql).trim().parse()?;

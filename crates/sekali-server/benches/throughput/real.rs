@@ -30,46 +30,62 @@ struct Case {
     who: ContenderKind,
     shape: Shape,
     store: Store,
-    /// The index of the handwritten handler that it is compared with.
-    peer: Option<usize>,
+    /// The names of the handwritten handlers that it is compared with.
+    peers: Peers,
 }
 
-const fn case(name: &'static str, who: ContenderKind, shape: Shape, peer: Option<usize>) -> Case {
+/// A handler without a lock in Redis, and the same with one.
+type Peers = [Option<&'static str>; 2];
+
+const fn case(name: &'static str, who: ContenderKind, shape: Shape, peers: Peers) -> Case {
     Case {
         name,
         who,
         shape,
         store: Store::Postgres,
-        peer,
+        peers,
     }
 }
 
-const EXPRESS: ContenderKind = ContenderKind::Peer(Kind::ExpressApply);
+const EXPRESS: ContenderKind = ContenderKind::Peer(Kind::ExpressWithoutLock);
+const WITH_REDIS: ContenderKind = ContenderKind::Peer(Kind::ExpressApply);
 const PHP: ContenderKind = ContenderKind::Peer(Kind::Php);
 const QUEUE: ContenderKind = ContenderKind::Peer(Kind::ExpressQueue);
+const LIMIT: ContenderKind = ContenderKind::Peer(Kind::Limit);
 const UPSERT: ContenderKind = ContenderKind::Product(Mode::Presets);
 const UNCOMPRESSED: ContenderKind = ContenderKind::Product(Mode::PresetsUncompressed);
 const HANDLERS: ContenderKind = ContenderKind::Handlers;
 const FORWARD: ContenderKind = ContenderKind::Forward;
 
+const NO_PEER: Peers = [None, None];
+const SMALL: Peers = [Some("Express, 1 KB"), Some("Express + Redis, 1 KB")];
+const LARGE: Peers = [Some("Express, 8 KB"), Some("Express + Redis, 8 KB")];
+const ON_MARIADB: Peers = [Some("PHP + MariaDB, 1 KB"), None];
+
+/// The case whose share of the limit is published, and that limit.
+const SHARE_OF_LIMIT: [&str; 2] = ["upsert, 1 KB", "the limit, 1 KB"];
+
 #[rustfmt::skip]
-const CASES: [Case; 16] = [
-    case("Express + Redis, 1 KB", EXPRESS, Shape::Document, None),
-    case("Express + pg-boss, 1 KB", QUEUE, Shape::Document, Some(0)),
-    case("upsert, 1 KB", UPSERT, Shape::Document, Some(0)),
-    case("handlers, 1 KB", HANDLERS, Shape::Document, Some(0)),
-    case("synchronous forward, 1 KB", FORWARD, Shape::Document, Some(0)),
-    case("Express + Redis, 8 KB", EXPRESS, Shape::LargeDocument, None),
-    case("upsert, Shopify", UPSERT, Shape::Shopify, Some(5)),
-    case("handlers, 8 KB", HANDLERS, Shape::LargeDocument, Some(5)),
-    case("upsert, Stripe", UPSERT, Shape::Stripe, None),
-    case("upsert, GitHub", UPSERT, Shape::GitHub, None),
-    case("upsert, GitHub, no `compression`", UNCOMPRESSED, Shape::GitHub, None),
-    Case { store: Store::Sqlite, ..case("upsert, GitHub, on SQLite", UPSERT, Shape::GitHub, None) },
-    Case { store: Store::MariaDb, ..case("upsert, GitHub, on MariaDB", UPSERT, Shape::GitHub, None) },
-    Case { store: Store::MySql, ..case("upsert, GitHub, on MySQL", UPSERT, Shape::GitHub, None) },
-    Case { store: Store::MariaDb, ..case("PHP + MariaDB, 1 KB", PHP, Shape::Document, None) },
-    Case { store: Store::MariaDb, ..case("upsert on MariaDB, 1 KB", APPLY, Shape::Document, Some(14)) },
+const CASES: [Case; 19] = [
+    case("Express, 1 KB", EXPRESS, Shape::Document, NO_PEER),
+    case("Express + Redis, 1 KB", WITH_REDIS, Shape::Document, NO_PEER),
+    case("Express + pg-boss, 1 KB", QUEUE, Shape::Document, SMALL),
+    case("upsert, 1 KB", UPSERT, Shape::Document, SMALL),
+    case("the limit, 1 KB", LIMIT, Shape::Document, SMALL),
+    case("handlers, 1 KB", HANDLERS, Shape::Document, SMALL),
+    case("synchronous forward, 1 KB", FORWARD, Shape::Document, SMALL),
+    case("Express, 8 KB", EXPRESS, Shape::LargeDocument, NO_PEER),
+    case("Express + Redis, 8 KB", WITH_REDIS, Shape::LargeDocument, NO_PEER),
+    case("upsert, Shopify", UPSERT, Shape::Shopify, LARGE),
+    case("handlers, 8 KB", HANDLERS, Shape::LargeDocument, LARGE),
+    case("upsert, Stripe", UPSERT, Shape::Stripe, NO_PEER),
+    case("upsert, GitHub", UPSERT, Shape::GitHub, NO_PEER),
+    case("upsert, GitHub, no `compression`", UNCOMPRESSED, Shape::GitHub, NO_PEER),
+    Case { store: Store::Sqlite, ..case("upsert, GitHub, on SQLite", UPSERT, Shape::GitHub, NO_PEER) },
+    Case { store: Store::MariaDb, ..case("upsert, GitHub, on MariaDB", UPSERT, Shape::GitHub, NO_PEER) },
+    Case { store: Store::MySql, ..case("upsert, GitHub, on MySQL", UPSERT, Shape::GitHub, NO_PEER) },
+    Case { store: Store::MariaDb, ..case("PHP + MariaDB, 1 KB", PHP, Shape::Document, NO_PEER) },
+    Case { store: Store::MariaDb, ..case("upsert on MariaDB, 1 KB", APPLY, Shape::Document, ON_MARIADB) },
 ];
 
 /// What one round measures beside its [`Figures`].
@@ -182,7 +198,7 @@ fn row_of(case: &Case, number: usize) -> String {
         (Shape::GitHub, _) => {
             return format!("pull_requests where id = 2794{entity:06} and revision");
         }
-        (_, ContenderKind::Product(_) | PHP) => "research_documents",
+        (_, ContenderKind::Product(_) | PHP | LIMIT) => "research_documents",
         _ => "documents",
     };
     format!("{table} where entity_id = 'doc_{entity:06}' and current_source_version")
@@ -192,22 +208,34 @@ type Measured<'c> = (&'c Case, Row, Vec<Footprint>);
 
 fn tables(results: &[Measured<'_>]) -> String {
     let mut text = heading("Rate and latency", "real")
-        + "| what | a second | ÷ the peer | processor µs | of it the receiver | answered, p99 ms | applied, p50 ms | applied, p95 ms |\n\
-        | --- | --- | --- | --- | --- | --- | --- | --- |\n";
+        + "| what | a second | ÷ the peer | ÷ the peer with Redis | processor µs | of it the receiver | answered, p99 ms | applied, p50 ms | applied, p95 ms |\n\
+        | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
     text.extend(results.iter().map(|result| speed(result, results)));
+    if let [Some(upsert), Some(limit)] = SHARE_OF_LIMIT.map(|name| find_row(results, name)) {
+        let share = Spread::ratio(upsert, limit, |figures| figures.rate).text(2);
+        text += &format!("\nSekali's upsert reaches {share} of the limit.\n");
+    }
+
     text += "\n### Disk and memory\n\n\
         | what | body, KB | written, KB | at rest, KB | at rest ÷ body | peak MB |\n\
         | --- | --- | --- | --- | --- | --- |\n";
-    text.extend(results.iter().map(space));
+    let is_receiver = |(case, ..): &&Measured<'_>| case.who != LIMIT;
+    text.extend(results.iter().filter(is_receiver).map(space));
     text + &stolen_note(results.iter().map(|(_, row, _)| row))
+}
+
+fn find_row<'r>(results: &'r [Measured<'_>], name: &str) -> Option<&'r Row> {
+    let mut rows = results.iter().map(|(_, row, _)| row);
+    rows.find(|row| row.name == name)
 }
 
 fn speed((case, row, footprints): &Measured<'_>, all: &[Measured<'_>]) -> String {
     let median = |value: fn(&Figures) -> f64| row.spread(value).median;
-    let peer = case
-        .peer
-        .and_then(|peer| all.iter().find(|(_, row, _)| row.name == CASES[peer].name));
-    let ratio = peer.map(|(_, peer, _)| Spread::ratio(row, peer, |figures| figures.rate).text(2));
+    let ratios = case.peers.map(|name| {
+        let peer = name.and_then(|name| find_row(all, name));
+        let ratio = |peer| Spread::ratio(row, peer, |figures| figures.rate).text(2);
+        peer.map(ratio).unwrap_or_default()
+    });
     let mut applied = Latencies::default();
     for footprint in footprints {
         applied.join(&footprint.until_applied);
@@ -218,7 +246,7 @@ fn speed((case, row, footprints): &Measured<'_>, all: &[Measured<'_>]) -> String
         case.name,
         mark(row.is_disturbed()),
         row.spread(|figures| figures.rate).text(0),
-        ratio.unwrap_or_default(),
+        ratios.join(" | "),
         median(Figures::cost),
         median(|figures| figures.receiver),
         median(|figures| figures.p99),

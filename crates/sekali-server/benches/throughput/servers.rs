@@ -12,7 +12,9 @@ use std::process::{Child, Command, Stdio};
 
 use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::{self, Postgres};
+use sekali_testkit::proxy::Proxy;
 use sekali_testkit::redis::Redis;
+use sekali_testkit::wire::Protocol;
 use sekali_testkit::{Process, program};
 use tempfile::TempDir;
 
@@ -130,6 +132,31 @@ impl Servers {
 }
 
 impl BenchDatabase {
+    /// Starts a proxy that records what clients send to `port`, and returns it with the URL of this database behind it.
+    ///
+    /// `port` is the server's, unless a pooler stands in between.
+    pub(crate) fn record(&self, port: u16) -> Result<(Proxy, String)> {
+        let (database, protocol) = match self {
+            Self::File => return Err("a file has no server".into()),
+            Self::Postgres(database) => (database, Protocol::Postgres),
+            Self::MySql(database) => (database, Protocol::MySql),
+        };
+        let proxy = Proxy::recording(port, protocol);
+        let own_port = format!(":{}/", database.port()?);
+        let url = database
+            .url
+            .replace(&own_port, &format!(":{}/", proxy.port()));
+        Ok((proxy, url))
+    }
+
+    /// Returns the database on its server.
+    pub(crate) fn on_server(&self) -> Result<&Database> {
+        match self {
+            Self::File => Err("a file has no server".into()),
+            Self::Postgres(database) | Self::MySql(database) => Ok(database),
+        }
+    }
+
     /// Runs statements on a server's database.
     pub(crate) fn sql(&self, sql: &str) -> String {
         match self {

@@ -10,7 +10,6 @@ use futures_util::future::try_join_all;
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_testkit::proxy::{Fault, Proxy};
-use sekali_testkit::wire::Protocol;
 use tokio::time::sleep;
 
 use super::callgrind::Callgrind;
@@ -85,18 +84,15 @@ pub(super) struct Subject<'c> {
 
 impl<'c> Subject<'c> {
     pub(super) async fn start(case: &'c Case, pass: Pass, db: &'c BenchDatabase) -> Result<Self> {
-        let server = match db {
-            BenchDatabase::Postgres(database) => Some((database.port()?, Protocol::Postgres)),
-            BenchDatabase::MySql(database) => Some((database.port()?, Protocol::MySql)),
-            BenchDatabase::File => None,
-        };
-        let proxy = server.map(|(port, protocol)| Proxy::recording(port, protocol));
         let mut edits = vec![
             (format!("count = {WORKERS}"), WORKER.to_owned()),
             ("[server]".to_owned(), SERVER.to_owned()),
         ];
-        if let Some(((port, _), proxy)) = server.zip(proxy.as_ref()) {
-            edits.push((format!(":{port}/"), format!(":{}/", proxy.port())));
+        let mut proxy = None;
+        if let Ok(database) = db.on_server() {
+            let (recording, url) = db.record(database.port()?)?;
+            edits.push((database.url.clone(), url));
+            proxy = Some(recording);
         }
         let callgrind = (pass == Pass::Receiver).then(Callgrind::new);
         // With one thread, tasks run in the same order each time.

@@ -42,12 +42,12 @@ pub(super) fn admit_postgres() -> Part {
 
 pub(super) fn apply_postgres() -> Part {
     let store = Store::Postgres;
-    let express = ContenderKind::Peer(Kind::ExpressApply);
+    let express = ContenderKind::Peer(Kind::ExpressWithoutLock);
     Part {
         name: "apply-postgres",
         title: "Admitted and applied on PostgreSQL",
         cases: vec![
-            Case::new("Express + Redis, applied", express, store),
+            Case::new("Express, applied", express, store),
             Case::new("applied, rising ids", APPLY, store),
             Case::new("applied, random ids", APPLY, store).random(),
             Case::new("applied, rising ids, 20 % duplicates", APPLY, store).with_duplicates(),
@@ -108,12 +108,12 @@ pub(super) fn php(name: &'static str, store: Store) -> Part {
 
 pub(super) fn payments() -> Part {
     let store = Store::Postgres;
-    let express = ContenderKind::Peer(Kind::ExpressApply);
+    let express = ContenderKind::Peer(Kind::ExpressWithoutLock);
     Part {
         name: "payments",
         title: "Applied before the answer on PostgreSQL",
         cases: vec![
-            Case::new("Express + Redis, applied", express, store),
+            Case::new("Express, applied", express, store),
             Case::new("applied and answered, rising ids", ANSWER, store),
             Case::new("applied and answered, random ids", ANSWER, store).random(),
         ],
@@ -139,7 +139,7 @@ pub(super) fn deliver() -> Part {
 
 pub(super) fn slow_fsync() -> Part {
     let store = Store::SlowPostgres;
-    let express = ContenderKind::Peer(Kind::ExpressApply);
+    let express = ContenderKind::Peer(Kind::ExpressWithoutLock);
     Part {
         name: "slow-fsync",
         title: "PostgreSQL on a slow disk: 2 ms more for every fsync",
@@ -151,7 +151,7 @@ pub(super) fn slow_fsync() -> Part {
             ),
             Case::new("admitted, rising ids", ADMIT, store),
             Case::new("admitted, random ids", ADMIT, store).random(),
-            Case::new("Express + Redis, applied", express, store),
+            Case::new("Express, applied", express, store),
             Case::new("applied, rising ids", APPLY, store),
         ],
         scenario: None,
