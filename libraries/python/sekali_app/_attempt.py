@@ -79,7 +79,13 @@ class Attempt:
             return await store.open_receipt(tx, key, self.token)
 
         first = min(positions)
-        is_new, self._is_newest[first] = await store.open_and_advance(tx, key, first, self.token, self.head["order"])
+        try:
+            is_new, is_newest = await store.open_and_advance(tx, key, first, self.token, self.head["order"])
+        except Exception as error:
+            # One busy entity must not pause the destination.
+            self.request.has_reached_tables |= store.is_contention(error)
+            raise
+        self._is_newest[first] = is_newest
         return is_new
 
     async def _was_forwarded(self) -> bool:

@@ -19,7 +19,7 @@ _OR_MOVE_ON_MYSQL = (
 )
 """Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
 
-The texts are parameters, because on MariaDB an assignment to a `text` column also changes its `values(…)`.
+The event's entity, position and time are parameters, since MariaDB changes `values(column)` when it assigns a `text`.
 """
 
 
@@ -136,8 +136,8 @@ async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str
     if tx.dialect != "mysql":
         return await tx.execute(f"{_INSERT_POSITION} {_or_move(tx.dialect)}", [key, token, *place]) == 1
 
-    # MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the row is
-    # sent twice, with different tokens. A new position then counts 3, a moved one 4, and a late event at most 2.
+    # MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the
+    # statement has the row twice, with different tokens. A new position counts 3, a moved one 4, a late one at most 2.
     rows = [key, "", *place, key, token, *place]
     moves = [*place, position, *place, entity, *place, at, *place]
     return await tx.execute(f"{_INSERT_POSITION}, (?, ?, ?, ?, ?) {_OR_MOVE_ON_MYSQL}", [*rows, *moves]) > 2
@@ -177,13 +177,21 @@ async def prune_some(tx: Transaction, before: int) -> int:
     return await tx.execute(f"delete from sekali_receipts where id in (select id from ({old}) as old_ones)", [before])
 
 
-def is_conflict(error: BaseException | None, depth: int = 0) -> bool:
+def is_conflict(error: BaseException) -> bool:
     """Returns whether the database asks for the transaction to be run again."""
+    return _has_code(error, ("40001", "40P01", 1020, 1213, "database is locked"))
+
+
+def is_contention(error: BaseException) -> bool:
+    """Returns whether a statement on PostgreSQL has conflicted with another transaction, or timed out."""
+    return is_conflict(error) or _has_code(error, ("55P03", "57014"))
+
+
+def _has_code(error: BaseException | None, codes: Sequence[object], depth: int = 0) -> bool:
     if error is None or depth > 6:
         return False
     first = error.args[0] if error.args else None
     state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     # pg8000 and the MySQL drivers pass the code as the first argument.
     code = first.get("C") if isinstance(first, dict) else first
-    is_own = state in ("40001", "40P01") or code in ("40001", "40P01", 1020, 1213, "database is locked")
-    return is_own or is_conflict(error.__cause__, depth + 1)
+    return state in codes or code in codes or _has_code(error.__cause__, codes, depth + 1)

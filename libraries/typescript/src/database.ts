@@ -99,10 +99,19 @@ export function numbered(sql: string): string {
   return sql.replaceAll("?", () => `$${++count}`);
 }
 
-/** Returns whether the database asks for the transaction to be run again. Each client has its own place for the code. */
-export function isConflict(error: unknown, depth = 0): boolean {
+/** Returns whether the database asks for the transaction to be run again. */
+export function isConflict(error: unknown): boolean {
+  return hasCode(error, ["40001", "40P01", "1020", "1213", "P2034", "SQLITE_BUSY"]);
+}
+
+/** Returns whether a statement on PostgreSQL has conflicted with another transaction, or timed out. */
+export function isContention(error: unknown): boolean {
+  return isConflict(error) || hasCode(error, ["55P03", "57014"]);
+}
+
+/** Each client has its own place for the code. */
+function hasCode(error: unknown, codes: string[], depth = 0): boolean {
   if (typeof error !== "object" || error === null || depth > 6) return false;
   const { code, errno, originalCode, cause, meta, driverAdapterError } = error as Record<string, unknown>;
-  const codes = ["40001", "40P01", "1020", "1213", "P2034", "SQLITE_BUSY"];
-  return [code, errno, originalCode].some((one) => codes.includes(String(one))) || [cause, meta, driverAdapterError].some((inner) => isConflict(inner, depth + 1));
+  return [code, errno, originalCode].some((one) => codes.includes(String(one))) || [cause, meta, driverAdapterError].some((inner) => hasCode(inner, codes, depth + 1));
 }

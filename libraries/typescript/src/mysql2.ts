@@ -13,7 +13,8 @@ export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Data
   const core: Pool["pool"] | undefined = pool.pool;
   if (core) hookPool(core, "getConnection");
   const probes = { statement: [() => pool.query("select 1"), () => pool.execute("select 1")], connection: [async () => (await pool.getConnection()).release()] };
-  // The connections whose transaction the library's last statement has committed, by turning autocommit on again.
+  // `withoutAutocommit` in begin.ts ends by restoring autocommit, which usually commits. These are the connections for which the
+  // server has confirmed that. They need no `commit`.
   const committed = new WeakSet<PoolConnection>();
   return {
     dialect: "mysql",

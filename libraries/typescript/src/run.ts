@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Begin } from "./begin.js";
 import { type Call, callId, finishCall, insertCall, readCalls, writeCall } from "./calls.js";
-import { isConflict, type Transaction } from "./database.js";
+import { isConflict, isContention, type Transaction } from "./database.js";
 import { type Event, type Head, Reject, readEvent, type Task, Wait } from "./event.js";
 import { type Plan, planFor, type Registered, sortedIds } from "./plan.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
@@ -220,7 +220,7 @@ export class Run<Tx extends object> {
   }
 
   private async apply(tx: Transaction<Tx>, token: string): Promise<Outcome> {
-    const { action, first_key, once_key, latest_only, order } = this.head;
+    const { action, first_key, once_key, latest_only } = this.head;
     const outcome = nothing();
     // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the earlier receipt.
     const earlierKey = action === "only" ? this.head.key : latest_only ? null : first_key;
@@ -234,7 +234,7 @@ export class Run<Tx extends object> {
     // The usual event saves a round trip.
     const isUsual = tx.dialect === "postgresql" && !first_key && !this.inside.some(({ handler }) => handler.by);
     const first = isUsual ? positions.shift() : undefined;
-    const { isNew, isNewest } = first ? await openAndAdvance(tx, key, first, token, order) : { isNew: await openReceipt(tx, key, token), isNewest: true };
+    const { isNew, isNewest } = first ? await this.openAndAdvance(tx, key, first, token) : { isNew: await openReceipt(tx, key, token), isNewest: true };
     if (!isNew) return this.repeat(tx, key, (await readReceipt(tx, key)) ?? "");
     if (!isNewest) late.add(first);
     if (first_key && latest_only && !action && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
@@ -255,6 +255,14 @@ export class Run<Tx extends object> {
     if (tx.guard.failure) throw tx.guard.failure;
     await this.close(tx, { key, earlierKey, token }, outcome);
     return outcome;
+  }
+
+  private openAndAdvance(tx: Transaction<Tx>, key: string, position: string, token: string): ReturnType<typeof openAndAdvance> {
+    return openAndAdvance(tx, key, position, token, this.head.order).catch((error) => {
+      // One busy entity must not pause the destination.
+      this.isOwnFault ||= isContention(error);
+      throw error;
+    });
   }
 
   private async advance(tx: Transaction<Tx>, key: string, token: string): Promise<boolean> {

@@ -36,7 +36,7 @@ const OR_MOVE = { postgresql: orMove('collate "C"'), sqlite: orMove("") };
 const IS_NEWER_ON_MYSQL = "case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end";
 /**
  * Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
- * The texts are parameters, because on MariaDB an assignment to a `text` column also changes its `values(…)`.
+ * The event's entity, position and time are parameters, since MariaDB changes `values(column)` when it assigns a `text`.
  */
 const OR_MOVE_ON_MYSQL = `on duplicate key update entity_order = if(${IS_NEWER_ON_MYSQL}, ?, entity_order), entity = if(${IS_NEWER_ON_MYSQL}, ?, entity),
   time_order = if(${IS_NEWER_ON_MYSQL}, ?, time_order), token = if(${IS_NEWER_ON_MYSQL}, values(token), token)`;
@@ -122,8 +122,8 @@ export async function advance(tx: Tx, id: string, token: string, { entity, posit
   const place = [entity, position, time];
   if (tx.dialect !== "mysql") return (await tx.execute(`${insert} ${OR_MOVE[tx.dialect]}`, [id, token, ...place])) === 1;
 
-  // MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the row is sent twice, with
-  // different tokens. A new position then counts 3, a moved one 4, and a late event at most 2.
+  // MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the statement has the row twice,
+  // with different tokens. A new position then counts 3, a moved one 4, and a late event at most 2.
   const rows = [id, "", ...place, id, token, ...place];
   const moves = [...place, position, ...place, entity, ...place, time, ...place];
   return (await tx.execute(`${insert}, (?, ?, ?, ?, ?) ${OR_MOVE_ON_MYSQL}`, [...rows, ...moves])) > 2;

@@ -82,15 +82,15 @@ final class Positions
 
     /**
      * MySQL counts 1 for an insert and 2 for an update. With MYSQL_ATTR_FOUND_ROWS, it also counts 1 for a refused
-     * update. So the row is sent twice, with different tokens. A new position then counts 3, a moved one 4, and a
-     * late event at most 2.
+     * update. So the statement has the row twice, with different tokens. A new position then counts 3, a moved one 4,
+     * and a late event at most 2.
      *
      * @param array{string, string, string} $place the entity, the position and the time
      */
     private function advanceOnMysql(string $id, string $token, array $place): bool
     {
         // Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
-        // The texts are parameters, because on MariaDB an assignment to a `text` column also changes its `values(…)`.
+        // The place is passed as parameters, since MariaDB changes `values(column)` when it assigns a `text`.
         $isNewer = 'case when entity = ? then cast(entity_order as binary) <= ?'
             . ' else cast(time_order as binary) < ? end';
         $sql = self::INSERT . ', (?, ?, ?, ?, ?) on duplicate key update'

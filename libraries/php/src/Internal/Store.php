@@ -160,13 +160,7 @@ final class Store
         $pdo->exec('set @sekali_autocommit = @@autocommit, autocommit = 0');
         self::$changed = $pdo;
         try {
-            if ($this->isPlainPdo()) {
-                // Without autocommit, the first statement begins the transaction.
-                $value = $work();
-                $pdo->exec('commit');
-            } else {
-                $value = $this->database->transaction($work);
-            }
+            $value = $this->isPlainPdo() ? self::commitAfter($pdo, $work) : $this->database->transaction($work);
         } catch (Throwable $error) {
             self::abandon($this->database->pdo());
             throw $error;
@@ -177,7 +171,23 @@ final class Store
         return $value;
     }
 
-    /** Returns whether only the server keeps track of transactions. A framework or a subclass of PDO may count them. */
+    /**
+     * Runs work and commits it. Autocommit must be off, so that the first statement begins the transaction.
+     *
+     * @template T
+     * @param callable(): T $work
+     * @return T
+     */
+    private static function commitAfter(PDO $pdo, callable $work): mixed
+    {
+        $value = $work();
+        // A handler may have changed the error mode, and a failed commit must throw.
+        $pdo->setAttribute(PDO::ATTR_ERRMODE, PDO::ERRMODE_EXCEPTION);
+        $pdo->exec('commit');
+        return $value;
+    }
+
+    /** Returns whether `beginTransaction` can be left out. A framework or a subclass of PDO may count its calls. */
     private function isPlainPdo(): bool
     {
         return $this->database instanceof PdoDatabase && (new ReflectionClass($this->database->pdo()))->isInternal();

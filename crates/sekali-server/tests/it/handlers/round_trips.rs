@@ -1,18 +1,29 @@
 //! The round trips that a library adds to a `latest` handler. The applications are those of `bench/run counts`, whose handler is empty.
 
+use std::io::Write as _;
 use std::process::Stdio;
 
-use sekali_testkit::{free_port, require, run};
+use sekali_testkit::proxy::Proxy;
+use sekali_testkit::{free_port, postgres, require, run};
 use tempfile::TempDir;
 
 use super::conformance::{message, receiver, state};
 use super::stack::config;
 use super::{SECRET, post};
-use crate::support::{Connection, Group, Kind, Language, ROOT, TestStore, assert_has, eventually};
+use crate::support::{
+    Connection, Group, Kind, Language, ROOT, Server, TestStore, assert_has, eventually,
+};
 
-/// Sends an entity's first event, a newer one and a late one. Each must take this many round trips.
-fn takes(round_trips: usize, language: Language, kind: Kind) {
-    let (database, folder, port) = (TestStore::on(kind), TempDir::new().unwrap(), free_port());
+/// An application behind Sekali, whose statements are recorded.
+struct Counted {
+    sekali: Server,
+    proxy: Proxy,
+    _application: Group,
+    _folder: TempDir,
+}
+
+fn start(language: Language, database: &TestStore) -> Counted {
+    let (folder, port) = (TempDir::new().unwrap(), free_port());
     let (proxy, url) = database.recorded();
     let address = format!("127.0.0.1:{port}");
     let interpreter = || {
@@ -27,7 +38,7 @@ fn takes(round_trips: usize, language: Language, kind: Kind) {
     let peers = format!("{ROOT}/bench/peers");
     match language {
         Language::Php => {
-            require(if kind == Kind::Postgres {
+            require(if database.kind == Some(Kind::Postgres) {
                 "php-pgsql"
             } else {
                 "php-mysql"
@@ -49,7 +60,7 @@ fn takes(round_trips: usize, language: Language, kind: Kind) {
             application.arg("app.mjs");
         }
     }
-    let _application = Group::start(&mut application);
+    let application = Group::start(&mut application);
     eventually("the application listens", || {
         Connection::try_open(&address).is_ok()
     });
@@ -57,6 +68,18 @@ fn takes(round_trips: usize, language: Language, kind: Kind) {
         .replace("\"shop\"", "\"research\"")
         .replace("/sekali\"", "/hooks/research\"");
     let sekali = receiver(&config).serve();
+    Counted {
+        sekali,
+        proxy,
+        _application: application,
+        _folder: folder,
+    }
+}
+
+/// Sends an entity's first event, a newer one and a late one. Each must take this many round trips.
+fn takes(round_trips: usize, language: Language, kind: Kind) {
+    let database = TestStore::on(kind);
+    let Counted { sekali, proxy, .. } = &start(language, &database);
 
     // The first event may open the application's connection.
     for (entity, second, says) in [
@@ -67,9 +90,9 @@ fn takes(round_trips: usize, language: Language, kind: Kind) {
     ] {
         proxy.take_transcript();
         let event = state(entity, second);
-        post(&sekali, "research", &event);
+        post(sekali, "research", &event);
         assert_has(
-            &message(&sekali, event["id"].as_str().unwrap(), "processed"),
+            &message(sekali, event["id"].as_str().unwrap(), "processed"),
             says,
         );
 
@@ -99,4 +122,42 @@ fn php_takes_six_on_mariadb() {
 #[test]
 fn typescript_takes_six_on_mariadb() {
     takes(6, Language::Node, Kind::MARIADB);
+}
+
+/// The position shares its statement with the receipt. If it is locked, the tables are not out of reach.
+fn a_busy_entity_fails_only_its_event(language: Language) {
+    let database = TestStore::on(Kind::Postgres);
+    let name = database.query("select current_database()");
+    database.run(&format!("alter database {name} set lock_timeout = '50ms'"));
+    let Counted { sekali, .. } = &start(language, &database);
+    post(sekali, "research", &state("busy", 1));
+    message(sekali, "busy-1", "processed");
+
+    let mut holder = postgres::client_of(&database.url)
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    writeln!(
+        holder.stdin.as_ref().unwrap(),
+        "begin; update sekali_positions set token = 'held';"
+    )
+    .unwrap();
+    eventually("the position is locked", || {
+        database.query("select count(*) from sekali_positions where xmax::text <> '0'") == "1"
+    });
+    post(sekali, "research", &state("busy", 2));
+    let reasons = "select reason from webhook_outbox_attempts where status = 'failed'";
+    eventually("an attempt has failed", || {
+        !sekali.column(reasons, &[]).is_empty()
+    });
+    assert_eq!(sekali.column(reasons, &[])[0], "handler_failed");
+
+    holder.wait().unwrap();
+    assert_has(&message(sekali, "busy-2", "processed"), "ran");
+}
+
+#[test]
+fn a_busy_entity_does_not_pause_the_destination_on_postgres() {
+    a_busy_entity_fails_only_its_event(Language::Python);
+    a_busy_entity_fails_only_its_event(Language::Node);
 }
