@@ -4,12 +4,14 @@
 //!
 //! Example: 1,000 events arrive a day. A key takes 800 bytes for 400 days, and a body with its audit trail 1,700 bytes for 90 days.
 //! The tables settle at 320 MB + 153 MB. Tables that are never pruned, such as that of entities, are added with today's size.
+//!
+//! Counting the events could take minutes, so all numbers of events come from a sample of the inbox.
 
 use std::collections::{BTreeMap, HashMap};
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, ReadTableSizes, TableSizes, Transaction};
-use sekali_engine::store::scan::times::first_since;
+use sekali_db::rows::{Select, ValueRows};
+use sekali_db::{Conn, Kind, ReadTableSizes, TableSizes, Transaction};
 
 use crate::prune::Retention;
 
@@ -20,11 +22,15 @@ const RATE_DAYS: i64 = 30;
 const ASSUMED_EVENTS_A_DAY: f64 = 1000.0;
 /// With fewer events than this, a table's size says more about its empty pages than about an event.
 const MIN_MEASURED_EVENTS: f64 = 1000.0;
+/// The most events that are read. If the inbox has 400 days, the rate is then within about a tenth.
+const SAMPLE_LEN: i64 = 5000;
 
 /// Tables that share a retention period.
 struct TableGroup {
     tables: &'static [&'static str],
     period_ms: fn(&Retention) -> Option<i64>,
+    /// Whether a key from `import-keys` has a row here.
+    has_imported_keys: bool,
     /// The bytes of an event with a body of 1 KB on PostgreSQL. They are assumed if there are too few events to measure.
     typical_bytes: f64,
 }
@@ -33,21 +39,29 @@ const GROUPS: [TableGroup; 4] = [
     TableGroup {
         tables: &["webhook_inbox", "webhook_positions", "webhook_row_keys"],
         period_ms: |retention| retention.keys_ms,
+        has_imported_keys: true,
         typical_bytes: 800.0,
     },
     TableGroup {
         tables: &["webhook_payloads", "webhook_variants"],
         period_ms: |retention| retention.payloads_ms,
+        has_imported_keys: false,
         typical_bytes: 1200.0,
     },
     TableGroup {
-        tables: &["webhook_deliveries", "webhook_attempts"],
+        tables: &[
+            "webhook_deliveries",
+            "webhook_attempts",
+            "webhook_outbox_attempts",
+        ],
         period_ms: |retention| retention.audit_ms,
+        has_imported_keys: false,
         typical_bytes: 500.0,
     },
     TableGroup {
-        tables: &["webhook_outbox", "webhook_outbox_attempts"],
+        tables: &["webhook_outbox"],
         period_ms: Retention::messages_ms,
+        has_imported_keys: false,
         typical_bytes: 0.0,
     },
 ];
@@ -61,15 +75,15 @@ pub struct GrowthEstimate {
     pub events_a_day: f64,
     /// Over how many days that rate was measured. `None` if it is assumed.
     pub measured_days: Option<i64>,
-    /// Whether the bytes of an event are those of a typical one, because the keys or bodies could not be measured.
+    /// Whether the bytes of an event are those of a typical one, because the tables could not show them.
     pub is_size_assumed: bool,
     /// The bytes at which the tables settle, apart from what is kept forever.
     pub settled_bytes: f64,
-    /// The bytes that are added each year, and kept forever.
+    /// The bytes that are added each year, because a retention is "forever".
     pub bytes_a_year: f64,
 }
 
-/// Reads the sizes of the tables and the rate of events, and estimates their growth. It reads about 1,000 rows of the inbox.
+/// Reads the sizes of the tables and a sample of the events, and estimates the growth.
 #[derive(Clone, Debug)]
 pub struct EstimateGrowth {
     /// The default retention.
@@ -84,146 +98,235 @@ impl Transaction for EstimateGrowth {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<GrowthEstimate> {
         let sizes = ReadTableSizes.run(conn).await?;
-        let mut counter = EventCounter::read(conn).await?;
-        let shares = self.retention_shares(&counter.newest_by_source);
-        let measured_rate = counter.events_a_day(conn).await?;
+        Ok(self.estimate(sizes, &EventSample::read(conn).await?))
+    }
+}
 
-        let mut unpruned = match &sizes {
+impl EstimateGrowth {
+    fn estimate(&self, sizes: TableSizes, sample: &EventSample) -> GrowthEstimate {
+        let (rates, measured_days) = sample.rates();
+        let mut remaining_tables = match &sizes {
             TableSizes::Tables(tables) => tables.clone(),
             TableSizes::WholeFile(_) => BTreeMap::new(),
         };
         let mut estimate = GrowthEstimate {
             sizes,
-            events_a_day: measured_rate.map_or(ASSUMED_EVENTS_A_DAY, |(rate, _)| rate),
-            measured_days: measured_rate.map(|(_, days)| days),
+            events_a_day: rates.values().fold(0.0, |sum, rate| sum + rate),
+            measured_days,
             is_size_assumed: false,
             settled_bytes: 0.0,
             bytes_a_year: 0.0,
         };
 
         for group in GROUPS {
-            // Divide the group's size by the number of events whose rows it still has.
+            let period_ms = |source: &str| {
+                (group.period_ms)(self.of_sources.get(source).unwrap_or(&self.retention))
+            };
             let tables = group.tables.iter();
-            let bytes: i64 = tables.filter_map(|table| unpruned.remove(*table)).sum();
-            let mut events = 0.0;
-            for (retention, share) in &shares {
-                events += share
-                    * counter
-                        .events_within(conn, (group.period_ms)(retention))
-                        .await?;
+            let bytes = tables
+                .filter_map(|table| remaining_tables.remove(*table))
+                .sum::<i64>() as f64;
+
+            // Pruning does not shrink a table. So one that has seen a whole period is as large as its busiest period made it.
+            let is_over = |source: &&str| {
+                period_ms(source).is_some_and(|period_ms| period_ms <= sample.age_ms())
+            };
+            if bytes > 0.0 && rates.keys().all(is_over) {
+                estimate.settled_bytes += bytes;
+                continue;
             }
-            let bytes_per_event = if bytes > 0 && events >= MIN_MEASURED_EVENTS {
-                bytes as f64 / events
+
+            let events_with_rows = sample.count(|event| {
+                let is_kept =
+                    period_ms(&event.source).is_none_or(|period_ms| event.age_ms < period_ms);
+                is_kept && (group.has_imported_keys || !event.is_imported_key)
+            });
+            let bytes_per_event = if bytes > 0.0 && events_with_rows >= MIN_MEASURED_EVENTS {
+                bytes / events_with_rows
             } else {
                 estimate.is_size_assumed |= group.typical_bytes > 0.0;
                 group.typical_bytes
             };
 
-            for (retention, share) in &shares {
-                let bytes_a_day = share * estimate.events_a_day * bytes_per_event;
-                match (group.period_ms)(retention) {
-                    Some(period_ms) => estimate.settled_bytes += bytes_a_day * days(period_ms),
-                    None => estimate.bytes_a_year += bytes_a_day * 365.0,
+            let mut settled_bytes = 0.0;
+            for (source, events_a_day) in &rates {
+                match period_ms(source) {
+                    Some(period_ms) => {
+                        settled_bytes += bytes_per_event * events_a_day * days(period_ms)
+                    }
+                    None => estimate.bytes_a_year += bytes_per_event * events_a_day * 365.0,
                 }
             }
+            estimate.settled_bytes += settled_bytes.max(bytes);
         }
 
-        estimate.settled_bytes += unpruned.values().sum::<i64>() as f64;
-        Ok(estimate)
+        estimate.settled_bytes += remaining_tables.values().sum::<i64>() as f64;
+        if let TableSizes::WholeFile(bytes) = estimate.sizes {
+            estimate.settled_bytes = estimate.settled_bytes.max(bytes as f64);
+        }
+        estimate
     }
 }
 
-impl EstimateGrowth {
-    /// Returns the retention of each source, with that source's share of the events.
-    fn retention_shares(&self, events_by_source: &[(String, i64)]) -> Vec<(Retention, f64)> {
-        let all_events: i64 = events_by_source.iter().map(|(_, events)| events).sum();
-        if all_events == 0 {
-            return vec![(self.retention, 1.0)];
-        }
+/// Events that are spread evenly over the inbox.
+struct EventSample {
+    events: Vec<SampledEvent>,
+    /// How many events each of them stands for.
+    weight: i64,
+}
 
-        let with_share = |(source, events): &(String, i64)| {
-            let retention = self.of_sources.get(source).unwrap_or(&self.retention);
-            (*retention, *events as f64 / all_events as f64)
-        };
-        events_by_source.iter().map(with_share).collect()
+struct SampledEvent {
+    source: String,
+    age_ms: i64,
+    /// Whether it is only a key from `import-keys`, without a body.
+    is_imported_key: bool,
+    /// Whether it is an object that `import` has read.
+    is_imported_object: bool,
+}
+
+impl SampledEvent {
+    /// Returns whether it counts for the rate. Imports come once, often with more rows than a year of webhooks.
+    fn is_traffic(&self) -> bool {
+        !self.is_imported_key && !self.is_imported_object
     }
 }
 
-/// Estimates how many events arrived in a period from their sequence numbers, since counting them could take minutes.
-struct EventCounter {
-    now_ms: i64,
-    /// The `seq` and the arrival time of the oldest event.
-    oldest: Option<(i64, i64)>,
-    last_seq: i64,
-    /// How many of the newest events each source has.
-    newest_by_source: Vec<(String, i64)>,
-    /// The share of sequence numbers that the newest events use. A duplicate may use up a number too.
-    used_share: f64,
-    /// The results of [`Self::events_within`], each of which takes a binary search.
-    known: HashMap<i64, f64>,
-}
+static SAMPLE: Select = Select::new(
+    "source, received_at, case when length(payload_hash) > 0 then 0 else 1 end as is_imported_key, \
+     case when origin = 'api' and allowed_effects is not null then 1 else 0 end as is_imported_object",
+    "webhook_inbox",
+    "seq = {0}",
+    &[Kind::Int],
+);
 
-impl EventCounter {
+impl EventSample {
+    /// Cuts the sequence numbers into equal ranges, and reads a random one of each. A number without an event counts for nothing.
     async fn read(conn: &mut Conn<'_>) -> Result<Self> {
         const STEP: &str = EstimateGrowth::STEP;
-        const OLDEST: &str = "select seq, received_at from webhook_inbox order by seq limit 1";
-        const NEWEST: &str = "select source, count(*) as events, min(seq) as first_seq, max(seq) as last_seq \
-            from (select source, seq from webhook_inbox order by seq desc limit 1000) newest group by source";
-
-        let oldest = conn.query_one(OLDEST, &[], |row| {
-            Ok((row.get("seq")?, row.get("received_at")?))
+        const ENDS: &str = "select coalesce((select min(seq) from webhook_inbox), 0) as first_seq, \
+            coalesce((select max(seq) from webhook_inbox), 0) as last_seq";
+        let now_ms = conn.now_ms().await.step(STEP)?;
+        let ends = conn.query_one(ENDS, &[], |row| {
+            Ok((row.get("first_seq")?, row.get("last_seq")?))
         });
-        let oldest = oldest.await.step(STEP)?;
+        let (first_seq, last_seq): (i64, i64) = ends.await.step(STEP)?.unwrap_or_default();
 
-        let (mut first_seq, mut last_seq) = (i64::MAX, 0);
-        let newest = conn.query(NEWEST, &[], |row| {
-            first_seq = first_seq.min(row.get("first_seq")?);
-            last_seq = last_seq.max(row.get("last_seq")?);
-            Ok((row.get("source")?, row.get("events")?))
+        // The seed is fixed, so that two runs agree.
+        let mut random = fastrand::Rng::with_seed(0);
+        let weight = (last_seq - first_seq) / SAMPLE_LEN + 1;
+        let starts = (0..SAMPLE_LEN).map(|range| first_seq + range * weight);
+        let seqs: ValueRows<'_> = starts
+            .take_while(|start| *start <= last_seq)
+            .map(|start| start + random.i64(0..weight))
+            .collect();
+
+        let events = conn.select_all(&SAMPLE, &seqs, |_, row| {
+            Ok(SampledEvent {
+                source: row.get("source")?,
+                age_ms: now_ms.saturating_sub(row.get("received_at")?),
+                is_imported_key: row.get("is_imported_key")?,
+                is_imported_object: row.get("is_imported_object")?,
+            })
         });
-        let newest_by_source: Vec<(String, i64)> = newest.await.step(STEP)?;
-        let events: i64 = newest_by_source.iter().map(|(_, events)| events).sum();
-
-        Ok(Self {
-            now_ms: conn.now_ms().await.step(STEP)?,
-            oldest,
-            last_seq,
-            newest_by_source,
-            used_share: events as f64 / (last_seq - first_seq + 1).max(1) as f64,
-            known: HashMap::new(),
-        })
+        let events = events.await.step(STEP)?;
+        Ok(Self { events, weight })
     }
 
-    /// Returns the recent number of events a day, and over how many days it was measured. That takes at least one day.
-    async fn events_a_day(&mut self, conn: &mut Conn<'_>) -> Result<Option<(f64, i64)>> {
-        let age_ms = self.oldest.map_or(0, |(_, at_ms)| self.now_ms - at_ms);
-        if age_ms < DAY_MS {
-            return Ok(None);
-        }
-
-        let period_ms = age_ms.min(RATE_DAYS * DAY_MS);
-        let events = self.events_within(conn, Some(period_ms)).await?;
-        Ok(Some((events / days(period_ms), period_ms / DAY_MS)))
+    /// Estimates how many events of the inbox match.
+    fn count(&self, matches: impl Fn(&SampledEvent) -> bool) -> f64 {
+        self.events.iter().filter(|event| matches(event)).count() as f64 * self.weight as f64
     }
 
-    /// Returns how many of the stored events arrived within the last `period_ms`. `None` counts all of them.
-    async fn events_within(&mut self, conn: &mut Conn<'_>, period_ms: Option<i64>) -> Result<f64> {
-        let since_ms = period_ms.map_or(0, |period_ms| self.now_ms.saturating_sub(period_ms));
-        if let Some(events) = self.known.get(&since_ms) {
-            return Ok(*events);
+    fn traffic(&self) -> impl Iterator<Item = &SampledEvent> {
+        self.events.iter().filter(|event| event.is_traffic())
+    }
+
+    /// Returns for how long events have been arriving.
+    fn age_ms(&self) -> i64 {
+        self.traffic().map(|event| event.age_ms).max().unwrap_or(0)
+    }
+
+    /// Returns the events a day of each source, and over how many days they were measured.
+    ///
+    /// Within the first day, it assumes a rate for a source without a name, which has the default retention.
+    fn rates(&self) -> (BTreeMap<&str, f64>, Option<i64>) {
+        let period_ms = self.age_ms().min(RATE_DAYS * DAY_MS);
+        if period_ms < DAY_MS {
+            return (BTreeMap::from([("", ASSUMED_EVENTS_A_DAY)]), None);
         }
 
-        let first_seq = match self.oldest {
-            None => return Ok(0.0),
-            Some((seq, at_ms)) if at_ms >= since_ms => seq,
-            Some(_) => first_since(conn, since_ms).await?,
-        };
-        let events = (self.last_seq + 1 - first_seq).max(0) as f64 * self.used_share;
-        self.known.insert(since_ms, events);
-        Ok(events)
+        let mut rates = BTreeMap::new();
+        for event in self.traffic().filter(|event| event.age_ms <= period_ms) {
+            *rates.entry(&*event.source).or_default() += self.weight as f64 / days(period_ms);
+        }
+        (rates, Some(period_ms / DAY_MS))
     }
 }
 
 fn days(ms: i64) -> f64 {
     ms as f64 / DAY_MS as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the events a day and the settled MB. Each event of the sample stands for 100, and is given by its age in days.
+    fn estimate(payload_days: i64, table_mb: [i64; 2], ages: &[(f64, bool)]) -> (f64, f64) {
+        let events = ages.iter().map(|(age, is_imported_key)| SampledEvent {
+            source: "shop".to_owned(),
+            age_ms: (age * DAY_MS as f64) as i64,
+            is_imported_key: *is_imported_key,
+            is_imported_object: false,
+        });
+        let sample = EventSample {
+            events: events.collect(),
+            weight: 100,
+        };
+        let [keys, bodies] = table_mb.map(|mb| mb * 1_000_000);
+        let tables = [
+            ("webhook_inbox", keys),
+            ("webhook_payloads", bodies),
+            ("webhook_deliveries", 1),
+            ("webhook_outbox", 1),
+        ];
+        let sizes = TableSizes::Tables(tables.map(|(name, bytes)| (name.to_owned(), bytes)).into());
+
+        let retention = Retention {
+            payloads_ms: Some(payload_days * DAY_MS),
+            audit_ms: Some(DAY_MS),
+            keys_ms: Some(400 * DAY_MS),
+        };
+        let found = EstimateGrowth {
+            retention,
+            of_sources: HashMap::new(),
+        }
+        .estimate(sizes, &sample);
+        (
+            found.events_a_day.round(),
+            (found.settled_bytes / 1e6).round(),
+        )
+    }
+
+    /// 500 events a day for ten days.
+    fn steady() -> Vec<(f64, bool)> {
+        Vec::from_iter((1..=50).map(|number| (f64::from(number) / 5.0, false)))
+    }
+
+    #[test]
+    fn imported_keys_are_no_traffic() {
+        assert_eq!(estimate(90, [5, 10], &steady()), (500.0, 200.0 + 90.0));
+        let with_keys = [steady(), vec![(9.0, true); 1000]].concat();
+        assert_eq!(estimate(90, [105, 10], &with_keys), (500.0, 200.0 + 90.0));
+    }
+
+    #[test]
+    fn a_table_that_has_seen_its_whole_period_has_settled() {
+        assert_eq!(estimate(2, [5, 120], &steady()), (500.0, 200.0 + 120.0));
+    }
+
+    #[test]
+    fn a_receiver_without_recent_events_stays_as_it_is() {
+        assert_eq!(estimate(90, [5, 10], &[(40.0, false)]), (0.0, 15.0));
+    }
 }

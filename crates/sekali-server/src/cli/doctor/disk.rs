@@ -37,24 +37,25 @@ fn describe(estimate: &GrowthEstimate) -> String {
         }
     };
 
-    let events = counted(estimate.events_a_day.ceil(), "event");
+    let events = counted(estimate.events_a_day.round(), "event");
     let mut traffic = match estimate.measured_days {
         Some(1) => format!("with {events} a day, as in the last day"),
         Some(days) => format!("with {events} a day, as in the last {days} days"),
         None => format!("if {events} arrive a day"),
     };
     if estimate.is_size_assumed {
-        traffic += ", and if a body has 1 KB";
+        traffic += ", each of 1 KB and without a message";
     }
 
     let settled = size(estimate.settled_bytes);
+    let entities = "a row for each new entity";
     if estimate.bytes_a_year > 0.0 {
         let yearly = size(estimate.bytes_a_year);
         format!(
-            "{today}; {traffic}, they will reach about {settled}, plus {yearly} each year because a retention is \"forever\""
+            "{today}; {traffic}, they will reach about {settled}, plus {entities}, and {yearly} each year because a retention is \"forever\""
         )
     } else {
-        format!("{today}; {traffic}, they will settle at about {settled}")
+        format!("{today}; {traffic}, they will settle at about {settled}, plus {entities}")
     }
 }
 
