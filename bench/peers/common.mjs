@@ -5,6 +5,7 @@
 import cluster from 'node:cluster';
 import crypto from 'node:crypto';
 import express from 'express';
+import pg from 'pg';
 
 const SECRET = process.env.WEBHOOK_SECRET;
 const WORKERS = Number(process.env.WORKERS ?? 1);
@@ -17,6 +18,17 @@ export function prove(req, res, next) {
   if (!given || !crypto.timingSafeEqual(right, Buffer.from(given, 'hex'))) return res.status(401).send('wrong signature');
   if (!(Math.abs(Date.now() / 1000 - Number(time)) <= TOLERANCE_S)) return res.status(400).send('wrong time');
   next();
+}
+
+// The pool has the settings that Sekali's library uses in express-handlers.mjs. Queries that are not awaited apart are
+// pipelined, and leave in one packet.
+export function pipelinedPool() {
+  const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10), pipeline: true });
+  const holdWrites = ({ connection: { stream } }) => {
+    stream.cork();
+    setImmediate(() => stream.uncork());
+  };
+  return pool.on('acquire', holdWrites).on('connect', (client) => client.on('drain', () => holdWrites(client)));
 }
 
 export function serve(handle) {

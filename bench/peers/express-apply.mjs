@@ -6,12 +6,11 @@
 // another request holds it. The unique index makes that lock needless.
 // The driver has the settings of express-handlers.mjs: statements are prepared, and `begin` and `commit` are pipelined.
 // It keeps no body, no trace of duplicates and no attempts; if the process dies, nobody tries again but the sender.
-import pg from 'pg';
 import { Redis } from 'ioredis';
-import { serve } from './common.mjs';
+import { pipelinedPool, serve } from './common.mjs';
 
 const redis = process.env.REDIS_URL && new Redis(process.env.REDIS_URL);
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10), pipeline: true });
+const pool = pipelinedPool();
 
 const LOG = {
   name: 'log',

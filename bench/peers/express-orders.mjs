@@ -3,8 +3,7 @@
 // One transaction: the event's id with `on conflict do nothing`; the order with its customer's key, if the event is newer; then
 // the items that left are deleted and the others upserted, each in one statement.
 // It keeps no body, no trace of duplicates and no attempts, and an order whose customer is unknown fails.
-import pg from 'pg';
-import { serve } from './common.mjs';
+import { pipelinedPool, serve } from './common.mjs';
 
 /**
  * @typedef {{ sku: string, quantity: number, price: string }} Item
@@ -14,7 +13,7 @@ import { serve } from './common.mjs';
  * @property {{ customer: string, summary: string, items: Item[] }} data
  */
 
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10) });
+const pool = pipelinedPool();
 
 const LOG = { name: 'log', text: 'insert into processed_webhooks values ($1) on conflict do nothing' };
 const ORDER = {
@@ -31,22 +30,25 @@ const ITEMS = {
 };
 
 /**
- * Returns whether the event is new.
- * @param {pg.PoolClient} client
+ * Runs the transaction, and returns whether the event is new.
+ * @param {import('pg').PoolClient} client
  * @param {OrderEvent} event
  * @returns {Promise<boolean>}
  */
 async function write(client, { event_id, entity, data }) {
-  if ((await client.query({ ...LOG, values: [event_id] })).rowCount === 0) return false;
+  const [, log] = await Promise.all([client.query('begin'), client.query({ ...LOG, values: [event_id] })]);
+  const isNew = log.rowCount === 1;
   const values = [entity.entity_id, entity.source_version, data.customer, data.summary];
-  const [order] = (await client.query({ ...ORDER, values })).rows;
+  const [order] = isNew ? (await client.query({ ...ORDER, values })).rows : [];
+
+  const last = [];
   if (order) {
     const skus = data.items.map((item) => item.sku);
     const [quantities, prices] = [data.items.map((item) => item.quantity), data.items.map((item) => item.price)];
-    await client.query({ ...LEFT, values: [order.id, skus] });
-    await client.query({ ...ITEMS, values: [order.id, skus, quantities, prices] });
+    last.push(client.query({ ...LEFT, values: [order.id, skus] }), client.query({ ...ITEMS, values: [order.id, skus, quantities, prices] }));
   }
-  return true;
+  await Promise.all([...last, client.query('commit')]);
+  return isNew;
 }
 
 /**
@@ -57,9 +59,7 @@ async function write(client, { event_id, entity, data }) {
 async function handle(req, res) {
   const client = await pool.connect();
   try {
-    await client.query('begin');
     const isNew = await write(client, JSON.parse(req.body));
-    await client.query('commit');
     res.json({ outcome: isNew ? 'processed' : 'duplicate' });
   } catch (error) {
     await client.query('rollback');

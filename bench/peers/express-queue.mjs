@@ -4,9 +4,8 @@
 // transaction with the statements of express-apply.mjs, because a job may run twice.
 import { createHash } from 'node:crypto';
 import cluster from 'node:cluster';
-import pg from 'pg';
 import PgBoss from 'pg-boss';
-import { serve } from './common.mjs';
+import { pipelinedPool, serve } from './common.mjs';
 
 /**
  * @typedef {object} DocumentEvent
@@ -18,7 +17,7 @@ import { serve } from './common.mjs';
 
 const QUEUE = 'webhooks';
 const connection = { connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10) };
-const pool = new pg.Pool({ ...connection, pipeline: true });
+const pool = pipelinedPool();
 const boss = new PgBoss(connection).on('error', console.error);
 
 const LOG = { name: 'log', text: 'insert into processed_webhooks (event_id, entity_id, event_type) values ($1, $2, $3) on conflict do nothing' };

@@ -88,7 +88,7 @@ fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
         ContenderKind::Product(Mode::Admit) | ContenderKind::Peer(Kind::EmptyHandler(_)) => None,
         // The older version is stored, but updates nothing.
         ContenderKind::Product(Mode::Answer)
-        | ContenderKind::Peer(Kind::ExpressApply | Kind::ExpressWithoutLock) => {
+        | ContenderKind::Peer(Kind::ExpressWithLock | Kind::ExpressWithoutLock) => {
             Some(("select sum(applied) from counters", events - 1))
         }
         // Two events of an entity may run in either order.

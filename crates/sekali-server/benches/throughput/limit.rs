@@ -1,8 +1,8 @@
-//! The limit: what Sekali would reach on PostgreSQL if its own tables cost nothing.
+//! The limit of the rate: what Sekali would reach on PostgreSQL if its own tables cost nothing.
 //!
 //! This program has Sekali's HTTP server, verifier and database code. It verifies and parses each request, and upserts the user's
 //! rows in shared commits, before it answers. It stores no event, so it also takes no fingerprint and compresses nothing. Sekali's
-//! real receiver does more, which makes this limit a little too high.
+//! receiver does both, so it could not quite reach this rate.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use crate::ceiling;
 use crate::error::Result;
 
-/// Sekali's admission has as many commits in flight.
+/// How many commits may be in flight, as in Sekali's admission.
 const WRITERS: usize = 2;
 
 /// The paths of the text columns, in the order of [`UPSERT`]. They are those of the example's effect.

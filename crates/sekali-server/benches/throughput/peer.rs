@@ -20,8 +20,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     ExpressInsert,
-    ExpressApply,
-    /// The same without its lock in Redis.
+    /// Applies an event before it answers, under a lock in Redis.
+    ExpressWithLock,
+    /// The same without the lock.
     ExpressWithoutLock,
     ExpressOrders,
     ExpressQueue,
@@ -50,7 +51,7 @@ impl Kind {
         Self::ExpressQueue,
         Self::ExpressInsert,
         Self::ExpressOrders,
-        Self::ExpressApply,
+        Self::ExpressWithLock,
         Self::FastApiInsert,
         Self::Php,
     ];
@@ -59,7 +60,7 @@ impl Kind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ExpressInsert => "express-insert",
-            Self::ExpressApply => "express-apply",
+            Self::ExpressWithLock => "express-apply",
             Self::ExpressOrders => "express-orders",
             Self::ExpressQueue => "express-queue",
             Self::ExpressHandlers => "express-handlers",
@@ -85,7 +86,7 @@ impl Kind {
     pub(crate) fn applies(self) -> bool {
         matches!(
             self,
-            Self::ExpressApply
+            Self::ExpressWithLock
                 | Self::ExpressWithoutLock
                 | Self::ExpressOrders
                 | Self::Php
@@ -97,7 +98,7 @@ impl Kind {
     fn schema(self) -> Option<&'static str> {
         Some(match self {
             Self::ExpressInsert | Self::FastApiInsert => "insert.sql",
-            Self::ExpressApply
+            Self::ExpressWithLock
             | Self::ExpressWithoutLock
             | Self::ExpressQueue
             | Self::ExpressHandlers => "apply.sql",
@@ -152,7 +153,7 @@ impl Peer {
             .env("DATABASE_URL", url)
             .env("WEBHOOK_SECRET", SECRET);
         let mut server_ids = vec![db.server()];
-        if kind == Kind::ExpressApply {
+        if kind == Kind::ExpressWithLock {
             let (url, process) = servers.redis()?;
             command.env("REDIS_URL", url);
             server_ids.push(process);
@@ -205,7 +206,7 @@ impl Peer {
     pub(crate) fn count(&self, events: usize) -> Result<()> {
         let sql = match self.kind {
             Kind::ExpressInsert | Kind::FastApiInsert => "select count(*) from events",
-            Kind::ExpressApply
+            Kind::ExpressWithLock
             | Kind::ExpressWithoutLock
             | Kind::ExpressOrders
             | Kind::ExpressQueue => "select count(*) from processed_webhooks",

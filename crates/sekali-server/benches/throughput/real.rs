@@ -48,7 +48,7 @@ const fn case(name: &'static str, who: ContenderKind, shape: Shape, peers: Peers
 }
 
 const EXPRESS: ContenderKind = ContenderKind::Peer(Kind::ExpressWithoutLock);
-const WITH_REDIS: ContenderKind = ContenderKind::Peer(Kind::ExpressApply);
+const WITH_REDIS: ContenderKind = ContenderKind::Peer(Kind::ExpressWithLock);
 const PHP: ContenderKind = ContenderKind::Peer(Kind::Php);
 const QUEUE: ContenderKind = ContenderKind::Peer(Kind::ExpressQueue);
 const LIMIT: ContenderKind = ContenderKind::Peer(Kind::Limit);
