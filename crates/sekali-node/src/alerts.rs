@@ -100,13 +100,13 @@ type SentAlerts = BTreeMap<ConditionKey, (i64, Option<Alert>)>;
 /// expensive.
 const PAUSE_FACTOR: u32 = 10;
 
-/// Whether time alone can make an alert due within [`MAX_REST`].
+/// What a check has found out about the next [`MAX_REST`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outlook {
-    /// It cannot. The next checks are needed only if the database changes.
-    Quiet,
-    /// It may, or an alert is due now.
-    Unsettled,
+    /// No alert will be due, unless the database changes.
+    MayRest,
+    /// An alert is due now or soon, or work is pending.
+    KeepChecking,
 }
 
 /// The task that emits alerts.
@@ -155,7 +155,7 @@ impl Alerts {
             }
 
             let checked = self.check(direct).await;
-            idle.end_round(matches!(checked, Ok(Outlook::Quiet)));
+            idle.end_round(matches!(checked, Ok(Outlook::MayRest)));
             took = match checked {
                 Ok(_) => checked_at.elapsed(),
                 Err(error) => {
@@ -183,7 +183,7 @@ impl Alerts {
             } else {
                 self.emitter.emit(&alert.body()).await?;
             }
-            return Ok(Outlook::Unsettled);
+            return Ok(Outlook::KeepChecking);
         }
 
         let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
@@ -206,7 +206,7 @@ impl Alerts {
             again_ms,
         );
         // Pending work can stall or keep failing without a trace in the database, which the forecast would miss.
-        let is_quiet =
+        let may_rest =
             due_now.is_empty() && due_later.is_empty() && !health.facts.depth.has_pending();
 
         for alert in due_now {
@@ -225,10 +225,10 @@ impl Alerts {
                 );
             }
         }
-        Ok(if is_quiet {
-            Outlook::Quiet
+        Ok(if may_rest {
+            Outlook::MayRest
         } else {
-            Outlook::Unsettled
+            Outlook::KeepChecking
         })
     }
 

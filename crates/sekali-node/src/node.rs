@@ -227,7 +227,8 @@ impl LocalNode {
             }
 
             let report = self.report.borrow().clone();
-            if self.has_traffic.swap(false, Ordering::Relaxed) || report != sent {
+            let has_news = report.clone().without_read_times() != sent.clone().without_read_times();
+            if self.has_traffic.swap(false, Ordering::Relaxed) || has_news {
                 *lock(&self.active_at) = Instant::now();
             }
 

@@ -239,7 +239,7 @@ impl Health {
 
     /// Reads the problems for alerts. Some have a laxer threshold while their alert is active, so that the alert does not flap.
     ///
-    /// Also returns the problems that there will be after the time `ahead`, if nothing changes in the database. A source may have been
+    /// Also returns a forecast: the problems at the time `ahead` from now, if nothing changes in the database. A source may have been
     /// silent for too long by then, or a secret may be about to expire.
     pub async fn read_with_forecast(
         store: &Store,

@@ -1,19 +1,22 @@
 //! Lets a periodic task skip its rounds while nothing changes in the database.
 //!
 //! A check for problems takes about 35 statements, and a round of the history a dozen. On an idle node they find the same every time.
-//! So each task first reads a [`Fingerprint`], which is one statement, and skips its round if that is still the same.
+//! So each task first reads the [`Indicators`], with one statement. If they are still the same, the task rests: it skips its round.
 //!
-//! The fingerprint covers what senders, workers, operators, scheduled jobs and other nodes write. It does not cover time, nor SQL that
-//! an operator runs by hand. So a task decides for itself whether it may rest, and still runs a round after [`MAX_REST`].
+//! The indicators show what senders, workers, commands, scheduled jobs and other nodes write. They do not show that time has passed,
+//! nor a change that leaves no entry in the audit log, such as an operator's own SQL. So a task decides for itself whether it may rest,
+//! and runs a round after [`MAX_REST`] in any case.
 //!
-//! If a new detector reads a table that can change while the fingerprint stays the same, add that table to [`NUMBERS`].
+//! If a new detector reads a table that can change while the indicators stay the same, add that table to [`NUMBER_QUERIES`].
 
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
+use sekali_model::error::chain;
 use sekali_model::timings;
 
+use crate::nodes::NodeReport;
 use crate::watch::fields;
 use crate::watch::traffic::TrafficRecorder;
 
@@ -22,54 +25,70 @@ pub const MAX_REST: Duration = Duration::from_mins(10);
 
 /// Decides whether a periodic task can skip a round.
 ///
-/// Example: a task has a round every 30 s, and an event arrives at 0:10. At 0:30 the fingerprint has changed, so the round runs. It
+/// Example: a task has a round every 30 s, and an event arrives at 0:10. At 0:30 the indicators have changed, so the round runs. It
 /// runs at 1:00 too, because a row with a lower id may have committed just after 0:30. That round leaves nothing to do. The task then
-/// skips its rounds until the fingerprint changes again, or until 11:00.
+/// skips its rounds until they change again, or until 11:00.
 #[derive(Debug)]
 pub struct IdleWatch {
-    /// `None` if it could not be read.
-    fingerprint: Option<Fingerprint>,
-    /// When that fingerprint was first read.
+    /// `None` if they could not be read.
+    indicators: Option<Indicators>,
+    /// When those indicators were first read.
     changed_at: Instant,
     /// When the last round began that could not be skipped.
     round_began_at: Instant,
     is_resting: bool,
+    /// Whether the database role may not read the indicators. Asking again would fill the database's log with errors.
+    is_forbidden: bool,
 }
 
 impl Default for IdleWatch {
     fn default() -> Self {
         Self {
-            fingerprint: None,
+            indicators: None,
             changed_at: Instant::now(),
             round_began_at: Instant::now(),
             is_resting: false,
+            is_forbidden: false,
         }
     }
 }
 
 impl IdleWatch {
-    /// Returns whether the round that is due can be skipped.
+    /// Reads the indicators, and returns whether the round that is due can be skipped. If not, [`Self::end_round`] must follow it.
     ///
-    /// No round is skipped if the fingerprint cannot be read, as with the grants of an earlier release. Nor is one skipped on SQLite,
-    /// where rounds cost next to nothing, and one of them checks the free space on the disk.
+    /// No round is skipped if the indicators cannot be read. Nor is one skipped on SQLite, where rounds cost next to nothing, and
+    /// one of them checks the free space on the disk.
     pub async fn can_skip_round(&mut self, store: &Store) -> bool {
-        if store.is_alone() {
+        if store.is_alone() || self.is_forbidden {
             return false;
         }
-        let fingerprint = store.read(ReadFingerprint).await.ok();
-        self.compare(fingerprint, Instant::now())
+
+        let indicators = store.read(ReadIndicators).await;
+        if let Err(error) = &indicators
+            && error.is_forbidden()
+        {
+            self.is_forbidden = true;
+            tracing::warn!(
+                target: "sekali::idle",
+                event = "node.rest_disabled",
+                error = chain(error),
+                "this node sends more statements than it needs while idle; run all of this release's grants for the database role, and reload"
+            );
+        }
+        self.compare(indicators.ok(), Instant::now())
     }
 
-    /// Records the end of a round. `may_rest` says that time alone gives the task nothing to do within [`MAX_REST`].
+    /// Records the end of a round. `may_rest` is true if nothing will become due within [`MAX_REST`], unless the database changes.
     pub fn end_round(&mut self, may_rest: bool) {
-        let has_settled = self.round_began_at >= self.changed_at + TrafficRecorder::SETTLE_TIME;
-        self.is_resting = may_rest && has_settled;
+        let saw_late_commits =
+            self.round_began_at >= self.changed_at + TrafficRecorder::SETTLE_TIME;
+        self.is_resting = may_rest && saw_late_commits;
     }
 
-    fn compare(&mut self, fingerprint: Option<Fingerprint>, now: Instant) -> bool {
-        let has_changed = fingerprint.is_none() || fingerprint != self.fingerprint;
+    fn compare(&mut self, indicators: Option<Indicators>, now: Instant) -> bool {
+        let has_changed = indicators.is_none() || indicators != self.indicators;
         if has_changed {
-            self.fingerprint = fingerprint;
+            self.indicators = indicators;
             self.changed_at = now;
         }
 
@@ -85,19 +104,19 @@ impl IdleWatch {
 
 /// Values of which at least one changes with anything that can begin or end a problem. They are sorted, and only compared.
 #[derive(Debug, PartialEq, Eq)]
-struct Fingerprint(Vec<FingerprintPart>);
+struct Indicators(Vec<IndicatorRow>);
 
-/// The number of a query, and the number and texts in one of its rows.
-type FingerprintPart = (i64, Option<i64>, [Option<String>; 3]);
+/// A row of the statement: which of its queries returned it, a number, and up to three texts.
+type IndicatorRow = (i64, Option<i64>, [Option<String>; 3]);
 
-/// The numbers of the fingerprint, each with the rows that it is read from.
-const NUMBERS: [(&str, &str); 9] = [
+/// The queries that select a number, each as its `select` and its `from`.
+const NUMBER_QUERIES: [(&str, &str); 9] = [
     // Every request, event and attempt.
     ("max(id)", "webhook_deliveries"),
     ("max(seq)", "webhook_inbox"),
     ("max(id)", "webhook_attempts"),
     ("max(id)", "webhook_outbox_attempts"),
-    // Every command, and every change from the console or the API.
+    // Commands, and changes from the console or the API.
     ("max(id)", "webhook_audit"),
     // What nodes find out in the background.
     ("max(last_at)", "webhook_outages"),
@@ -107,25 +126,25 @@ const NUMBERS: [(&str, &str); 9] = [
     ("count(*)", "webhook_unhandled where found_at <= ({now})"),
 ];
 
-/// The reports of the running nodes, and the findings of the jobs that ask providers. Each text has its own column, since MySQL
+/// Selects the reports of the running nodes, and the findings of the jobs that ask providers. Each text has its own column, since MySQL
 /// refuses a union of texts with different collations.
-const TEXTS: &str = "select cast(-1 as {int}) as part, reload_request as amount, report, null as findings, null as problem \
+const TEXT_QUERIES: &str = "select cast(-1 as {int}) as part, reload_request as amount, report, null as findings, null as problem \
     from webhook_nodes where stopped_at is null and seen_at > ({now}) - ? \
     union all select -2, compared_at, null, findings, problem from webhook_reconciliations";
 
-struct ReadFingerprint;
+struct ReadIndicators;
 
-impl Transaction for ReadFingerprint {
-    type Output = Fingerprint;
+impl Transaction for ReadIndicators {
+    type Output = Indicators;
     const STEP: &'static str = "look for changes";
 
     fn within(&self) -> Duration {
         Duration::from_secs(10)
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Fingerprint> {
-        let mut sql = TEXTS.to_owned();
-        for (part, (number, rows)) in NUMBERS.iter().enumerate() {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Indicators> {
+        let mut sql = TEXT_QUERIES.to_owned();
+        for (part, (number, rows)) in NUMBER_QUERIES.iter().enumerate() {
             sql += &format!(" union all select {part}, {number}, null, null, null from {rows}");
         }
 
@@ -142,7 +161,8 @@ impl Transaction for ReadFingerprint {
         let values = [timings::GONE_AFTER.ms().into()];
         let parts = conn.query(&sql, &values, |row| {
             let texts = [
-                row.get("report")?,
+                row.get::<Option<String>>("report")?
+                    .map(|json| without_read_times(&json)),
                 row.get("findings")?,
                 row.get("problem")?,
             ];
@@ -150,20 +170,26 @@ impl Transaction for ReadFingerprint {
         });
         let mut parts = parts.await.step(Self::STEP)?;
         parts.sort();
-        Ok(Fingerprint(parts))
+        Ok(Indicators(parts))
     }
+}
+
+/// Returns a node's report without the times that change whenever it repeats a `secrets_query`.
+fn without_read_times(json: &str) -> String {
+    let report: NodeReport = serde_json::from_str(json).unwrap_or_default();
+    serde_json::to_string(&report.without_read_times()).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Plays a round every 30 seconds with these fingerprints, and returns the indexes of those that run.
+    /// Plays a round every 30 seconds with these indicators, and returns the indexes of those that run.
     fn rounds_run(numbers: &[Option<i64>], may_rest: bool) -> Vec<u32> {
         let (mut watch, began) = (IdleWatch::default(), Instant::now());
         let mut run = Vec::new();
         for (round, number) in (0..).zip(numbers) {
-            let part = |number| Fingerprint(vec![(0, Some(number), [None, None, None])]);
+            let part = |number| Indicators(vec![(0, Some(number), [None, None, None])]);
             if !watch.compare(number.map(part), began + Duration::from_secs(30) * round) {
                 watch.end_round(may_rest);
                 run.push(round);
@@ -179,7 +205,18 @@ mod tests {
     }
 
     #[test]
-    fn no_round_is_skipped_without_a_fingerprint_or_while_work_is_left() {
+    fn a_repeated_query_for_secrets_is_no_change_unless_its_result_is() {
+        let report = |read_at: i64, tenants: i64| {
+            without_read_times(&format!(
+                r#"{{"tenants":{{"shop":{{"read_at":{read_at},"tenants":{tenants}}}}}}}"#
+            ))
+        };
+        assert_eq!(report(10_000, 3), report(40_000, 3));
+        assert_ne!(report(10_000, 3), report(40_000, 0));
+    }
+
+    #[test]
+    fn no_round_is_skipped_without_indicators_or_while_work_is_left() {
         assert_eq!(rounds_run(&[None; 4], true), [0, 1, 2, 3]);
         assert_eq!(rounds_run(&[Some(1); 4], false), [0, 1, 2, 3]);
     }

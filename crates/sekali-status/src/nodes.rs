@@ -59,6 +59,17 @@ pub struct NodeReport {
     pub tenants: BTreeMap<String, TenantReport>,
 }
 
+impl NodeReport {
+    /// Returns the report without the times at which each `secrets_query` last ran. A run with the same result is no news.
+    #[must_use]
+    pub fn without_read_times(mut self) -> Self {
+        for tenants in self.tenants.values_mut() {
+            tenants.read_at = 0;
+        }
+        self
+    }
+}
+
 /// The difference between a node's clock and the signed time of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

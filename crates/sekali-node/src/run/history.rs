@@ -24,7 +24,7 @@ const BUSY_ROWS: i64 = 1_000;
 struct Unrecorded {
     /// The rows of the audit trail that are not summed up yet.
     rows: i64,
-    /// Whether messages wait, so that the next bar needs a sample too.
+    /// Whether messages wait. The chart of the backlog needs a sample in every minute for as long as they do.
     has_backlog: bool,
 }
 

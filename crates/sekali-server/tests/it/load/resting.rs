@@ -33,7 +33,7 @@ retry = { base = "10ms", cap = "10ms", max_attempts = 1 }
 "#;
 const TABLE: &str = "create table if not exists strict (never_null integer not null)";
 
-/// The beginnings of the poll, the heartbeat, the fingerprint and the test of the listening connection.
+/// The beginnings of the poll, the heartbeat, the query for changes and the test of the listening connection.
 const AT_REST: [&str; 4] = [
     "select (select min(coalesce(lease_until",
     "update webhook_nodes set seen_at",
@@ -60,10 +60,8 @@ fn wait_until_it_rests(proxy: &Proxy) {
                 .filter(|sql| sql.starts_with(start))
                 .count()
         };
-        let [polls, heartbeats, fingerprints, tests] = AT_REST.map(count);
-        polls <= 2
-            && fingerprints >= 4
-            && polls + heartbeats + fingerprints + tests == statements.len()
+        let [polls, heartbeats, indicators, tests] = AT_REST.map(count);
+        polls <= 2 && indicators >= 4 && polls + heartbeats + indicators + tests == statements.len()
     });
 }
 
