@@ -40,7 +40,7 @@ const GROUPS: [TableGroup; 4] = [
         tables: &["webhook_inbox", "webhook_positions", "webhook_row_keys"],
         period_ms: |retention| retention.keys_ms,
         has_imported_keys: true,
-        typical_bytes: 800.0,
+        typical_bytes: 760.0,
     },
     TableGroup {
         tables: &["webhook_payloads", "webhook_variants"],
@@ -56,7 +56,7 @@ const GROUPS: [TableGroup; 4] = [
         ],
         period_ms: |retention| retention.audit_ms,
         has_imported_keys: false,
-        typical_bytes: 500.0,
+        typical_bytes: 420.0,
     },
     TableGroup {
         tables: &["webhook_outbox"],

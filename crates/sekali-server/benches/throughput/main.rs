@@ -23,12 +23,10 @@ mod backlog;
 mod baseline;
 mod calm;
 mod ceiling;
-mod chart;
 mod check;
 mod compare;
 mod contender;
 mod counts;
-mod curves;
 mod deliver;
 mod disk;
 mod error;
@@ -182,7 +180,6 @@ async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Resul
         let section = match parts.iter().find(|part| part.name == name) {
             Some(part) => comparison.run(part).await?,
             None if name == "counts" => counts::measure(&mut comparison.harness).await?,
-            None if name == "curves" => curves::measure(&mut comparison.harness, page).await?,
             None if name == "real" => real::measure(&mut comparison.harness).await?,
             None if name == "calm" => calm::measure(&mut comparison.harness).await?,
             None if name == "testing" => {
