@@ -1,7 +1,7 @@
 //! Lets PostgreSQL fill the pages of the inbox and the outbox, which the numbered migrations create half empty.
 //!
 //! A finished event's row is updated once. With half of each page free, a whole batch is updated in place, without new index
-//! entries. But most events arrive alone. They need room for only one more row, and the rest stays empty for as long as their keys are
+//! entries. But most events arrive alone. Their updates need room for only one row, and the rest of the page stays empty while their keys are
 //! kept. The price of full pages is that a large batch moves its rows, and writes their index entries again.
 //!
 //! This migration has no number, because a release refuses to start on a schema with a higher number than its own. Earlier releases
@@ -16,7 +16,7 @@ use crate::namespace::{literal, qualified};
 /// The percentage of a page that inserts fill. The rest is about as large as one row of the inbox.
 const FILLFACTOR: u8 = 95;
 
-/// Raises the `fillfactor` of each table that still has its first one, if the role owns that table. An operator's own value stays.
+/// Raises the `fillfactor` of each table that still has 50, if the role owns that table. An operator's own value stays.
 ///
 /// The statement rewrites no row, and its lock blocks neither readers nor writers. It waits for a vacuum or an index build.
 /// PostgreSQL cancels an ordinary autovacuum after one second, so the statement gives up after two.

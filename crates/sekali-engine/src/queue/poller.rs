@@ -1,7 +1,7 @@
 //! Finds unannounced work: retries that come due, expired leases, and work that other processes queued.
 //!
 //! One task looks for all such work with one statement, every [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks
-//! concerned. The poller backs off while it is idle: far if notifications can reach it, and otherwise a little. It never sleeps past a
+//! concerned. The poller backs off while it is idle, and sleeps longer if notifications can reach it. It never sleeps past a
 //! due time that it knows. Nor does it sleep longer than a lease, so it sees every other node's lease before that lease ends.
 
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use crate::store::{ReadNextDue, WorkKind};
 const MAX_BACKOFF: u32 = 30;
 /// The longest sleep if no notification can arrive, in poll intervals. Work from another process then starts within five seconds.
 const MAX_BACKOFF_WITHOUT_NOTIFICATIONS: u32 = 4;
-/// Without notifications, the poller backs off only after this many idle polls. More work is likely soon after the last.
+/// Without notifications, the poller backs off only after this many idle polls. A node that just had work is likely to get more.
 const IDLE_POLLS_WITHOUT_NOTIFICATIONS: u32 = 30;
 /// The shortest sleep before a due time. Retries that are due close together are then claimed together.
 const MIN_SLEEP: Duration = Duration::from_millis(50);

@@ -134,7 +134,7 @@ impl Servers {
 impl BenchDatabase {
     /// Starts a proxy that records what clients send to `port`, and returns it with the URL of this database behind it.
     ///
-    /// `port` is the server's, unless a pooler stands in between.
+    /// `port` is the port of the server, or of its pooler.
     pub(crate) fn record(&self, port: u16) -> Result<(Proxy, String)> {
         let (database, protocol) = match self {
             Self::File => return Err("a file has no server".into()),

@@ -21,7 +21,7 @@ use crate::servers::{BenchDatabase, Servers, Store};
 /// A node does more while it has recently started, or had an event.
 const WARM_UP: Duration = Duration::from_mins(2);
 
-/// Each set-up's name and database, and whether a transaction pooler stands in front of that.
+/// Each set-up's name and database, and whether the node connects through a transaction pooler.
 const SETUPS: [(&str, Store, bool); 3] = [
     ("PostgreSQL", Store::Postgres, false),
     ("PostgreSQL behind PgBouncer", Store::Postgres, true),
