@@ -36,6 +36,9 @@ impl Business {
             0 => {
                 self.customers += 1;
                 self.stripe.account().add_customer(self.customers, now());
+                // Stripe has no cancelled subscription without a `customer.subscription.deleted`.
+                let subscription = format!("sub_{}", self.customers);
+                self.stripe.account().object(&subscription)["status"] = json!("active");
                 for (event_type, prefix) in [
                     ("customer.created", "cus"),
                     ("customer.subscription.created", "sub"),
@@ -50,7 +53,7 @@ impl Business {
                 number,
                 &json!({ "name": format!("Change {}", self.changes) }),
             ),
-            4..=6 => self.change(
+            4..=6 if !self.has_cancelled(number) => self.change(
                 "customer.subscription.updated",
                 "sub",
                 number,
@@ -58,6 +61,11 @@ impl Business {
             ),
             _ => self.change("invoice.paid", "in", number, &paid(0)),
         }
+    }
+
+    /// A cancelled subscription never changes again.
+    fn has_cancelled(&self, number: usize) -> bool {
+        self.stripe.account().object(&format!("sub_{number}"))["status"] == "canceled"
     }
 
     fn change(&mut self, event_type: &str, prefix: &str, number: usize, fields: &Value) {
