@@ -162,6 +162,15 @@ fn the_backlog_of_one_source_costs_another_nothing_on_postgres() {
     let (database, server) = counting("async");
     let before = for_an_event(&server, &database, 0);
     database.sql(ANOTHER);
+
+    // If that took long, the watchdog has found a stall. It counts the backlog every few seconds, until an event has been applied.
+    let reply = hook("between", order("o-0", 0, "paid")).send(&server);
+    assert_eq!(reply.says(), "202 accepted");
+    eventually("the watchdog sees no stall", || {
+        let log = server.log();
+        log.matches("source.stalled").count() == log.matches("source.recovered").count()
+    });
+
     let beside = for_an_event(&server, &database, 1);
     println!("pages an event: {before}, beside another's backlog {beside}");
     assert!(beside < before + before / 4, "{before} {beside}");
