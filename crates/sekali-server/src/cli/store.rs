@@ -1,8 +1,7 @@
 //! `sekali migrate` and `prune`: commands that work on the whole database.
 
 use clap::Args;
-use sekali_db::{OtherTables, StoreSettings};
-use sekali_model::warning::WarningCode;
+use sekali_db::{Compression, OtherTables, StoreSettings};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::prune::Cursor;
@@ -38,12 +37,14 @@ impl MigrateArgs {
             None if self.second_set => OtherTables::Ignore,
             None => OtherTables::Refuse,
         };
+        if self.finish {
+            // No body is stored here, and opening would warn that compression waits for this very command.
+            settings.compression = Compression::None;
+        }
 
         let store = run::migrate_store_with(&config, settings).await?;
         for warning in store.warnings() {
-            if !self.finish || warning.code != WarningCode::UnfinishedUpgrade {
-                output::note(&format!("warning: {warning}"));
-            }
+            output::note(&format!("warning: {warning}"));
         }
 
         output::line(&format!("database {}: schema up to date", store.database()));

@@ -73,10 +73,9 @@ fn the_migration_waits_for_no_writer_rewrites_nothing_and_keeps_the_version_on_p
 fn a_long_vacuum_only_postpones_it_on_postgres() {
     let (store, start) = released();
     let mut vacuum = lock_inbox(&store, "share update exclusive");
-    assert_has(
-        &start.succeeds(&["migrate"]),
-        "could not raise the fillfactor",
-    );
+    for command in [&["migrate"][..], &["migrate", "--finish"]] {
+        assert_has(&start.succeeds(command), "could not raise the fillfactor");
+    }
     let mut server = start.serve();
     assert_has(&server.log(), "could not raise the fillfactor");
     assert_eq!(store.query(OPTIONS), AS_RELEASED);
