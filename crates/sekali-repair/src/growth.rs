@@ -86,6 +86,8 @@ pub struct GrowthEstimate {
 /// Reads the sizes of the tables and a sample of the events, and estimates the growth.
 #[derive(Clone, Debug)]
 pub struct EstimateGrowth {
+    /// The ids of the configured sources.
+    pub sources: Vec<String>,
     /// The default retention.
     pub retention: Retention,
     /// Retention overrides, by source id.
@@ -104,7 +106,7 @@ impl Transaction for EstimateGrowth {
 
 impl EstimateGrowth {
     fn estimate(&self, sizes: TableSizes, sample: &EventSample) -> GrowthEstimate {
-        let (rates, measured_days) = sample.rates();
+        let (rates, measured_days) = sample.rates(&self.sources);
         let mut remaining_tables = match &sizes {
             TableSizes::Tables(tables) => tables.clone(),
             TableSizes::WholeFile(_) => BTreeMap::new(),
@@ -242,24 +244,31 @@ impl EventSample {
     }
 
     /// Returns for how long events have been arriving.
+    ///
+    /// The oldest 2 % are left out, since a few test events often come weeks before the first real one.
     fn age_ms(&self) -> i64 {
-        self.traffic().map(|event| event.age_ms).max().unwrap_or(0)
+        let mut ages = Vec::from_iter(self.traffic().map(|event| event.age_ms));
+        ages.sort_unstable();
+        ages.into_iter()
+            .nth_back(self.traffic().count() / 50)
+            .unwrap_or(0)
     }
 
     /// Returns the events a day of each source, and over how many days they were measured.
     ///
-    /// Within the first day, it assumes a rate for a source without a name, which has the default retention.
-    fn rates(&self) -> (BTreeMap<&str, f64>, Option<i64>) {
+    /// Within the first day, `sources` share an assumed rate.
+    fn rates<'a>(&'a self, sources: &'a [String]) -> (BTreeMap<&'a str, f64>, Option<i64>) {
         let period_ms = self.age_ms().min(RATE_DAYS * DAY_MS);
         if period_ms < DAY_MS {
-            return (BTreeMap::from([("", ASSUMED_EVENTS_A_DAY)]), None);
+            let share = ASSUMED_EVENTS_A_DAY / sources.len() as f64;
+            return (sources.iter().map(|id| (&**id, share)).collect(), None);
         }
 
         let mut rates = BTreeMap::new();
         for event in self.traffic().filter(|event| event.age_ms <= period_ms) {
             *rates.entry(&*event.source).or_default() += self.weight as f64 / days(period_ms);
         }
-        (rates, Some(period_ms / DAY_MS))
+        (rates, Some((period_ms + DAY_MS / 2) / DAY_MS))
     }
 }
 
@@ -298,6 +307,7 @@ mod tests {
             keys_ms: Some(400 * DAY_MS),
         };
         let found = EstimateGrowth {
+            sources: vec!["shop".to_owned()],
             retention,
             of_sources: HashMap::new(),
         }
@@ -318,6 +328,13 @@ mod tests {
         assert_eq!(estimate(90, [5, 10], &steady()), (500.0, 200.0 + 90.0));
         let with_keys = [steady(), vec![(9.0, true); 1000]].concat();
         assert_eq!(estimate(90, [105, 10], &with_keys), (500.0, 200.0 + 90.0));
+    }
+
+    #[test]
+    fn an_early_test_event_does_not_lower_the_rate() {
+        let with_test = [steady(), vec![(100.0, false)]].concat();
+        let (events_a_day, _) = estimate(90, [5, 10], &with_test);
+        assert_eq!(events_a_day, 500.0);
     }
 
     #[test]

@@ -14,6 +14,7 @@ const MIN_FREE_BYTES: u64 = 1 << 30;
 /// Reports the size of Sekali's tables, and the size at which they will settle.
 pub(super) async fn check_growth(store: &Store, config: &Config) -> DoctorFinding {
     let estimate = EstimateGrowth {
+        sources: Vec::from_iter(config.source.iter().map(|source| source.id.to_string())),
         retention: config.retention(),
         of_sources: config.retention_overrides(),
     };
@@ -44,7 +45,7 @@ fn describe(estimate: &GrowthEstimate) -> String {
         None => format!("if {events} arrive a day"),
     };
     if estimate.is_size_assumed {
-        traffic += ", each of 1 KB and without a message";
+        traffic += ", each of 1 KB and not sent on";
     }
 
     let settled = size(estimate.settled_bytes);
@@ -52,7 +53,7 @@ fn describe(estimate: &GrowthEstimate) -> String {
     if estimate.bytes_a_year > 0.0 {
         let yearly = size(estimate.bytes_a_year);
         format!(
-            "{today}; {traffic}, they will reach about {settled}, plus {entities}, and {yearly} each year because a retention is \"forever\""
+            "{today}; {traffic}, they will take about {settled}, plus {entities}, and grow by {yearly} each year because a retention is \"forever\""
         )
     } else {
         format!("{today}; {traffic}, they will settle at about {settled}, plus {entities}")

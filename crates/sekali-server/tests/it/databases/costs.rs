@@ -55,9 +55,11 @@ fn doctor_estimates_the_size_from_the_stored_events(store: &TestStore) {
     let (line, empty) = estimate(store, "");
     assert_has(
         &line,
-        "if 1000 events arrive a day, each of 1 KB and without a message, they will settle at about 45",
+        "if 1000 events arrive a day, each of 1 KB and not sent on, they will settle at about 45",
     );
     assert!(empty[0] < 2.0, "{line}");
+    let (line, _) = estimate(store, "source.crm = { keys = 'forever' }");
+    assert_has(&line, "grow by 139 MB each year");
 
     store_ten_days(store);
     let all_for =
