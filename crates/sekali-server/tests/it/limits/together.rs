@@ -7,7 +7,7 @@ use sekali_testkit::redis::Redis;
 use super::{FILTERED, fill_disk, unfinished_head, wrapped};
 use crate::support::{Connection, ORDERS, PATIENCE, Start, asked, hook, order, within};
 
-/// The bound that docs/reference/limits.md states for this run.
+/// The bound that docs/reference/overload.md states for this run.
 const MAX_MEMORY: usize = 300 << 20;
 
 #[test]
