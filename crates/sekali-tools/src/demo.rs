@@ -1,12 +1,11 @@
 //! `sekali demo`: runs the server against a simulated unreliable provider.
 //!
-//! The real server starts on loopback in a new folder and receives 400 update events about public research datasets, in
-//! random order. They are mixed with duplicates (some concurrent), with late, replayed, forged, tampered and expired
-//! requests, and with different bodies under known ids. At the end, the table must hold exactly the expected documents.
+//! The real server starts on loopback in a new folder. It receives real events about public research datasets and simulated
+//! payments, in random order, mixed with duplicates and invalid requests. At the end, its tables must have exactly the correct
+//! balance and documents. A model of a plain handler gets the same requests, for comparison.
 
-use std::convert::identity;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -21,21 +20,25 @@ use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use tokio::sync::oneshot;
 
-use super::traffic::{SendRate, SendTarget, progress, send};
-
 mod check;
+mod events;
+mod patience;
+mod plain_handler;
+mod provider;
 mod requests;
 
-use check::{expected, report};
-use requests::DemoTraffic;
+use patience::Patience;
+use requests::{DemoTraffic, SECRET};
 
-const CONFIG: &str = include_str!("../demo/sekali.toml");
-const SCHEMA: &str = include_str!("../demo/schema.sql");
-const EVENTS: &str = include_str!("../demo/research-events.jsonl");
-const EXPECTED: &str = include_str!("../demo/research-events.final.json");
-
-/// How long to wait for accepted events to be applied.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The example `research-sync`, with a second source for the payments.
+const CONFIG: &str = concat!(
+    include_str!("../demo/sekali.toml"),
+    include_str!("../demo/payments.toml")
+);
+const SCHEMA: &str = concat!(
+    include_str!("../demo/schema.sql"),
+    include_str!("../demo/payments.sql")
+);
 
 /// The arguments of `sekali demo`.
 #[derive(Debug, Args)]
@@ -65,33 +68,24 @@ impl DemoArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let folder = self.folder()?;
-        let traffic = DemoTraffic::new(EVENTS, self.seed)?;
-        let server = start(&folder, traffic.secret()).await?;
+        let server = start(&folder).await?;
+        let research = events::research()?;
         output::line(&format!(
-            "Sekali is running at {}, with its data in {}.",
-            server.url,
+            "Sekali is running, with its data in {}.",
             folder.display()
         ));
         output::lines(&format!(
-            "Simulating an unreliable provider: {} real events about {} research documents …\n",
-            traffic.event_count(),
-            expected()?.len()
+            "It gets {} real events about research documents, and {} simulated payments\n\
+             with {} refunds. The duplicates, the order and the attacks are simulated too.\n",
+            research.len(),
+            events::PAYMENTS,
+            events::REFUNDS
         ));
 
-        let target = SendTarget::parse(&server.url)?;
-        let requests = traffic.requests();
-        let bar = progress(Some(requests.len()));
-        let rate = SendRate {
-            concurrency: 8,
-            per_second: None,
-        };
-        let requests = requests.into_iter().map(Ok);
-        let mut replies = Vec::new();
-        send(&target, requests, identity, rate, &bar, &mut replies).await?;
-        bar.finish_and_clear();
-
+        let traffic = DemoTraffic::plan([research, events::payments()].concat(), self.seed);
+        let answers = provider::send(&server.url, &traffic).await?;
         wait_until_applied(&server.store).await?;
-        let passed = report(&server.store, &replies).await?;
+        let passed = check::report(&server.store, &traffic, &answers).await?;
         if self.keep {
             print_next_steps(&folder, &server, &traffic).await?;
             output::check()?;
@@ -130,7 +124,7 @@ impl DemoArgs {
 }
 
 /// Writes the example's files into the folder and starts the server that they describe.
-async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
+async fn start(folder: &Path) -> anyhow::Result<DemoServer> {
     // Let the system choose free ports, and write them into the example's config file.
     let listen = async || {
         tokio::net::TcpListener::bind("127.0.0.1:0")
@@ -156,7 +150,7 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
     for (name, text) in [
         ("sekali.toml", text.as_str()),
         ("schema.sql", SCHEMA),
-        ("secret", secret),
+        ("secret", SECRET),
     ] {
         std::fs::write(folder.join(name), text)
             .with_context(|| format!("could not write {name}"))?;
@@ -176,7 +170,7 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
     });
     Ok(DemoServer {
         store,
-        url: format!("http://{address}/hooks/research"),
+        url: format!("http://{address}"),
         console: format!("http://{console}"),
         stop,
         task,
@@ -185,15 +179,17 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
 
 /// Waits until all accepted events are applied.
 async fn wait_until_applied(store: &Store) -> anyhow::Result<()> {
-    let until_empty = async {
-        while store.read(ReadDepth).await?.pending() > 0 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+    let mut patience = Patience::new(0, Instant::now());
+    loop {
+        let pending = store.read(ReadDepth).await?.pending().unsigned_abs();
+        if pending == 0 {
+            return Ok(());
         }
-        anyhow::Ok(())
-    };
-    tokio::time::timeout(APPLY_TIMEOUT, until_empty)
-        .await
-        .context("events were still waiting after a minute")?
+        patience
+            .check(pending, Instant::now())
+            .with_context(|| format!("{pending} events were not applied"))?;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 async fn print_next_steps(
@@ -212,8 +208,8 @@ async fn print_next_steps(
          The server is still running at {}. Press Ctrl-C to stop it. In another terminal:\n\
          \x20 sekali events list --config {config}\n\
          \x20 sekali events show {known} --config {config}\n\
-         \x20 sekali events list --status ignored_out_of_order --config {config}\n\
-         \x20 sqlite3 {} 'select * from research_documents'",
+         \x20 sekali events list --result late --config {config}\n\
+         \x20 sqlite3 {} 'select * from balances'",
         server.console,
         server.url,
         folder.join("research.db").display(),

@@ -420,7 +420,6 @@ fn sign_now(signer: &RequestSigner, path: &str, request: &Request) -> SignedRequ
         path: (!added.is_empty()).then(|| format!("{path}{added}")),
         headers: signed.headers,
         body: signed.body,
-        kind: "sent",
     }
 }
 

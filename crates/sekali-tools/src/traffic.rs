@@ -69,6 +69,11 @@ impl SendTarget {
         })
     }
 
+    /// Creates a pool of connections to the target.
+    pub(crate) fn transport(&self) -> Transport {
+        Transport::new(self.connector.clone(), MAX_ANSWER_BYTES)
+    }
+
     /// Formats an error for the report of `send` or `doctor`.
     fn explain(&self, error: FetchError) -> anyhow::Error {
         let server = &self.authority;
@@ -95,14 +100,11 @@ pub struct SignedRequest {
     pub body: Bytes,
     /// Overrides the target's path and query.
     pub path: Option<String>,
-    /// A label that groups replies in reports.
-    pub kind: &'static str,
 }
 
 /// The result of sending one request.
 #[derive(Clone, Debug)]
 pub struct SendReply {
-    pub(crate) kind: &'static str,
     /// `None` if there was no answer.
     pub status: Option<u16>,
     /// The `outcome` field of the answer, `-` if it has none, or the error if there was no answer.
@@ -143,7 +145,7 @@ pub async fn send<T: Send + 'static>(
         let (queue, collected) = (queue.clone(), collected.clone());
         tasks.spawn(async move {
             // A pool per task keeps every connection open, however high the concurrency is.
-            let transport = Transport::new(target.connector.clone(), MAX_ANSWER_BYTES);
+            let transport = target.transport();
             loop {
                 let Some(request) = queue.lock().await.recv().await else {
                     return;
@@ -189,7 +191,8 @@ fn feed<T>(
     Ok(())
 }
 
-async fn send_one(
+/// Sends one request, and returns its answer or why there was none.
+pub(crate) async fn send_one(
     transport: &Transport,
     target: &SendTarget,
     request: &SignedRequest,
@@ -202,7 +205,6 @@ async fn send_one(
         Err(_) => (None, "no answer in time".to_owned()),
     };
     SendReply {
-        kind: request.kind,
         status,
         outcome,
         took: started.elapsed(),
@@ -313,7 +315,6 @@ mod tests {
     fn percentiles_are_accurate_with_bounded_memory() {
         let mut stats = SendStats::default();
         stats.extend((0..=100_000).map(|micros| SendReply {
-            kind: "sent",
             status: Some(202),
             outcome: String::new(),
             took: Duration::from_micros(micros),

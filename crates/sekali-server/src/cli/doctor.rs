@@ -492,7 +492,6 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
         headers,
         body: Bytes::from_static(b"{}"),
         path: None,
-        kind: "asked",
     }));
 
     let rate = SendRate {

@@ -286,20 +286,19 @@ fn the_demo_ends_in_the_expected_documents() {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(0), "{said}");
     assert!(said.contains("are exactly the expected ones"), "{said}");
-    for kind in [
-        "event",
-        "duplicate",
-        "concurrent duplicate",
-        "late event",
-        "forged",
-        "tampered",
-        "expired",
-    ] {
-        assert!(
-            said.lines().any(|line| line.trim_start().starts_with(kind)),
-            "{kind}: {said}"
-        );
+    assert!(said.lines().count() <= 24, "{said}");
+    assert!(said.lines().all(|line| line.len() <= 80), "{said}");
+    for part in ["50 simulated payments", "are done and", "forged"] {
+        assert!(said.contains(part), "{part}: {said}");
     }
+    let balance = |of: &str| {
+        let mut rows = said.lines().filter_map(|line| line.trim().split_once('$'));
+        let (_, rest) = rows.find(|(name, _)| name.trim() == of).unwrap();
+        rest.split(' ').next().unwrap().parse::<i64>().unwrap()
+    };
+    assert_eq!([balance("expected"), balance("Sekali")], [2200; 2]);
+    assert!(balance("plain handler") > 2200, "{said}");
+
     // The demo's data can be inspected, and the next demo does not overwrite it.
     let listed = start
         .command(&[
@@ -314,7 +313,7 @@ fn the_demo_ends_in_the_expected_documents() {
         .output()
         .unwrap();
     let listed: Value = serde_json::from_slice(&listed.stdout).unwrap();
-    assert_eq!(listed.as_array().unwrap().len(), 400);
+    assert_eq!(listed.as_array().unwrap().len(), 460);
     let again = start
         .command(&["demo", "--folder", "demo"])
         .output()

@@ -1,167 +1,222 @@
-//! Prints the demo's results and compares the table with the expected documents.
+//! Prints what became of the demo's requests, and compares the tables with the correct data and with a plain handler's.
 
 use std::collections::BTreeMap;
 
-use sekali_db::error::Result;
-use sekali_db::error::{DbError, Error};
-use sekali_db::{Conn, Row, Store, Transaction};
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::store::EventFilter;
+use sekali_status::reports::{ListEvents, ResultKind};
 use sekali_terminal::output;
 
-use super::requests::KINDS;
-use super::{EVENTS, EXPECTED};
+use super::events::{Documents, correct_balance, correct_documents};
+use super::plain_handler::PlainHandler;
+use super::requests::{DemoTraffic, RequestKind};
 use crate::traffic::SendReply;
 
-/// Prints what was sent, answered and stored. Returns whether the documents match the expected ones.
-pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Result<bool> {
-    print_table(replies);
+/// The most errors that are printed.
+const MAX_ERRORS: usize = 10;
 
-    let statuses = store
-        .read(ReadTextRows(
-            "select processing_status, count(*) from webhook_inbox group by 1 order by 1",
-        ))
-        .await?;
-    let inbox: Vec<_> = statuses
-        .iter()
-        .map(|row| format!("{} {}", row[1], row[0]))
-        .collect();
-    output::line(&format!(
-        "\nEvents in the inbox, each stored once: {}.",
-        inbox.join(", ")
-    ));
-
-    let variants = store
-        .read(ReadTextRows(
-            "select count(*), 'kept' from webhook_variants",
-        ))
-        .await?;
-    output::line(&format!(
-        "Bodies kept as evidence: {}.",
-        variants.first().map_or("0", |row| &row[0])
-    ));
-
-    let found = store.read(ReadTextRows(DOCUMENTS)).await?;
-    let problems = compare(&expected()?, &found);
-    let accepted = replies
-        .iter()
-        .filter(|reply| reply.outcome == "accepted")
-        .count();
-    for problem in problems.iter().take(10) {
-        output::line(&format!("error: {problem}"));
-    }
-
-    let passed = problems.is_empty() && accepted == EVENTS.lines().count();
-    output::line(&if passed {
-        format!(
-            "The {} documents in research_documents are exactly the expected ones.",
-            found.len()
-        )
-    } else {
-        format!(
-            "The documents are NOT the expected ones: {} differ, {accepted} events were accepted.",
-            problems.len()
-        )
-    });
-    Ok(passed)
+/// One line of the table of requests.
+struct RequestGroup {
+    kinds: &'static [RequestKind],
+    what: &'static str,
+    treatment: &'static str,
+    /// The answers that mean this treatment. Either of two parallel twins may arrive first, and the other is the duplicate.
+    outcomes: &'static [&'static str],
 }
 
-/// Prints one row per kind of request, with its answers and their meaning.
-fn print_table(replies: &[SendReply]) {
+const GROUPS: [RequestGroup; 4] = [
+    RequestGroup {
+        kinds: &[RequestKind::New],
+        what: "new events, in random order",
+        treatment: "stored each once",
+        outcomes: &["accepted", "duplicate"],
+    },
+    RequestGroup {
+        kinds: &[
+            RequestKind::Duplicate,
+            RequestKind::Reserialized,
+            RequestKind::OldRetry,
+        ],
+        what: "duplicates, some at the same time",
+        treatment: "answered, and applied none",
+        outcomes: &["accepted", "duplicate"],
+    },
+    RequestGroup {
+        kinds: &[RequestKind::OtherContent],
+        what: "known ids with other content",
+        treatment: "kept them for review",
+        outcomes: &["rejected_inconsistent_duplicate"],
+    },
+    RequestGroup {
+        kinds: &[
+            RequestKind::Forged,
+            RequestKind::Tampered,
+            RequestKind::OtherId,
+            RequestKind::Expired,
+        ],
+        what: "forged, tampered with or expired",
+        treatment: "refused them",
+        outcomes: &[
+            "rejected_signature",
+            "rejected_malformed",
+            "rejected_timestamp",
+        ],
+    },
+];
+
+/// Prints the report. Returns whether Sekali's answers and data are right.
+pub(super) async fn report(
+    store: &Store,
+    traffic: &DemoTraffic,
+    answers: &[(RequestKind, SendReply)],
+) -> anyhow::Result<bool> {
+    let mut errors = report_answers(answers);
+    errors.extend(report_results(store, traffic).await?);
+    errors.extend(report_data(store, traffic).await?);
+
+    for error in errors.iter().take(MAX_ERRORS) {
+        output::line(&format!("error: {error}"));
+    }
+    output::line(if errors.is_empty() {
+        "\nSekali's balance and documents are exactly the expected ones."
+    } else {
+        "\nThe demo FAILED. Its data is kept in the folder above."
+    });
+    Ok(errors.is_empty())
+}
+
+/// Prints the table of requests. Returns the wrong answers.
+fn report_answers(answers: &[(RequestKind, SendReply)]) -> Vec<String> {
+    let mut errors = Vec::new();
     let mut rows = Vec::new();
-    for (kind, meaning) in KINDS {
-        let mut answers: BTreeMap<String, usize> = BTreeMap::new();
-        let of_kind = replies.iter().filter(|reply| reply.kind == *kind);
-        for reply in of_kind.clone() {
-            let status = reply
-                .status
-                .map_or_else(|| "no answer".to_owned(), |status| status.to_string());
-            *answers
-                .entry(format!("{status} {}", reply.outcome))
-                .or_default() += 1;
+    for group in &GROUPS {
+        let mut count = 0;
+        for (kind, reply) in answers {
+            if !group.kinds.contains(kind) {
+                continue;
+            }
+            count += 1;
+            if !group.outcomes.contains(&&*reply.outcome) {
+                errors.push(format!("a {kind:?} request got {}", reply.outcome));
+            }
         }
-        let answers: Vec<_> = answers
-            .into_iter()
-            .map(|(answer, count)| format!("{count} × {answer}"))
-            .collect();
         rows.push(vec![
-            (*kind).to_owned(),
-            of_kind.count().to_string(),
-            answers.join(", "),
-            (*meaning).to_owned(),
+            count.to_string(),
+            group.what.to_owned(),
+            group.treatment.to_owned(),
         ]);
     }
-    output::table(&["what", "sent", "answered", "what it means"], rows);
+    output::table(&["sent", "requests", "what Sekali did"], rows);
+    errors
 }
 
-const DOCUMENTS: &str = "select entity_id, current_source_version, last_event_id, source_url, source_content_hash, summary, \
-    updated_at from research_documents order by 1";
-
-/// Reads rows of text.
-struct ReadTextRows(&'static str);
-
-impl Transaction for ReadTextRows {
-    type Output = Vec<Vec<String>>;
-    const STEP: &'static str = "read the result";
-
-    #[expect(clippy::disallowed_methods, reason = "prints the columns of any query")]
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let columns = self
-            .0
-            .split(" from ")
-            .next()
-            .unwrap_or_default()
-            .split(',')
-            .count();
-        let read = |row: &Row<'_>| -> Result<Vec<String>, DbError> {
-            let text = |index| {
-                row.text(index)
-                    .or_else(|_| row.int(index).map(|number| number.to_string()))
-            };
-            (0..columns).map(text).collect()
-        };
-        conn.fetch(self.0, &[], read)
-            .await
-            .map_err(|source| Error::Store {
-                step: Self::STEP,
-                source,
-            })
-    }
-}
-
-/// Returns the expected row for each id, or `None` if the document was withdrawn.
-pub(super) fn expected() -> anyhow::Result<BTreeMap<String, Option<Vec<String>>>> {
-    let all: BTreeMap<String, serde_json::Value> = serde_json::from_str(EXPECTED)?;
-    let row = |(id, document): (String, serde_json::Value)| {
-        let is_deleted = document["deleted"].as_bool().unwrap_or_default();
-        let text = |name: &str| match &document[name] {
-            serde_json::Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let names = [
-            "version",
-            "event_id",
-            "url",
-            "content_hash",
-            "summary",
-            "occurred_at",
-        ];
-        let columns = [id.clone()].into_iter().chain(names.map(text)).collect();
-        (id, (!is_deleted).then_some(columns))
+/// Prints the results of the stored events. Returns an error unless each event is stored once, and is done or late.
+async fn report_results(store: &Store, traffic: &DemoTraffic) -> anyhow::Result<Option<String>> {
+    let list = ListEvents {
+        filter: EventFilter::default(),
+        before_seq: None,
+        limit: traffic.requests().count() as i64,
     };
-    Ok(all.into_iter().map(row).collect())
+    let stored = store.read(list).await?.events;
+    let count = |kind| {
+        let with_result = stored.iter().filter(|event| event.result.kind == kind);
+        with_result.count()
+    };
+    let done = count(ResultKind::Done);
+    let late = count(ResultKind::Late);
+    output::lines(&format!(
+        "\nOf the {} events, {done} are done and {late} are late. A late event is not lost:\n\
+         it is stored, but a newer version of its document had arrived before it.",
+        stored.len()
+    ));
+
+    let is_new = |kind| kind == RequestKind::New;
+    let sent = traffic.requests().filter(|one| is_new(one.kind)).count();
+    if stored.len() == sent && done + late == sent {
+        return Ok(None);
+    }
+    Ok(Some(format!("{sent} events should be done or late")))
 }
 
-fn compare(expected: &BTreeMap<String, Option<Vec<String>>>, found: &[Vec<String>]) -> Vec<String> {
-    let found: BTreeMap<&str, &Vec<String>> =
-        found.iter().map(|row| (row[0].as_str(), row)).collect();
-    let mut problems = Vec::new();
-    for (id, row) in expected {
-        match (row, found.get(id.as_str())) {
-            (Some(row), Some(actual)) if row == *actual => {}
-            (None, None) => {}
-            (row, actual) => problems.push(format!("{id}: expected {row:?}, found {actual:?}")),
+/// Prints Sekali's data beside the correct data and a plain handler's. Returns what is wrong in Sekali's.
+async fn report_data(store: &Store, traffic: &DemoTraffic) -> anyhow::Result<Vec<String>> {
+    let mut plain = PlainHandler::default();
+    for request in traffic.requests() {
+        plain.receive(request)?;
+    }
+    let (balance, documents) = store.read(ReadDemoTables).await?;
+    let correct = correct_documents()?;
+    let mut errors = wrong_documents(&correct, &documents);
+
+    output::lines(
+        "\nThe same requests went to a model of a plain handler, which checks each\n\
+         signature, and then applies the request as it arrives:\n",
+    );
+    let row = |name: &str, balance: i64, wrong: usize| {
+        let right = correct.len().saturating_sub(wrong);
+        vec![
+            name.to_owned(),
+            format!("${balance}"),
+            format!("{right} of {}", correct.len()),
+        ]
+    };
+    let wrong_in_plain = wrong_documents(&correct, &plain.documents).len();
+    output::table(
+        &["", "balance", "correct documents"],
+        vec![
+            row("expected", correct_balance(), 0),
+            row("Sekali", balance, errors.len()),
+            row("plain handler", plain.balance, wrong_in_plain),
+        ],
+    );
+
+    if balance != correct_balance() {
+        errors.push("the balance is wrong".to_owned());
+    }
+    Ok(errors)
+}
+
+/// Describes each document that has other values, is missing, or should not exist.
+fn wrong_documents(correct: &Documents, found: &Documents) -> Vec<String> {
+    let mut errors = Vec::new();
+    for (id, expected) in correct {
+        let row = found.get(id).unwrap_or(&None);
+        if row != expected {
+            errors.push(format!("{id}: expected {expected:?}, found {row:?}"));
         }
     }
-    let surplus = found.keys().filter(|id| !expected.contains_key(**id));
-    problems.extend(surplus.map(|id| format!("{id}: unexpected row")));
-    problems
+    let surplus = found.keys().filter(|id| !correct.contains_key(*id));
+    errors.extend(surplus.map(|id| format!("{id}: unexpected row")));
+    errors
+}
+
+/// Reads the balance and the documents.
+struct ReadDemoTables;
+
+impl Transaction for ReadDemoTables {
+    type Output = (i64, Documents);
+    const STEP: &'static str = "read the result";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const BALANCE: &str = "select amount from balances";
+        const DOCUMENTS: &str = "select entity_id, current_source_version, last_event_id, \
+            source_url, source_content_hash, summary, updated_at from research_documents";
+
+        let balance = conn.query_one(BALANCE, &[], |row| row.get("amount"));
+        let balance = balance.await.step(Self::STEP)?.unwrap_or_default();
+        let documents = conn.query(DOCUMENTS, &[], |row| {
+            let columns = vec![
+                row.get::<i64>("current_source_version")?.to_string(),
+                row.get("last_event_id")?,
+                row.get("source_url")?,
+                row.get("source_content_hash")?,
+                row.get("summary")?,
+                row.get("updated_at")?,
+            ];
+            Ok((row.get("entity_id")?, Some(columns)))
+        });
+        let documents = documents.await.step(Self::STEP)?;
+        Ok((balance, BTreeMap::from_iter(documents)))
+    }
 }

@@ -1,242 +1,186 @@
-//! Generates the demo's requests: those of an unreliable provider, mixed with an attacker's.
+//! Plans the demo's requests: those of an unreliable provider, mixed with an attacker's.
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
-use sekali_model::clock::Clock;
-use sekali_verify::{Pointer, Verifier};
+use sekali_verify::Verifier;
 
-use super::super::samples::ids::event_id;
-use super::super::send::standard_verifier;
-use super::super::traffic::SignedRequest;
+use super::events::{DemoEvent, DemoSource};
+use crate::send::standard_verifier;
+use crate::traffic::SignedRequest;
 
 /// A dummy secret. The demo listens only on loopback.
-const SECRET: &str = "demo-secret-for-loopback-only";
+pub(super) const SECRET: &str = "demo-secret-for-loopback-only";
 const WRONG_SECRET: &str = "another-secret-of-a-stranger";
 const ID_HEADER: HeaderName = HeaderName::from_static("x-webhook-id");
 const HOUR_MS: i64 = 3600 * 1000;
 
-/// Every kind of request, in the order of the table, with what its answer means.
-pub(super) const KINDS: &[(&str, &str)] = &[
-    ("event", "stored once, applied in order"),
-    ("duplicate", "known: answered, not applied again"),
-    (
-        "concurrent duplicate",
-        "known, whichever copy arrived first",
-    ),
-    ("late event", "stored; older versions are ignored"),
-    (
-        "retry with its first timestamp",
-        "timestamp too old, but the event is known and identical",
-    ),
-    (
-        "replay of a captured request",
-        "known: answered, not applied again",
-    ),
-    (
-        "replay under another id",
-        "the id in the header differs from the signed id",
-    ),
-    ("other body, known id", "kept as evidence, not applied"),
-    ("forged", "signed with the wrong secret"),
-    ("tampered", "the body was changed after signing"),
-    ("expired", "signed an hour ago, and unknown"),
-];
-
-struct DemoEvent {
-    id: String,
-    body: Bytes,
+/// Why a request is sent, and so how it differs from the event's first delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    /// The first delivery of an event.
+    New,
+    /// A second delivery, at the same time as the first or later.
+    Duplicate,
+    /// A duplicate whose JSON was serialized again, so its bytes differ and its content does not.
+    Reserialized,
+    /// A retry an hour later that still has the signature of the first try.
+    OldRetry,
+    /// Other content under a known id, with a valid signature.
+    OtherContent,
+    /// A captured request with another id in its header.
+    OtherId,
+    /// Signed with a stranger's secret.
+    Forged,
+    /// Its body was changed after it was signed.
+    Tampered,
+    /// An unknown event that was signed an hour ago.
+    Expired,
 }
 
-impl DemoEvent {
-    fn new(id: impl Into<String>, body: impl Into<Bytes>) -> Self {
-        Self {
-            id: id.into(),
-            body: body.into(),
-        }
-    }
+/// A request that is not signed yet. It is signed as it is sent, so that its timestamp is fresh on a slow machine too.
+pub(super) struct DemoRequest {
+    pub(super) kind: RequestKind,
+    pub(super) event: DemoEvent,
 }
 
-/// All requests of one demo run.
+/// All requests of one run, in the order in which they are sent.
 pub(super) struct DemoTraffic {
-    events: Vec<DemoEvent>,
-    sender: Verifier,
-    forger: Verifier,
-    requests: Vec<SignedRequest>,
-    with_variants: String,
+    /// Every event, in random order, with parallel twins and invalid requests in between.
+    pub(super) first: Vec<DemoRequest>,
+    /// The requests whose event must be known already.
+    pub(super) later: Vec<DemoRequest>,
 }
 
 impl DemoTraffic {
-    pub(super) fn new(lines: &str, seed: u64) -> anyhow::Result<Self> {
-        let pointer: Pointer = "/event_id".parse()?;
-        let event = |line: &str| {
-            let id = event_id(line.as_bytes(), &pointer).context("an event has no id")?;
-            anyhow::Ok(DemoEvent::new(id, Bytes::copy_from_slice(line.as_bytes())))
-        };
-        let events = lines
-            .lines()
-            .map(event)
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let mut traffic = Self {
-            events,
-            sender: standard_verifier(SECRET)?,
-            forger: standard_verifier(WRONG_SECRET)?,
-            requests: Vec::new(),
-            with_variants: String::new(),
-        };
-        traffic.generate(&mut fastrand::Rng::with_seed(seed))?;
-        Ok(traffic)
-    }
-
-    pub(super) fn secret(&self) -> &'static str {
-        SECRET
-    }
-
-    pub(super) fn event_count(&self) -> usize {
-        self.events.len()
-    }
-
-    pub(super) fn requests(&self) -> Vec<SignedRequest> {
-        self.requests.clone()
-    }
-
-    pub(super) fn an_event_with_variants(&self) -> &str {
-        &self.with_variants
-    }
-
-    fn signed(&self, kind: &'static str, event: &DemoEvent, at_ms: i64) -> SignedRequest {
-        let mut headers = self.sender.sign(&event.body, at_ms).unwrap_or_default();
-        headers.extend(
-            HeaderValue::from_str(&event.id)
-                .ok()
-                .map(|id| (ID_HEADER, id)),
-        );
-        SignedRequest {
-            headers,
-            body: event.body.clone(),
-            path: None,
+    pub(super) fn plan(mut events: Vec<DemoEvent>, seed: u64) -> Self {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        rng.shuffle(&mut events);
+        let request = |kind, event: &DemoEvent| DemoRequest {
             kind,
-        }
-    }
-
-    /// Generates all requests. New events come first, then the requests that need the event to be known already.
-    fn generate(&mut self, rng: &mut fastrand::Rng) -> anyhow::Result<()> {
-        let now_ms = Clock::System.now_ms();
-        let mut order: Vec<usize> = (0..self.events.len()).collect();
-        rng.shuffle(&mut order);
-        // A tenth of the events are late: they are sent after all other new events.
-        let (late, early) = order.split_at(order.len() / 10);
+            event: event.clone(),
+        };
 
         let mut first = Vec::new();
-        for index in early {
-            let event = &self.events[*index];
-            first.push(self.signed("event", event, now_ms));
-            if rng.u8(..) < 40 {
-                // Adjacent in the queue, so that two connections send them at the same time.
-                first.push(self.signed("concurrent duplicate", event, now_ms));
+        for event in &events {
+            first.push(request(RequestKind::New, event));
+            // A twin comes next in the queue, so two connections send both at the same time.
+            if rng.usize(..6) == 0 {
+                first.push(request(RequestKind::Duplicate, event));
             }
         }
-
-        let mut invalid = Vec::new();
-        for _ in 0..40 {
-            let event = &self.events[rng.usize(..self.events.len())];
-            invalid.push(self.forged(event, now_ms)?);
-            invalid.push(self.tampered(event, now_ms));
-            invalid.push(self.expired(event, now_ms - HOUR_MS));
-        }
-        for request in invalid {
-            first.insert(rng.usize(..first.len()), request);
+        let invalid = [
+            RequestKind::Forged,
+            RequestKind::Tampered,
+            RequestKind::Expired,
+        ];
+        for kind in invalid.repeat(40) {
+            let event = &events[rng.usize(..events.len())];
+            first.insert(rng.usize(..first.len()), request(kind, event));
         }
 
-        let late: Vec<_> = late
+        let mut later = Vec::new();
+        let repeats = [
+            RequestKind::Duplicate,
+            RequestKind::Duplicate,
+            RequestKind::Reserialized,
+            RequestKind::OldRetry,
+        ];
+        for kind in repeats.repeat(40) {
+            later.push(request(kind, &events[rng.usize(..events.len())]));
+        }
+        // These stay with the documents. A plain handler's balance is then wrong only because of ordinary duplicates.
+        let documents = events
             .iter()
-            .map(|index| self.signed("late event", &self.events[*index], now_ms))
-            .collect();
-
-        let mut again = Vec::new();
-        for _ in 0..150 {
-            again.push(self.redelivery(&order, rng, now_ms));
+            .filter(|event| event.source == DemoSource::Research);
+        for event in documents.take(20) {
+            later.push(request(RequestKind::OtherContent, event));
+            later.push(request(RequestKind::OtherId, event));
         }
-        for offset in 0..20 {
-            let event = &self.events[order[order.len() - 1 - offset]];
-            again.push(self.other_body(event, now_ms));
-            again.push(self.under_another_id(event, now_ms));
-            self.with_variants.clone_from(&event.id);
-        }
-        rng.shuffle(&mut again);
+        rng.shuffle(&mut later);
 
-        self.requests = first.into_iter().chain(late).chain(again).collect();
-        Ok(())
+        Self { first, later }
     }
 
-    /// Returns another delivery of a random event.
-    fn redelivery(&self, order: &[usize], rng: &mut fastrand::Rng, now_ms: i64) -> SignedRequest {
-        let event = &self.events[order[rng.usize(..order.len())]];
-        match rng.u8(..) % 4 {
-            0 => self.signed("retry with its first timestamp", event, now_ms - HOUR_MS),
-            1 => self.signed("replay of a captured request", event, now_ms),
-            2 => {
-                // The sender serialized the JSON again: different bytes, same content.
-                let text = String::from_utf8_lossy(&event.body).replacen(
-                    '{',
-                    "{ \"delivered_at\": \"2026-08-25T10:15:35Z\", ",
-                    1,
-                );
-                self.signed("duplicate", &DemoEvent::new(&event.id, text), now_ms)
-            }
-            _ => self.signed("duplicate", event, now_ms),
-        }
+    pub(super) fn requests(&self) -> impl Iterator<Item = &DemoRequest> {
+        self.first.iter().chain(&self.later)
     }
 
-    fn forged(&self, event: &DemoEvent, now_ms: i64) -> anyhow::Result<SignedRequest> {
-        let body = with_higher_version(&event.body);
-        let mut headers = self.forger.sign(&body, now_ms)?;
-        headers.insert(
-            ID_HEADER,
-            HeaderValue::from_str(&format!("{}_forged", event.id))?,
-        );
-        Ok(SignedRequest {
-            headers,
-            body,
-            path: None,
-            kind: "forged",
-        })
-    }
-
-    fn tampered(&self, event: &DemoEvent, now_ms: i64) -> SignedRequest {
-        SignedRequest {
-            body: with_higher_version(&event.body),
-            ..self.signed("tampered", event, now_ms)
-        }
-    }
-
-    fn expired(&self, event: &DemoEvent, at_ms: i64) -> SignedRequest {
-        let unknown = format!("{}_expired", event.id);
-        let body =
-            String::from_utf8_lossy(&with_higher_version(&event.body)).replace(&event.id, &unknown);
-        self.signed("expired", &DemoEvent::new(unknown, body), at_ms)
-    }
-
-    fn other_body(&self, event: &DemoEvent, now_ms: i64) -> SignedRequest {
-        self.signed(
-            "other body, known id",
-            &DemoEvent::new(&event.id, with_higher_version(&event.body)),
-            now_ms,
-        )
-    }
-
-    fn under_another_id(&self, event: &DemoEvent, now_ms: i64) -> SignedRequest {
-        self.signed(
-            "replay under another id",
-            &DemoEvent::new(format!("{}_again", event.id), event.body.clone()),
-            now_ms,
-        )
+    /// Returns the id of an event that is also sent with other content.
+    pub(super) fn an_event_with_variants(&self) -> &str {
+        self.requests()
+            .find(|request| request.kind == RequestKind::OtherContent)
+            .map_or("", |request| &request.event.id)
     }
 }
 
-/// Raises the version in a body so far that, if it were ever applied, no real event would overwrite it.
-fn with_higher_version(body: &Bytes) -> Bytes {
-    String::from_utf8_lossy(body)
-        .replacen("\"source_version\":", "\"source_version\":9", 1)
-        .into()
+/// Signs requests as the provider, or as a stranger.
+pub(super) struct DemoSigner {
+    provider: Verifier,
+    stranger: Verifier,
+}
+
+impl DemoSigner {
+    pub(super) fn new() -> anyhow::Result<Self> {
+        Ok(Self {
+            provider: standard_verifier(SECRET)?,
+            stranger: standard_verifier(WRONG_SECRET)?,
+        })
+    }
+
+    pub(super) fn sign(&self, request: &DemoRequest, now_ms: i64) -> anyhow::Result<SignedRequest> {
+        let body = Bytes::from(request.body());
+        let mut headers = match request.kind {
+            RequestKind::Forged => self.stranger.sign(&body, now_ms)?,
+            RequestKind::Tampered => {
+                let original = Bytes::from(request.event.body.clone());
+                self.provider.sign(&original, now_ms)?
+            }
+            RequestKind::OldRetry | RequestKind::Expired => {
+                self.provider.sign(&body, now_ms - HOUR_MS)?
+            }
+            _ => self.provider.sign(&body, now_ms)?,
+        };
+        headers.insert(ID_HEADER, HeaderValue::from_str(&request.id())?);
+
+        Ok(SignedRequest {
+            headers,
+            body,
+            path: Some(request.event.source.path().to_owned()),
+        })
+    }
+}
+
+impl DemoRequest {
+    /// Returns the id in the request's header.
+    fn id(&self) -> String {
+        let id = &self.event.id;
+        match self.kind {
+            RequestKind::OtherId | RequestKind::Forged | RequestKind::Expired => {
+                format!("{id}_unknown")
+            }
+            _ => id.clone(),
+        }
+    }
+
+    pub(super) fn body(&self) -> String {
+        let DemoEvent { id, body, .. } = &self.event;
+        match self.kind {
+            RequestKind::New
+            | RequestKind::Duplicate
+            | RequestKind::OldRetry
+            | RequestKind::OtherId => body.clone(),
+            RequestKind::Reserialized => {
+                body.replacen('{', "{ \"delivered_at\": \"2026-08-25T10:15:35Z\", ", 1)
+            }
+            RequestKind::OtherContent | RequestKind::Tampered => inflated(body),
+            RequestKind::Forged | RequestKind::Expired => inflated(body).replace(id, &self.id()),
+        }
+    }
+}
+
+/// Raises the version or the amount in a body so far that the tables would show it if it were ever applied.
+fn inflated(body: &str) -> String {
+    body.replacen("\"source_version\":", "\"source_version\":9", 1)
+        .replacen("\"amount\":-", "\"amount\":", 1)
+        .replacen("\"amount\":", "\"amount\":9", 1)
 }
