@@ -40,9 +40,6 @@ mod verify;
 mod warnings;
 
 /// Receives webhooks and applies each event once.
-///
-/// Exit codes: 0 success, 1 failure (see the error message), 2 invalid arguments, 3 not found, 4 conflict with the
-/// current state (for example, the database is already being served or the event is already finished).
 #[derive(Debug, Parser)]
 #[command(
     name = "sekali",
@@ -65,24 +62,24 @@ enum Command {
         #[arg(long, value_enum, default_value_t)]
         role: Role,
     },
-    /// Run a demo with real events in a new folder (needs no config file)
+    /// Watch Sekali handle duplicates, late events and forgeries
     Demo(demo::DemoArgs),
-    /// Create a config file
+    /// Create a config file, or add a table or handlers to it
     ///
     /// Without arguments, prompts for a provider, a database and a table. If there is no terminal, writes a file with
     /// every key and its default. Changes an existing file only with --add.
     Init(init::Init),
-    /// Validate the config file against your tables, before you start or reload
+    /// Validate the config file against your tables
     Check(check::CheckArgs),
-    /// Say whether all is well (exit code 0), or list the problems (exit code 1)
+    /// Say whether all is well, or list the problems
     ///
-    /// It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
+    /// Exits with 1 if there is a problem. It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
     Status(status::StatusArgs),
-    /// Make the running nodes load their config files, and say whether they did
+    /// Make running servers load their changed config file
     ///
     /// Each node reads the file that it was started with. Exits with 1 unless all then run the settings of this file.
     Reload(reload::ReloadArgs),
-    /// Diagnose problems with secrets, the database, destinations and public URLs
+    /// Diagnose secrets, the database, destinations and public URLs
     Doctor {
         /// Print JSON
         #[arg(long)]
@@ -92,20 +89,20 @@ enum Command {
     },
     /// Migrate the database and run the SQL in store.setup
     Migrate(store::MigrateArgs),
-    /// Import the event ids of your earlier handler, so that retries are duplicates
+    /// Take over the event ids that your earlier handler processed
     ///
-    /// Reads these columns, of which only the id is required: event_id (or idempotency_key), tenant, event_type, status,
+    /// A retry of such an event is then a duplicate. Reads these columns, of which only the id is required: event_id (or idempotency_key), tenant, event_type, status,
     /// processed_at, response_code, response_body and content_type. Rename others in --query. Rows that failed or are
     /// unfinished are skipped. It is safe to repeat.
     ImportKeys(import_keys::ImportKeysArgs),
-    /// Apply events to a test database in every order, and compare the rows
+    /// Apply events in every order, and compare the resulting rows
     ///
     /// Runs the real engine without a port or a secret, calls no application or broker, and leaves the database as it found it.
     /// Exit codes: 0 all is right, 1 a fault was found, 2 the test could not run.
     Test(Box<test::TestArgs>),
     /// Send duplicates, races, late events and forgeries to any local endpoint, and check its data
     ///
-    /// Sends the events calmly first. Every other way of sending them must give --check the same result.
+    /// First sends the events one at a time and in order. Every other way of sending them must give --check the same result.
     /// Exit codes: 0 all is right, 1 a fault was found, 2 the storm could not run.
     Storm(Box<storm::Storm>),
     /// Sign and send events, as a provider would
@@ -117,7 +114,7 @@ enum Command {
     /// Reads raw HTTP, `curl -v` output, a HAR file, or JSON with url, headers and body. With --rejected, uses a
     /// request that the source stored (`keep_rejected`). Never prints the correct signature.
     Verify(Box<verify::VerifyArgs>),
-    /// List refused requests, admit a kept one, and settle lost deliveries
+    /// List refused deliveries, and accept saved ones after you have corrected the secret
     #[command(subcommand)]
     Refusals(refusals::RefusalsCommand),
     /// List the event types of sources, and dismiss problems of what they send
@@ -130,14 +127,14 @@ enum Command {
     /// Inspect, retry, replay and export events
     #[command(subcommand)]
     Events(events::EventsCommand),
-    /// Find webhooks that never came, by asking the provider what it sent
+    /// Find webhooks that never arrived, by asking the provider what it sent
     ///
     /// Needs `api.key` in the source. Without --fill, it only reports. It is safe to interrupt and to repeat.
     Reconcile(reconcile::ReconcileArgs),
-    /// Import what the provider has, and find rows that are missing or wrong
+    /// Compare your rows with the provider's objects, and repair them
     ///
-    /// Needs `api.key` in the source, or --file. Without --yes, it only reports. Objects go through your upserts and updates, and run
-    /// no ledger and no message. It is safe beside the server, and safe to interrupt and to repeat.
+    /// Needs `api.key` in the source, or --file. Without --yes, it only reports. Imported objects run your upserts, updates and
+    /// deletes, but no SQL effects or messages. You can run it while the server runs, interrupt it and repeat it.
     Import(Box<import::ImportArgs>),
     /// List, pause, resume and cancel replays
     #[command(subcommand)]
@@ -167,6 +164,8 @@ enum Command {
     /// If there is a config file, bash, zsh and fish also complete its source and destination ids. Regenerate the
     /// completions when those change. Elvish and PowerShell complete only commands and options.
     Completions(completions::CompletionsArgs),
+    /// Print the help of a command, or describe all commands
+    Help(help::HelpArgs),
 }
 
 /// Parses the command line and runs the command.
@@ -197,7 +196,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn parse() -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches(&help::grouped(Cli::command()).try_get_matches()?)
+    Cli::from_arg_matches(&help::short(Cli::command()).try_get_matches()?)
 }
 
 fn execute(command: Command) -> anyhow::Result<u8> {
@@ -245,6 +244,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
         Command::Completions(completions) => completions.run(Cli::command()),
+        Command::Help(help) => Ok(help.run(Cli::command())),
     }
 }
 

@@ -149,7 +149,12 @@ fn usage_errors_differ_from_failures() {
     ] {
         alone(&start, arguments).assert(2, "");
     }
-    alone(&start, &["--help"]).assert(0, "Exit codes");
+    alone(&start, &["--help"]).assert(0, "Other commands: backup");
+    alone(&start, &["help"]).assert(0, "Other commands: backup");
+    alone(&start, &["help", "--all"]).assert(0, "Exit codes");
+    alone(&start, &["help", "events", "list"]).assert(0, "--limit");
+    alone(&start, &["help", "evnets"]).assert(2, "events");
+    alone(&start, &["completions", "bash"]).assert(0, "sekali,handshakes)");
     alone(&start, &["--version"]).assert(0, "sekali ");
 }
 
