@@ -14,9 +14,11 @@ use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
+mod compact;
 mod layout;
 mod spinner;
 
+pub use compact::{CompactCell, CompactColumn, CompactRow};
 pub use spinner::Spinner;
 
 /// The first failed write to standard output.
@@ -117,14 +119,24 @@ pub fn table(head: &[&str], mut rows: Vec<Vec<String>>) {
     for cell in rows.iter_mut().flatten() {
         *cell = escape_line(cell).into_owned();
     }
-    lines(&layout::fit(head, rows, width().unwrap_or(usize::MAX)));
+    lines(&layout::fit(
+        head,
+        rows,
+        terminal_width().unwrap_or(usize::MAX),
+    ));
 }
 
+/// Writes a table with two lines for each row, and cuts the values that do not fit into `width`.
+pub fn compact_table(columns: &[CompactColumn], rows: &[CompactRow], width: usize) {
+    lines(&compact::fit(columns, rows, width));
+}
+
+/// Returns the width of the terminal, or `None` if standard output is a pipe or a file.
 #[expect(
     clippy::disallowed_methods,
     reason = "this describes the terminal, and is no setting"
 )]
-fn width() -> Option<usize> {
+pub fn terminal_width() -> Option<usize> {
     let asked = std::env::var("COLUMNS")
         .ok()
         .and_then(|text| text.parse::<usize>().ok());

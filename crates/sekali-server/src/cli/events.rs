@@ -15,6 +15,7 @@ use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
 mod actions;
+mod compact;
 mod export;
 mod filter;
 mod replay;
@@ -98,6 +99,8 @@ impl ListEventsArgs {
 
         if self.json {
             output::json(&page.events)?;
+        } else if let Some(width) = output::terminal_width() {
+            compact::print(&page.events, width);
         } else {
             let rows = page.events.iter().map(list_row).collect();
             output::table(

@@ -64,11 +64,15 @@ fn beside(server: &Server, arguments: &[&str]) -> Ran {
 
 /// Runs a command line beside a server, at a terminal with 80 columns.
 fn at_terminal(server: &Server, arguments: &str) -> Ran {
+    at_terminal_of(server, arguments, 80)
+}
+
+fn at_terminal_of(server: &Server, arguments: &str, columns: usize) -> Ran {
     let line = format!("'{}' {arguments}", env!("CARGO_BIN_EXE_sekali"));
     let mut script = Command::new("script");
     script
         .args(["--quiet", "--return", "--command", &line, "/dev/null"])
-        .envs([("COLUMNS", "80"), ("SHELL", "/bin/sh")])
+        .envs([("COLUMNS", &*columns.to_string()), ("SHELL", "/bin/sh")])
         .current_dir(server.folder());
     script.output().unwrap().into()
 }

@@ -130,7 +130,11 @@ fn record(head: &[&str], row: &[String], width: usize) -> String {
 }
 
 /// Joins pieces with `gap`, or with a line break if the next one does not fit.
-fn wrap<'p>(pieces: impl IntoIterator<Item = &'p str>, gap: &str, width: usize) -> String {
+pub(super) fn wrap<'p>(
+    pieces: impl IntoIterator<Item = &'p str>,
+    gap: &str,
+    width: usize,
+) -> String {
     let mut text = String::new();
     for piece in pieces {
         if let Some(used) = text.lines().next_back().map(widest) {

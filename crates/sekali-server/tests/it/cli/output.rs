@@ -75,7 +75,50 @@ fn a_table_fits_columns_and_is_unlimited_in_a_pipe() {
         ended(spawn(piped.env("COLUMNS", "80"))).out.lines().count(),
         2
     );
-    let ran = super::at_terminal(&server, "events list");
+    let ran = super::at_terminal(&server, "events show e");
     ran.assert(0, &entity);
-    assert!(ran.out.lines().all(|line| line.len() <= 80), "{}", ran.out);
+}
+
+#[test]
+fn the_list_of_events_has_the_columns_of_the_console_at_a_terminal() {
+    let server = server_with_event(&"0123456789".repeat(12));
+    for (columns, limit) in [(60, 60), (80, 80), (250, 100)] {
+        let ran = super::at_terminal_of(&server, "events list", columns);
+        ran.assert(0, "0123456789");
+        let lines = Vec::from_iter(ran.out.lines().map(str::trim_end));
+        let is_narrow = |line: &&str| line.chars().count() <= limit;
+        assert!(lines[..3].iter().all(is_narrow), "{}", ran.out);
+
+        let head = Vec::from_iter(
+            lines[0]
+                .split("  ")
+                .map(str::trim)
+                .filter(|name| !name.is_empty()),
+        );
+        if limit >= 80 {
+            assert_eq!(
+                head,
+                [
+                    "RESULT",
+                    "EVENT",
+                    "WHAT HAPPENED",
+                    "SOURCE",
+                    "ENTITY",
+                    "RECEIVED"
+                ]
+            );
+        }
+        assert!(
+            lines[1].starts_with("done  ") && lines[2].starts_with("#1  "),
+            "{}",
+            ran.out
+        );
+    }
+
+    let piped = beside(&server, &words("events list")).out;
+    let head = Vec::from_iter(piped.lines().next().unwrap().split_whitespace()).join(" ");
+    assert_eq!(
+        head,
+        "NUMBER EVENT TYPE ENTITY VERSION STATUS REASON RECEIVED RESULT WHAT HAPPENED"
+    );
 }
