@@ -116,3 +116,18 @@ impl Transaction for ImportKeys {
         Ok(seqs.into_iter().flatten().count())
     }
 }
+
+/// Stores keys and rolls them back. It fails if the real import would, as in a read-only database or without the right to insert.
+#[derive(Debug)]
+pub struct RehearseImport(pub ImportKeys);
+
+impl Transaction for RehearseImport {
+    type Output = ();
+    const STEP: &'static str = ImportKeys::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.savepoint(true).await.step(Self::STEP)?;
+        self.0.run(conn).await?;
+        conn.roll_back_to_savepoint().await.step(Self::STEP)
+    }
+}

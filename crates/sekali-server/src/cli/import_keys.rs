@@ -12,7 +12,7 @@ use sekali_engine::sources::source::SourceDefinition;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::parse_database;
 use sekali_node::run;
-use sekali_repair::import_keys::ImportKeys;
+use sekali_repair::import_keys::{ImportKeys, ImportedKey, RehearseImport};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use sekali_verify::Preset;
@@ -50,7 +50,7 @@ pub(crate) struct ImportKeysArgs {
     /// The values of the status column that mean completed [default: completed, processed, done and the like]
     #[arg(long, value_name = "STATUS,…", value_delimiter = ',')]
     completed: Vec<String>,
-    /// Only count the rows
+    /// Count the rows and check that the import would work, but store nothing
     #[arg(long)]
     dry_run: bool,
     /// Print JSON
@@ -93,16 +93,12 @@ impl ImportKeysArgs {
             Some(url) => parse_database("--from", url)?,
             None => config.database()?,
         };
-        let store = if self.dry_run {
-            None
-        } else {
-            Some(run::open_store(&config).await?)
-        };
+        let store = run::open_store(&config).await?;
 
         let (sender, rows) = mpsc::channel(BATCH_LEN * 2);
         let (read, summary) = tokio::join!(
             query_foreign(database.clone(), self.sql(&database), sender),
-            self.import(source, store.as_ref(), rows),
+            self.import(source, &store, rows),
         );
         read.with_context(|| format!("could not read the keys from {database}"))?;
         self.report(source, &summary?)?;
@@ -129,7 +125,7 @@ impl ImportKeysArgs {
     async fn import(
         &self,
         source: &SourceDefinition,
-        store: Option<&Store>,
+        store: &Store,
         mut rows: mpsc::Receiver<TextRow>,
     ) -> anyhow::Result<KeyImportSummary> {
         let mut summary = KeyImportSummary::default();
@@ -172,21 +168,35 @@ impl ImportKeysArgs {
 
             summary.completed += keys.len();
             summary.has_answers |= keys.iter().any(|key| key.answer.is_some());
-            if let Some(store) = store.filter(|_| !keys.is_empty()) {
-                // Only the first batch writes an audit entry.
+            if !keys.is_empty() {
                 let is_first = summary.completed == keys.len();
-                let import = ImportKeys::new(&source.id, keys);
-                summary.imported += if is_first {
-                    audit::actor()
-                        .commit(store, "keys.import", &source.id, import)
-                        .await?
-                } else {
-                    store.write(import).await?
-                };
+                summary.imported += self.store(store, &source.id, keys, is_first).await?;
             }
             spinner.set_message(format!("{} rows", summary.rows));
         }
         Ok(summary)
+    }
+
+    /// Stores a batch of keys, and returns how many were new.
+    ///
+    /// Only the first batch gets an audit entry. A dry run writes only that batch, and rolls it back.
+    async fn store(
+        &self,
+        store: &Store,
+        source: &str,
+        keys: Vec<ImportedKey>,
+        is_first: bool,
+    ) -> Result<usize, Error> {
+        let import = ImportKeys::new(source, keys);
+        match (self.dry_run, is_first) {
+            (true, true) => store.write(RehearseImport(import)).await.map(|()| 0),
+            (true, false) => Ok(0),
+            (false, true) => {
+                let actor = audit::actor();
+                actor.commit(store, "keys.import", source, import).await
+            }
+            (false, false) => store.write(import).await,
+        }
     }
 
     fn report(&self, source: &SourceDefinition, summary: &KeyImportSummary) -> anyhow::Result<()> {
@@ -230,7 +240,8 @@ impl ImportKeysArgs {
         }
         if summary.lacks_tenants {
             output::note(
-                "warning: these keys have no tenant, so they match no event that has one (an account, installation or shop); if yours do, import again with --tenant or a tenant column",
+                "these keys have no tenant, which is right for a single account. If you receive the events of several accounts, \
+                 as with Stripe Connect, import again with --tenant or a tenant column",
             );
         }
         if summary.has_answers && source.mode != Mode::Sync {

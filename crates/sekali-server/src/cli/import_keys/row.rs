@@ -3,7 +3,7 @@
 //! If a key is imported by mistake, its event is lost, because the retry counts as a duplicate. If a key is skipped by mistake,
 //! its event is applied twice. An unknown status is therefore reported, and never guessed.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use sekali_db::TextRow;
 use sekali_model::event::StoredAnswer;
 use sekali_model::limits::MAX_KEY_BYTES;
@@ -76,10 +76,16 @@ impl HandlerRow {
             values,
             has_payment_status,
         };
-        ensure!(
-            row.column(ID).is_some(),
-            "there is no column event_id or idempotency_key; name yours with --query \"select … as event_id from …\""
-        );
+        if row.column(ID).is_none() {
+            let mut names = Vec::from_iter(row.values.keys().map(String::as_str));
+            names.sort_unstable();
+            bail!(
+                "there is no column event_id or idempotency_key, only {}; name the one with the event's id, \
+                 as in --query \"select COLUMN as event_id from {}\"",
+                names.join(", "),
+                table.unwrap_or("TABLE")
+            );
+        }
         Ok(row)
     }
 

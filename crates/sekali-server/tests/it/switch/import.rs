@@ -7,6 +7,7 @@ use crate::support::{Start, assert_has, hook, on_each_store};
 
 on_each_store! {
     completed_keys_keep_their_answers;
+    a_dry_run_fails_if_the_real_run_would;
     keys_keep_their_tenants;
     queries_only_read;
 }
@@ -35,6 +36,25 @@ fn origin(start: &Start, id: &str) -> Value {
         .output()
         .unwrap();
     serde_json::from_slice::<Value>(&output.stdout).unwrap()["event"]["origin"].take()
+}
+
+fn a_dry_run_fails_if_the_real_run_would(store: &TestStore) {
+    let start = store.receiver(CONFIG, "");
+    let real = import(&["--query=select 'evt_1' as event_id"]);
+    let dry = [&real[..], &["--dry-run"]].concat();
+    // An empty SQLite file gets its tables from any command.
+    if store.kind.is_some() {
+        assert_has(&start.fails(&dry), "`sekali migrate`");
+        assert_has(&start.fails(&real), "`sekali migrate`");
+    }
+
+    let start = migrated(start);
+    assert_has(&start.succeeds(&dry), "1 completed");
+    assert_eq!(store.query("select count(*) from webhook_inbox"), "0");
+
+    store.run("alter table webhook_inbox rename column http_status to renamed");
+    assert_has(&start.fails(&dry), "http_status");
+    assert_has(&start.fails(&real), "http_status");
 }
 
 fn completed_keys_keep_their_answers(store: &TestStore) {
