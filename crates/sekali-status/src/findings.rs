@@ -14,6 +14,13 @@ pub mod missing;
 pub(crate) mod notices;
 pub mod unhandled;
 
+/// Ends the cause that counts a table's objects which lack a row that an import cannot create. It is stored, so it must not change.
+pub const NEEDS_ROW: &str = "needs a row";
+
+/// What to do about objects that will never get the row which their effect waits for.
+pub const NO_ROW_ADVICE: &str = "If an `update` effect waits for rows that will never exist, \
+    such as those of customers without an account, add no_row = \"skip\" to that effect";
+
 /// A job that calls the API of a source's provider. Each has a row in `webhook_reconciliations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProviderJob {

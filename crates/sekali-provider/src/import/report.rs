@@ -5,7 +5,7 @@ use std::fmt;
 
 use sekali_engine::apply::side_paths::import::ColumnDifference;
 use sekali_model::text::counted;
-use sekali_status::findings::{JobFindings, ProviderJob};
+use sekali_status::findings::{JobFindings, NEEDS_ROW, ProviderJob};
 use serde::{Deserialize, Serialize};
 
 use crate::api::envelope::FetchedObject;
@@ -83,7 +83,7 @@ impl fmt::Display for DifferenceKind {
             Self::Unhandled => "changed, never handled",
             Self::DeletedHere => "deleted by the application",
             Self::NotAtProvider => "not at the provider",
-            Self::NeedsRow => "needs a row",
+            Self::NeedsRow => NEEDS_ROW,
             Self::PaidOnlyHere => "paid only here",
             Self::AttemptMissing => "attempt missing",
             Self::Undecided => "undecided",

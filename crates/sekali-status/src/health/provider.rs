@@ -10,7 +10,7 @@ use sekali_model::text::{counted, shell_word};
 
 use super::{DetectedProblem, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
 use crate::findings::unhandled::{ReadUnhandled, UnhandledObject};
-use crate::findings::{JobFindings, ProviderJob, ReadFindings};
+use crate::findings::{JobFindings, NEEDS_ROW, NO_ROW_ADVICE, ProviderJob, ReadFindings};
 use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
 
 /// The most causes or ids that a problem names.
@@ -145,10 +145,13 @@ impl ProviderFacts<'_> {
         } else {
             " --unfinished"
         };
-        let advice = format!(
-            "`sekali import {}{option}` shows them, and says which of them --yes writes",
+        let mut advice = format!(
+            "`sekali import {}{option}` lists the differences, and says which of them --yes would repair",
             shell_word(id)
         );
+        if rows.causes.keys().any(|cause| cause.ends_with(NEEDS_ROW)) {
+            advice = format!("{advice}. {NO_ROW_ADVICE}");
+        }
         findings.extend(self.report(ProblemKind::RowsDiffer, rows.causes, rows.at, text, &advice));
         findings
     }

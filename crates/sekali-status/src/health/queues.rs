@@ -7,7 +7,7 @@ use sekali_db::error::Result;
 use sekali_engine::store::Stall;
 use sekali_model::clock::millis;
 use sekali_model::pattern::matches_pattern;
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Detail, Reason};
 use sekali_model::text::{counted, duration};
 use sekali_model::timings;
 
@@ -15,6 +15,7 @@ use super::{
     DetectedProblem, DoctorLevel, FailureCause, HealthFacts, HealthProblem, HealthSettings,
     IsAlerted, ProblemKind, unreachable_since,
 };
+use crate::findings::NO_ROW_ADVICE;
 use crate::handlers::ApplicationId;
 use crate::reports::{
     AlertCondition, FailingItems, LastFailure, LastFailures, QueueDepth, ReadFailing,
@@ -247,7 +248,7 @@ impl HealthFacts {
         };
 
         let at = depth.last_dead_at.unwrap_or_default();
-        if failure.is_unconfirmed {
+        if failure.detail == Some(Detail::NotConfirmed) {
             let text = format!("{text}: the provider's API has not confirmed a notification");
             let detail = format!(
                 "{UNCONFIRMED_ADVICE} `sekali events list {filter}` lists them, and `{retry}` asks the API again"
@@ -259,7 +260,12 @@ impl HealthFacts {
         }
 
         let cause = self.cause(queue, failure);
+        let is_of_source = matches!(queue, WatchedQueue::Events(_));
         let detail = match &cause {
+            None if is_of_source && failure.detail == Some(Detail::WaitTimedOut) => format!(
+                "the last one waited too long for a row, which `sekali events list {filter}` names. \
+                 Create that row, and run `{retry}`. {NO_ROW_ADVICE}"
+            ),
             Some(cause) => format!(
                 "the last one failed at {} because {cause}; {}. `sekali events list {filter}` lists them, and `{retry}` retries them",
                 queue.application(),
@@ -415,7 +421,7 @@ impl HealthFacts {
             (Some(cause), WatchedQueue::Messages(_)) => {
                 (format!("{text}: {cause}"), format!("{}.", cause.advice()))
             }
-            (None, _) if last.is_unconfirmed => (
+            (None, _) if last.detail == Some(Detail::NotConfirmed) => (
                 format!("{text}: the provider's API does not confirm a notification"),
                 UNCONFIRMED_ADVICE.to_owned(),
             ),

@@ -40,8 +40,8 @@ pub(crate) struct LastFailure {
     pub(crate) error: Option<String>,
     /// The source and the type of the failed event. If several wait with the same error, this describes the oldest.
     pub(crate) event: Option<(String, String)>,
-    /// Whether the event is a notice that the provider's API does not confirm.
-    pub(crate) is_unconfirmed: bool,
+    /// The event's detail code.
+    pub(crate) detail: Option<Detail>,
 }
 
 /// Reads the failing events, and then the failing messages.
@@ -257,7 +257,7 @@ async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<LastFailure, DbErro
     let found = conn.query_one(EVENT, &values, |row| {
         Ok(LastFailure {
             event: Some((row.get("source")?, row.get("event_type")?)),
-            is_unconfirmed: details::of_event(row)? == Some(Detail::NotConfirmed),
+            detail: details::of_event(row)?,
             ..LastFailure::default()
         })
     });

@@ -52,6 +52,11 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         );
     }
     text += &key(object, &map.key);
+    // A payment without its order must not go unnoticed.
+    if map.is_update && !object.is_payment() {
+        text += "# An event waits until its row exists. If some rows never will, as for customers without an account, uncomment this:\n\
+                 # no_row = \"skip\"\n";
+    }
 
     text.extend(
         object

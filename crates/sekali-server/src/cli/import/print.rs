@@ -310,7 +310,10 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
         DifferenceKind::NotAtProvider => {
             "the row stays, since a key of another account gets the same answer; if the object is gone, remove it yourself"
         }
-        DifferenceKind::NeedsRow => "create or import that row, and run this again",
+        DifferenceKind::NeedsRow => {
+            "create or import the missing row, and run this again. If an `update` effect waits for rows that will never exist, \
+             such as those of customers without an account, add no_row = \"skip\" to that effect"
+        }
         DifferenceKind::PaidOnlyHere => {
             "the row shows a payment that the object does not, and states protects it; check it by hand"
         }

@@ -126,6 +126,28 @@ fn a_refused_row_fails_alone(store: &TestStore) {
 }
 
 #[test]
+fn customers_without_an_account_are_reported_with_the_remedy() {
+    const REMEDY: &str = r#"add no_row = "skip" to that effect"#;
+    const ACCOUNTS: &str = "import.every = '1d'\nwait_for_row = '0s'\n\
+        [[source.effect]]\nkind = 'update'\nwhen = ['customer.updated']\ntable = 'customers'\n\
+        key.id = '/data/object/id'\ncolumns.name = '/data/object/name'\n";
+    let store = TestStore::sqlite();
+    let shop = StripeShop::start(&store, 2, &[ACCOUNTS]);
+    store.run("insert into customers (id, name) values ('cus_1', 'Name 1')");
+    shop.import("", &["cus_2: needs a row", REMEDY]);
+    shop.announce("customer.updated", "cus_2", json!({ "name": "New" }));
+    shop.wait_for_status("1 dead letter");
+    let status = shop.prints("status");
+    assert_eq!(status.matches(REMEDY).count(), 2, "{status}");
+
+    shop.edit_config("kind = 'update'", "kind = 'update'\nno_row = 'skip'");
+    shop.succeeds("reload");
+    shop.succeeds("events redrive --source shop --result failed");
+    shop.import("", &["no differences"]);
+    shop.wait_for_status("All is well");
+}
+
+#[test]
 fn an_object_runs_the_effect_that_creates_its_row_and_then_that_of_its_state() {
     let effect = |kind: &str, event_type: &str, status: &str| {
         format!(
