@@ -246,15 +246,21 @@ fn list_of(list: &[ValueSource]) -> String {
 fn index() -> String {
     let mut text = String::from(concat!(
         "# Providers\n\n",
-        "These pages are generated from the preset files, and a test keeps them current. Items marked\n",
-        "*unconfirmed* come from general knowledge and were not checked against a reference. Check them before you rely on them.\n\n",
-        "`preset = \"NAME\"` in a `[[source]]` applies the settings on its page. Keys set in the source override them. The format is\n",
-        "described in [Describe a provider](own-provider.md). Some event types use different entities and times from those\n",
-        "listed there; the `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name them.\n\n",
-        "| checked | means |\n| --- | --- |\n",
-        "| envelope | Test vectors check the signature, the event id and the type. `init` says that its mapping of a table is unchecked. |\n",
-        "| tables | Also, each object that the page names has a scenario with a known ending, which passes on the table that `init` proposes. ",
-        "A model shaped it after a public sample or SDK type. No live account was used. |\n\n",
+        "A *preset* tells Sekali how a provider signs its webhooks, and where an event's id, type and time are. To use one, name it in a source:\n\n",
+        "```toml\n[[source]]\nid = \"stripe\"\npreset = \"stripe\"\nsecrets = [\"env:STRIPE_WEBHOOK_SECRET\"]\n```\n\n",
+        "Each preset has a page with the settings that it applies, which `sekali providers NAME` prints too. A key that you set in the source overrides the preset's value.\n",
+        "[Describe a provider](own-provider.md) explains those keys. Some event types read their entity and time from other fields than the page lists.\n",
+        "The `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name those types.\n\n",
+        "The pages are generated from the preset files, and a test keeps them current. An item marked *unconfirmed* comes from general knowledge, and was not\n",
+        "checked against a reference. Check such an item before you rely on it.\n\n",
+        "| column | means |\n| --- | --- |\n",
+        "| checked: envelope | Sample requests test the signature, the event id and the event type. The table mapping that `sekali init` proposes is not tested, and `init` says so. |\n",
+        "| checked: tables | The table mappings are tested too. For each kind of object on the provider's page, a sequence of sample events must leave the expected rows. ",
+        "A language model wrote those events, based on a public sample or SDK type. No live account was used. |\n",
+        "| signed | Which part of a request the signature covers. |\n",
+        "| replay guard | If it is on, a body that arrives again under a new event id is [not applied](monitoring.md#repeated-bodies), because it may be a captured request. |\n",
+        "| success | The HTTP status with which Sekali answers a new event. |\n",
+        "| retries | How long the provider keeps retrying a failed delivery. |\n\n",
         "| preset | provider | checked | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- | --- |\n",
     ));
     for preset in Preset::all() {
@@ -452,8 +458,8 @@ fn delivery(preset: &Preset) -> [ProviderLine; 8] {
         ("retries".to_owned(), repeated),
         ("limits".to_owned(), preset.limits.join("; ")),
         (
-            "personal fields".to_owned(),
-            preset.payloads().personal.join(", "),
+            "personal fields (to hide them in the console and in exports, copy this into `[admin]`)".to_owned(),
+            private_setting(preset),
         ),
         ("confirmed by".to_owned(), preset.confirmed.join("; ")),
         (
@@ -462,6 +468,16 @@ fn delivery(preset: &Preset) -> [ProviderLine; 8] {
         ),
         ("unconfirmed".to_owned(), preset.unconfirmed.join("; ")),
     ]
+}
+
+/// Returns the setting that hides a preset's personal fields, or an empty text if it has none.
+fn private_setting(preset: &Preset) -> String {
+    let paths = preset.payloads().personal;
+    if paths.is_empty() {
+        return String::new();
+    }
+    let quoted = Vec::from_iter(paths.iter().map(|path| json!(path).to_string()));
+    format!("`private = [{}]`", quoted.join(", "))
 }
 
 fn reconciling(api: &Api) -> Vec<ProviderLine> {

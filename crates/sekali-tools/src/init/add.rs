@@ -12,7 +12,7 @@ use sekali_node::files;
 use sekali_terminal::output;
 use sekali_verify::{MapRule, Preset, Revision};
 
-use super::app::{self, Framework, Project, Target};
+use super::app::{self, Application, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
 use super::finder::Finder;
 use super::object::Object;
@@ -109,7 +109,7 @@ impl Draft {
              `sekali init - --preset NAME --api-key {reference}` prints settings to copy"
         );
         let tables = api::tables(init.find_preset()?, reference, unfinished)?;
-        self.text = edit::add_effects(&self.text, self.index, true, &tables).context(UNUSUAL)?;
+        self.text = edit::add_effects(&self.text, self.index, false, &tables).context(UNUSUAL)?;
         Ok(())
     }
 
@@ -249,7 +249,15 @@ impl Draft {
             }
         };
 
-        let project = Project::new(framework, init.preset.as_deref(), &id, target)?;
+        // A whole application brings its own models. They would be a second set beside the tables that the source writes.
+        let effects = self.existing_source().map(|source| &source.effect);
+        let has_tables = effects.is_some_and(|all| all.iter().any(|one| one.table().is_some()));
+        let application = if has_tables {
+            None
+        } else {
+            Application::of(init.preset.as_deref())
+        };
+        let project = Project::new(framework, application, &id, target)?;
         self.add_api_key(init, None)?;
         self.save()?;
         self.note("was changed");

@@ -9,7 +9,8 @@ use sekali_engine::sources::source::Source;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_verify::Preset;
 
-use self::files::{AppFile, Application};
+use self::files::AppFile;
+pub(super) use self::files::Application;
 use super::deploy::HOST;
 use super::edit::{self, UNUSUAL};
 use super::quoted;
@@ -203,13 +204,13 @@ pub(super) struct Project {
 }
 
 impl Project {
+    /// Without an `application`, the project gets a skeleton of handlers.
     pub(super) fn new(
         framework: Framework,
-        preset: Option<&str>,
+        application: Option<Application>,
         source: &str,
         target: Target,
     ) -> anyhow::Result<Self> {
-        let application = Application::of(preset);
         let (first, last) = match target {
             Target::New { in_container } => {
                 (Some(framework.first_steps()?), start_steps(in_container))

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_verify::{Preset, Revision, Scheme};
 
-use super::app::{self, Project, Target};
+use super::app::{self, Application, Project, Target};
 use super::finder::Finder;
 use super::plan::InitPlan;
 use super::{Init, api, edit, quoted};
@@ -43,9 +43,8 @@ impl GeneratedConfig {
 
 /// Generates a config file from the options. `setup` is the name of the SQL file for the schema.
 pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
-    let mut config = format!(
-        "edition = 2\n\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n\n\
-         [store]\nurl = {}\ncompression = \"zstd\"\n",
+    let mut store = format!(
+        "\n[store]\nurl = {}\ncompression = \"zstd\"\n",
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );
 
@@ -63,10 +62,14 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     if let Some((cost, remedy)) = database.serverless_warning() {
         sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
     }
-    config += &super::store_schema::line(&database).await;
+    store += &super::store_schema::line(&database).await;
 
     let plan = match (&init.table, &sample, preset) {
-        (None, None, None) => return Ok(GeneratedConfig::template(&config)),
+        (None, None, None) => {
+            return Ok(GeneratedConfig::template(&format!(
+                "{EDITION}{store}{FOOTER}"
+            )));
+        }
         (None, None, Some(_)) => None,
         _ => Some(InitPlan::new(finder, &database).await?),
     };
@@ -77,14 +80,16 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     }) = &plan
     {
         let _ = writeln!(
-            config,
+            store,
             "setup = {}                     # creates the table {table}",
             quoted(setup)
         );
     }
 
+    // The file starts with what its reader came for: the source, its secret and its effects.
     let id = init.source_id();
     let secret = secret_name(id);
+    let mut config = EDITION.to_owned();
     config += &preset.map_or_else(
         || custom_source(id, &secret),
         |preset| source(init, preset, &secret),
@@ -99,6 +104,15 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
         (None, None) => EXAMPLE.to_owned(),
     };
+    config += &store;
+    config += FOOTER;
+    if let Some(Preset { name, .. }) = preset {
+        let _ = writeln!(
+            config,
+            "# `sekali providers {name}` shows what the preset sets, and which fields are personal."
+        );
+    }
+
     let summary = match (init.app, &plan) {
         (Some(_), _) => app::add_effect(&mut config, 0, app::DESTINATION)?,
         (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
@@ -110,7 +124,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
             .as_ref()
             .and_then(|plan| plan.unfinished_query.as_deref());
         let tables = api::tables(preset, reference, unfinished)?;
-        config = edit::add_effects(&config, 0, true, &tables).context(edit::UNUSUAL)?;
+        config = edit::add_effects(&config, 0, false, &tables).context(edit::UNUSUAL)?;
     }
 
     let target = Target::New {
@@ -118,7 +132,14 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     };
     let project = init
         .app
-        .map(|framework| Project::new(framework, init.preset.as_deref(), id, target))
+        .map(|framework| {
+            Project::new(
+                framework,
+                Application::of(init.preset.as_deref()),
+                id,
+                target,
+            )
+        })
         .transpose()?;
     let app_steps = project.as_ref().map(Project::steps);
 
@@ -139,6 +160,11 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         ),
     })
 }
+
+const EDITION: &str = "edition = 2\n";
+
+const FOOTER: &str =
+    "\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n";
 
 const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
     # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
@@ -177,26 +203,13 @@ pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
+    text += &init.environment.unwrap_or_default().key(preset);
     let _ = writeln!(
         text,
-        "revision = {}     # of the preset's types and entities",
+        "revision = {}     # the preset's version; an upgrade of Sekali never changes it",
         Revision::NEWEST as u8
     );
-    text += &init.environment.unwrap_or_default().key(preset);
-    text += &personal_fields(preset);
-    // Written as a comment, because an explicit setting would override later fixes to the preset.
-    let ids: Vec<_> = preset
-        .map
-        .event_id
-        .iter()
-        .flat_map(|ids| ids.places())
-        .map(ToString::to_string)
-        .collect();
-    if ids.is_empty() {
-        text + "# The preset sets event_id = \"none\": every delivery is an event.\n"
-    } else {
-        text + &format!("# The preset sets event_id = {ids:?}\n")
-    }
+    text
 }
 
 /// Says what the provider's signature does not protect, if anything.
@@ -223,27 +236,6 @@ pub(super) fn unsigned_fields(preset: Option<&'static Preset>, api_key: Option<&
         }
         _ => String::new(),
     }
-}
-
-/// Lists a preset's personal fields, as a comment that can be copied into `[admin]`.
-fn personal_fields(preset: &Preset) -> String {
-    let paths: Vec<String> = preset
-        .payloads()
-        .personal
-        .iter()
-        .map(|path| quoted(path))
-        .collect();
-    if paths.is_empty() {
-        return String::new();
-    }
-    let lines = String::from_iter(
-        paths
-            .chunks(3)
-            .map(|some| format!("#       {},\n", some.join(", "))),
-    );
-    format!(
-        "# These fields are personal. To hide them in the console and in exports, write below [admin]:\n#   private = [\n{lines}#   ]\n"
-    )
 }
 
 pub(super) fn next_steps(

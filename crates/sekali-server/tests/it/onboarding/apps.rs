@@ -51,6 +51,59 @@ fn a_source_with_a_table_gains_handlers() {
 }
 
 #[test]
+fn a_source_with_a_table_gets_a_skeleton_and_no_second_models() {
+    let start = folder();
+    start.succeeds(&["init", "new.toml", "--preset=stripe", "--table=customers"]);
+    let printed = start.succeeds(&["init", "new.toml", "--add", "--app=django"]);
+    assert_has(
+        &start.read("webhooks.py"),
+        r#"@webhooks.each("stripe", "*")"#,
+    );
+    assert!(!exists(&start, "billing"), "{printed}");
+    assert!(!printed.contains("billing"), "{printed}");
+}
+
+#[test]
+fn the_first_file_starts_with_the_source_its_secret_and_its_effects() {
+    let start = folder();
+    start.succeeds(&[
+        "init",
+        "new.toml",
+        "--preset=stripe",
+        "--table=customers",
+        "--api-key=env:KEY",
+    ]);
+    let config = start.read("new.toml");
+    let parts = [
+        "[[source]]",
+        "secrets =",
+        "[[source.effect]]",
+        "[source.api]",
+        "[store]",
+    ];
+    assert!(
+        parts.map(|part| config.find(part).unwrap()).is_sorted(),
+        "{config}"
+    );
+    assert!(
+        !config.contains("private") && !config.contains("event_id"),
+        "{config}"
+    );
+
+    // What it leaves out can be copied from the preset's description.
+    let described = start.succeeds(&["providers", "stripe"]);
+    assert_has(&described, "event id: `/id, hash:body`");
+    let private = described
+        .split('`')
+        .find(|code| code.starts_with("private = "))
+        .unwrap();
+    let start = start.file("new.toml", format!("{config}[admin]\n{private}\n"));
+    start
+        .env("KEY", SECRET)
+        .succeeds(&["check", "--config=new.toml"]);
+}
+
+#[test]
 fn types_that_repeat_are_named_and_accepted_beside_other_warnings() {
     for check in [
         "",

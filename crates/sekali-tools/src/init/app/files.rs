@@ -97,7 +97,7 @@ static TEMPLATES: &[(&str, &str)] = templates![
 
 /// A whole application, which only some providers have.
 #[derive(Clone, Copy)]
-pub(super) struct Application {
+pub(in crate::init) struct Application {
     pub(super) provider: &'static str,
     /// The name of its Python package, and of the file with its tables.
     pub(super) name: &'static str,
@@ -107,7 +107,7 @@ pub(super) struct Application {
 }
 
 impl Application {
-    pub(super) fn of(preset: Option<&str>) -> Option<Self> {
+    pub(in crate::init) fn of(preset: Option<&str>) -> Option<Self> {
         const BILLING: &str = "put your own prices into the handlers and their test, and store each customer that you create at Stripe";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
         let (provider, name, test_class, to_adapt) = match preset? {
