@@ -12,7 +12,7 @@ use crate::support::{CA, Connection, Reply, Shop, Start, TestStore, TlsServer, e
 mod bare;
 mod endpoint;
 mod handlers;
-mod midtrans;
+pub(crate) mod midtrans;
 mod notices;
 mod operations;
 mod outages;
@@ -62,13 +62,13 @@ struct ApiState {
     requests: Vec<String>,
 }
 
-struct Api {
-    port: u16,
+pub(crate) struct Api {
+    pub(crate) port: u16,
     state: Arc<Mutex<ApiState>>,
 }
 
 impl Api {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let state = Arc::<Mutex<ApiState>>::default();
         let shared = state.clone();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -102,7 +102,7 @@ impl Api {
         self.state.lock().unwrap()
     }
 
-    fn set(&self, path: &str, answer: Value) {
+    pub(crate) fn set(&self, path: &str, answer: Value) {
         self.state().answers.insert(format!("GET {path}"), answer);
     }
 

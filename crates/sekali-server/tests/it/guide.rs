@@ -27,7 +27,7 @@ const RECEIVER: &str = "127.0.0.1:8686";
 const APPLICATION: &str = "127.0.0.1:8001";
 
 /// The folder of a Python that has Django.
-static DJANGO: LazyLock<PathBuf> = LazyLock::new(|| installed("python/bin"));
+pub(crate) static DJANGO: LazyLock<PathBuf> = LazyLock::new(|| installed("python/bin"));
 
 /// A page, with the guide's addresses replaced by the test's.
 pub(crate) struct Page {
@@ -77,7 +77,7 @@ impl Page {
         std::fs::write(path, text).unwrap();
     }
 
-    fn append(&self, name: &str, text: &str) {
+    pub(crate) fn append(&self, name: &str, text: &str) {
         let path = self.folder.path().join(name);
         let mut file = File::options().append(true).open(path).unwrap();
         write!(file, "\n{}", self.placed(text)).unwrap();
@@ -91,6 +91,11 @@ impl Page {
 
     /// Runs all code blocks of a page in order.
     pub(crate) fn play(&self, page: &str) {
+        self.play_with(page, |_| {});
+    }
+
+    /// Runs all code blocks, and calls `after_block` with each. It does what the page describes only in prose.
+    pub(crate) fn play_with(&self, page: &str, mut after_block: impl FnMut(&str)) {
         let folder = self.folder.path();
         let (programs, said) = (folder.join("bin"), folder.join("said"));
         std::fs::create_dir_all(&programs).unwrap();
@@ -133,20 +138,17 @@ impl Page {
             match (language, name) {
                 ("sh", _) => {
                     let done = format!("block {number} is done");
-                    let text = answered(&self.placed(&text));
+                    let mut text = answered(&self.placed(&text));
                     // The generated configuration has the default ports.
                     let is_new =
                         text.contains("sekali init") && !text.starts_with("sekali init --add");
-                    let moves = if is_new {
+                    if text.contains("sekali init") {
                         let (known, here) = &self.places[1];
-                        format!(
-                            "sed -i 's/{known}/{here}/' sekali.toml; cat >> sekali.toml <<'END'\n{}END\n",
-                            self.listens()
-                        )
-                    } else {
-                        String::new()
-                    };
-                    let text = text + &moves;
+                        text += &format!("sed -i 's/{known}/{here}/' sekali.toml\n");
+                    }
+                    if is_new {
+                        text += &format!("cat >> sekali.toml <<'END'\n{}END\n", self.listens());
+                    }
                     write!(commands, "{text}\necho; echo {done}\n").unwrap();
                     wait(&text, &done);
                     if text.contains("sekali serve") {
@@ -160,6 +162,7 @@ impl Page {
                 },
                 _ => {}
             }
+            after_block(&text);
         }
         writeln!(commands, "sekali check 2>&1 | cat; echo the page is done").unwrap();
         wait("the last check", "the page is done");
@@ -196,7 +199,7 @@ fn play_on_postgres(text: &str) {
 }
 
 /// Returns a page whose Python has Django and the library for handlers.
-fn with_python(application: &'static str) -> Page {
+pub(crate) fn with_python(application: &'static str) -> Page {
     let port = free_port();
     let mut page = Page {
         clients: Some(&**DJANGO),

@@ -1,4 +1,4 @@
-//! Moving an existing handler behind Sekali: the guide, `examples/switch` and `import-keys`.
+//! Moving an existing handler to Sekali: the guides, `examples/switch` and `import-keys`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,10 +9,11 @@ use tempfile::TempDir;
 use crate::guide::Page;
 use crate::support::{Kind, Language, ROOT, TestStore};
 
+mod business;
 mod handlers;
 mod import;
 
-const GUIDE: &str = include_str!("../../../../docs/use/switch.md");
+const GUIDE: &str = include_str!("../../../../examples/switch/README.md");
 const REFERENCE: &str = include_str!("../../../../docs/reference/operations.md");
 
 fn folder_of(language: Language) -> &'static str {

@@ -27,7 +27,7 @@ fn start<'s>(store: &'s TestStore, more: &str) -> ApiShop<'s> {
     )
 }
 
-fn transaction(order: &str, status: &str, code: &str) -> Value {
+pub(crate) fn transaction(order: &str, status: &str, code: &str) -> Value {
     json!({
         "order_id": order, "transaction_id": format!("tx-{order}"), "transaction_status": status, "status_code": code,
         "gross_amount": "10000.00", "transaction_time": "2025-03-04 05:06:07", "payment_type": "bank_transfer", "fraud_status": "accept",
@@ -42,12 +42,12 @@ fn settlement(order: &str) -> Value {
     transaction(order, "settlement", "200")
 }
 
-fn with(mut transaction: Value, field: &str, value: &str) -> Value {
+pub(crate) fn with(mut transaction: Value, field: &str, value: &str) -> Value {
     transaction[field] = value.into();
     transaction
 }
 
-fn signed(transaction: Value) -> Value {
+pub(crate) fn signed(transaction: Value) -> Value {
     let fields =
         ["order_id", "status_code", "gross_amount"].map(|name| transaction[name].as_str().unwrap());
     let signature = hex::encode(Sha512::digest(fields.concat() + ORDERS_SECRET));

@@ -19,7 +19,7 @@ const LINES_SHOWN: usize = 2;
 type Interceptor = Box<dyn FnMut(&TlsRequest) -> Option<Reply> + Send>;
 
 #[derive(Default)]
-pub(super) struct Account {
+pub(crate) struct Account {
     /// Objects and events by their kind, oldest first.
     pub(super) lists: BTreeMap<String, Vec<Value>>,
     places: HashMap<String, (String, usize)>,
@@ -106,7 +106,7 @@ impl Stripe {
         )
     }
 
-    pub(super) fn account(&self) -> MutexGuard<'_, Account> {
+    pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
         self.account.lock().unwrap()
     }
 
@@ -118,7 +118,7 @@ impl Stripe {
     }
 
     /// Changes an object, and returns the event of that change, which is `age` seconds old.
-    pub(super) fn change(&self, event_type: &str, id: &str, fields: &Value, age: i64) -> Value {
+    pub(crate) fn change(&self, event_type: &str, id: &str, fields: &Value, age: i64) -> Value {
         let mut account = self.account();
         let object = account.object(id);
         let mut previous = json!({});
@@ -182,7 +182,7 @@ impl Account {
         }));
     }
 
-    pub(super) fn object(&mut self, id: &str) -> &mut Value {
+    pub(crate) fn object(&mut self, id: &str) -> &mut Value {
         let (kind, index) = &self.places[id];
         &mut self.lists.get_mut(kind).unwrap()[*index]
     }
