@@ -148,7 +148,7 @@ warnings! {
     OldRevision {
         strict: Always, found_by: Settings, shown_by: [Check],
         meaning: "a source names no `revision`, and its preset has a newer one",
-        remedy: "[switch](../run/upgrade.md#switch-a-source-to-revision-2), or write `revision = 1`",
+        remedy: "[switch](../run/upgrade/0.1.1.md#switch-a-source-to-revision-2), or write `revision = 1`",
     }
     /// An effect that must not run twice has a type whose deliveries can be replayed.
     RepeatingType {
@@ -313,7 +313,7 @@ warnings! {
     /// A setting waits until no node of an earlier version runs, or a change of the tables was postponed.
     UnfinishedUpgrade {
         strict: FromEdition2, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "`store.compression` has no effect, because nodes from before an [upgrade](../run/upgrade.md#012) may still run. Or a long vacuum has kept a start from raising the \
+        meaning: "`store.compression` has no effect, because nodes from before an [upgrade](../run/upgrade/0.1.2.md) may still run. Or a long vacuum has kept a start from raising the \
             [`fillfactor`](databases.md#versions-and-settings)",
         remedy: "once no such node runs, run `sekali migrate --finish` and restart. After the vacuum, run `sekali migrate`",
     }
