@@ -145,7 +145,8 @@ impl ConfigLag {
             }
             Self::Waiting { error } => {
                 format!(
-                    "{error}; it keeps its former configuration, and loads the new one by itself when that fits"
+                    "{error}; it keeps its former configuration, and loads the new file \
+                     automatically once the database matches it"
                 )
             }
             Self::NeedsRestart { settings } => {
@@ -474,7 +475,8 @@ impl Transaction for RequireNewNodes {
         let cause = "a node from before the upgrade would run every effect for what is read from the provider";
         Err(Error::Conflict {
             problem: format!(
-                "{} cannot be used yet, because {cause}; once none of them runs, run `sekali migrate --finish`",
+                "{} cannot be used yet, because {cause}; once every node is upgraded, run \
+                 `sekali migrate --finish`",
                 self.0
             ),
         })

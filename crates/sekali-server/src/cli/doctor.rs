@@ -181,8 +181,9 @@ async fn run_checks(
             }
         }
         Err(error) => report(failed(
-            format!("the database: {error:#}"),
-            "start the database or correct store.url; `sekali migrate` creates missing tables",
+            format!("cannot open Sekali's tables: {error:#}"),
+            "in a new installation, `sekali migrate` creates the tables. Otherwise, check that \
+             the database is running and that store.url is correct",
         )),
     }
 
@@ -324,7 +325,8 @@ async fn check_database(
         } else {
             warned(
                 format!("the database's clock differs from the local clock by {skew_ms} ms"),
-                "sync both with NTP: signatures use the local clock, leases the database's",
+                "sync both with NTP: signed timestamps are checked with the local clock, and \
+                 workers' leases expire by the database's clock",
             )
         });
     }
@@ -424,7 +426,8 @@ async fn check_environments(store: &Store, source: &Arc<Source>) -> Option<Docto
     let [live, test] =
         [Environment::Live, Environment::Test].map(|environment| counts.get(&environment));
     let text = format!(
-        "source {} runs both live and test events: {} and {} of its newest",
+        "source {} runs both live and test events: of its newest events, {} are live and {} are \
+         test events",
         source.id, live?, test?
     );
     Some(warned(

@@ -23,7 +23,7 @@ impl StatusArgs {
         let config = self.config.load()?;
         for error in config.unknown_environments() {
             output::note(&format!(
-                "note: a source that gets only test events is not reported: {error}"
+                "note: `status` cannot check whether a source gets only test events: {error}"
             ));
         }
 

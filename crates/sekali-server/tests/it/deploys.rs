@@ -325,6 +325,6 @@ fn a_piped_configuration_is_a_note() {
     eventually("status has a note", || {
         let status = start.command(&["status"]).output().unwrap();
         status.status.success()
-            && String::from_utf8_lossy(&status.stdout).contains("as with a pipe")
+            && String::from_utf8_lossy(&status.stdout).contains("because it is a pipe")
     });
 }

@@ -205,15 +205,16 @@ impl MissingEvents {
         let mut advice = Vec::new();
         if !commands.is_empty() {
             advice.push(format!(
-                "to fill them in, run {}. That runs their ledgers and handlers, so if an earlier handler may have applied some, \
-                 look without --fill first",
+                "to fill them in, run {}. That runs their effects and handlers. If your \
+                 previous webhook handler may have applied some of the events, first run the \
+                 command without --fill to list them",
                 commands.join(" and ")
             ));
         }
         if let Some(since) = untyped_since {
             let source = shell_word(&self.source);
             advice.push(format!(
-                "`sekali reconcile {source} --since {}` names them",
+                "`sekali reconcile {source} --since {}` lists the missing events",
                 time(since)
             ));
         }
@@ -227,7 +228,8 @@ impl MissingEvents {
             format!("{command} for {}", counted(events.len(), "event"))
         });
         format!(
-            "no schedule fills them in, because another endpoint may have handled them. If none has, run {}",
+            "Sekali does not fetch these events automatically, because another webhook endpoint \
+             may have handled them. If no other endpoint has, run {}",
             Vec::from_iter(commands).join(", and ")
         )
     }

@@ -210,38 +210,50 @@ impl FailureCause {
         match self {
             Self::ConnectionRefused => "start it, or correct the host and port in its url",
             Self::UnknownHost => "correct the host in its url, or this machine's DNS",
-            Self::PrivateAddress => "set allow_private = true if that is intended",
+            Self::PrivateAddress => {
+                "set allow_private = true if Sekali is meant to send to a \
+                private address"
+            }
             Self::ConnectionFailed => {
-                "check the firewall, whether its url needs https, and whether its process crashes"
+                "check whether a firewall blocks the connection, whether the url needs https, \
+                 and whether the destination's process crashes"
             }
             Self::Tls => {
-                "check that its certificate is valid and for this host, and that its port expects https"
+                "check that its certificate is valid for this host name, and that its port \
+                 expects https"
             }
             Self::Timeout(_) => {
-                "find what it waits for, such as a lock or another service, or raise `timeout`"
+                "find out what the application waits for, such as a lock or another service, or \
+                 raise `timeout`"
             }
             Self::OtherSecret => {
-                "give the application and Sekali the same secret, and let no middleware change the body"
+                "give the application and Sekali the same secret, and make sure that no \
+                 middleware changes the request body"
             }
             Self::Clock(_) => "synchronize both clocks with NTP",
             Self::NotForHandlers => {
-                "give the destination kind = \"app\" or the forward format = \"app\", and let proxies pass that header on"
+                "set kind = \"app\" in the destination, or format = \"app\" in the forward, and \
+                 make sure that no proxy removes that header"
             }
             Self::LibraryRefuses => {
-                "read the application's reason; it may name another destination, or its library may be too old"
+                "read the reason in the application's answer. The application may be set up for \
+                 another destination, or its Sekali library may be too old"
             }
             Self::MissingTable(_) => {
-                "run the application's migrations; a library's `sekali-app schema` prints the tables"
+                "run the application's migrations; the library's command `sekali-app schema` \
+                 prints the tables that it needs"
             }
             Self::NoReceipts => "read the application's log, and check its database",
             Self::LoginPage(_) => {
                 "check the path in its url, and exempt that route from logins and CSRF checks"
             }
             Self::AccessDenied(_) => {
-                "check its secret, and exempt its route from logins and CSRF checks or send a token with `headers`"
+                "check its secret. Then exempt its route from logins and CSRF checks, or send a \
+                 token with the setting `headers`"
             }
             Self::Redirect(_) => {
-                "exempt its route from logins, or correct its url if that lacks https or a last slash"
+                "exempt its route from logins, or correct its url if https or a trailing slash \
+                 is missing"
             }
             Self::WrongPath(_) => "correct the path in its url, or add a route for POST there",
             Self::TooLarge => "raise the size limit of its web server or proxy",
@@ -251,13 +263,18 @@ impl FailureCause {
             }
             Self::ServerError(_) => "read the application's log",
             Self::NotFromHandlers(_) => {
-                "check that its url is the handlers' route, and that the application allows that host"
+                "check that its url points to the route that serves the handlers, and that the \
+                 application allows that host name"
             }
             Self::HandlerFails(_) => "correct the handler",
             Self::HandlerRejects(_) => {
-                "remove its reason, or give the event up with `sekali events dismiss`"
+                "fix what the handler objects to, or give up on the event with `sekali events \
+                 dismiss`"
             }
-            Self::TaskFails => "correct it; a retry runs only what has not finished",
+            Self::TaskFails => {
+                "correct that task or handler; a retry runs only what has not \
+                finished"
+            }
         }
     }
 }
@@ -271,21 +288,21 @@ impl fmt::Display for FailureCause {
             Self::ConnectionFailed => f.write_str("the connection fails or ends before an answer"),
             Self::Tls => f.write_str("the TLS handshake fails"),
             Self::Timeout(handlers) if handlers.is_empty() => {
-                f.write_str("it takes requests, but hangs beyond its timeout")
+                f.write_str("it accepts requests, but does not answer within the timeout")
             }
             Self::Timeout(handlers) => {
                 let names = handlers.join(" or ");
-                write!(f, "the handler {names} hangs beyond the timeout")
+                write!(f, "the handler {names} does not finish within the timeout")
             }
             Self::OtherSecret => {
-                f.write_str("it has another secret, and refuses the signature with 401")
+                f.write_str("it uses a different secret, and refuses the signature with 401")
             }
             Self::Clock(Some(seconds)) => write!(f, "its clock is {} Sekali's", offset(*seconds)),
             Self::Clock(None) => f.write_str("its clock and Sekali's differ by more than 300 s"),
             Self::NotForHandlers => f.write_str("its handlers get no Sekali-Signature header"),
             Self::LibraryRefuses => f.write_str("it refuses the requests"),
             Self::MissingTable(table) => write!(f, "its database lacks the table {table}"),
-            Self::NoReceipts => f.write_str("it cannot write its receipts"),
+            Self::NoReceipts => f.write_str("it cannot record handled events in its database"),
             Self::LoginPage(status) => {
                 write!(f, "it answers {status} with a login page or other web page")
             }
@@ -297,12 +314,16 @@ impl fmt::Display for FailureCause {
             Self::Gateway(status) => write!(f, "it or its proxy answers {status}"),
             Self::ServerError(status) => write!(f, "it fails with {status}"),
             Self::NotFromHandlers(status) => {
-                write!(f, "it answers {status}, but not from its handlers")
+                write!(
+                    f,
+                    "it answers {status}, but the answer does not come from its Sekali \
+                    handlers"
+                )
             }
             Self::HandlerFails(Some(name)) => write!(f, "the handler {name} fails"),
             Self::HandlerFails(None) => f.write_str("a handler fails"),
-            Self::HandlerRejects(Some(name)) => write!(f, "the handler {name} rejects it"),
-            Self::HandlerRejects(None) => f.write_str("a handler rejects it"),
+            Self::HandlerRejects(Some(name)) => write!(f, "the handler {name} rejects the event"),
+            Self::HandlerRejects(None) => f.write_str("a handler rejects the event"),
             Self::TaskFails => f.write_str(
                 "the handlers' writes are committed, but a task or `after` handler fails",
             ),

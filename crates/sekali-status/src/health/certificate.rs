@@ -11,8 +11,9 @@ const NOTE_WITHIN_MS: i64 = 14 * 24 * HOUR_MS;
 /// This covers a weekend.
 const PROBLEM_WITHIN_MS: i64 = 3 * 24 * HOUR_MS;
 
-const RENEW: &str = "renew the files of tls.certificate and tls.key, and the node loads them by itself. If they are renewed \
-    already, its log says why it cannot use them";
+const RENEW: &str = "renew the files that tls.certificate and tls.key point to. The node loads \
+    the new files automatically. If you have already renewed them, the node's log says why it \
+    cannot use them";
 
 /// Returns a note or a problem about the certificate that expires first.
 pub(super) fn detect<'n>(
@@ -49,7 +50,7 @@ pub(super) fn detect<'n>(
     }
     let kind = ProblemKind::CertificateExpiring;
     let problem = HealthProblem::new(kind, ALERTS, count as i64, at_ms, text);
-    let detail = format!("senders do not deliver to an expired certificate; {RENEW}");
+    let detail = format!("senders refuse to connect once the certificate has expired; {RENEW}");
     Some(problem.with_detail(detail).into())
 }
 

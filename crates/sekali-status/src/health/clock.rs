@@ -25,9 +25,9 @@ impl HealthFacts {
             Reason::TimestampTooOld => (
                 1,
                 "ahead of",
-                "the sender's is wrong or its deliveries are delayed or replayed",
+                "the sender's clock is wrong, or its deliveries are delayed or replayed",
             ),
-            Reason::TimestampInFuture => (-1, "behind", "the sender's is wrong"),
+            Reason::TimestampInFuture => (-1, "behind", "the sender's clock is wrong"),
             _ => return problem,
         };
 
@@ -50,8 +50,9 @@ impl HealthFacts {
         HealthProblem {
             text: format!("{}: {clock} the sender's", problem.text),
             detail: Some(format!(
-                "their signatures are correct, but not their times; synchronize the clock with NTP. \
-                 If it is right, {other_cause}. The reason code is {reason}"
+                "the signatures are correct, but the signed timestamps are outside the \
+                 tolerance; synchronize the clock with NTP. If the clock is already right, \
+                 {other_cause}. The reason code is {reason}"
             )),
             ..problem
         }

@@ -23,7 +23,7 @@ pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<Dete
     let Some(records) = &facts.records else {
         return vec![DetectedProblem::Note(
             "the database role may not read webhook_applications, so a missing handler is not \
-             noticed; run this release's grants"
+             noticed; run the grants in docs/run/database-roles.md again"
                 .to_owned(),
         )];
     };
@@ -70,9 +70,12 @@ impl ApplicationGroup<'_> {
 
         let advice = match typo {
             Some(pattern) => {
-                format!("a handler names {pattern}, which may be a typo; correct or restore them")
+                format!(
+                    "a handler names {pattern}, which may be a typo; correct the event type \
+                    or restore the handlers"
+                )
             }
-            None => "a deploy may have lost them; restore them".to_owned(),
+            None => "a deploy may have removed the handlers by accident; restore them".to_owned(),
         };
 
         let runs = missing.iter().take(MAX_NAMED_TYPES).map(|item| {
@@ -113,7 +116,9 @@ impl ApplicationGroup<'_> {
         }
         let note = |(handler, at)| {
             format!(
-                "{}: {handler} is back, but events went without it until {}; replay them as docs/run/repair.md shows, then run `sekali destinations dismiss {} {}`",
+                "{}: {handler} is back, but the handler did not run for some events until {}; \
+                 replay those events as docs/run/repair.md shows, then run `sekali destinations \
+                 dismiss {} {}`",
                 self.id,
                 time(at),
                 shell_word(self.id),
@@ -131,7 +136,8 @@ impl ApplicationGroup<'_> {
                 record.unknown_sources(|id| sources.iter().any(|known| known == id))
             }),
             "the application has handlers for sources that do not exist",
-            "those handlers never run; give them the id of a source in the config file, and check with `sekali doctor`",
+            "those handlers never run; register them under the id of a source that is in the \
+             config file, and check with `sekali doctor`",
         )
     }
 
@@ -145,8 +151,9 @@ impl ApplicationGroup<'_> {
         self.problem(
             ProblemKind::HandlerWritesBeside,
             found.map(|item| (item.handler, item.at)),
-            "these handlers write beside their event's transaction",
-            "a retry repeats such a write; turn on the library's option `strict`",
+            "these handlers write outside their event's transaction",
+            "such a write is not rolled back if the event fails, so a retry repeats it; turn on \
+             the library's option `strict`",
         )
     }
 

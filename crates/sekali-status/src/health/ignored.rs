@@ -348,20 +348,24 @@ fn what_happened(id: &str, idle: Option<i64>) -> String {
 fn advice(id: &str, cause: &IdleCause) -> String {
     let remedy = match cause {
         IdleCause::Thin => {
-            "a thin event has another type and carries no object, so set fetch = true and api.key, or add a destination with snapshot events at Stripe"
+            "a thin event has a type that starts with v1. or v2., and does not contain the \
+             object. Set fetch = true and api.key so that Sekali fetches the object, or add an \
+             event destination at Stripe that sends snapshot events"
         }
         IdleCause::Untyped => {
-            "correct `map.event_type`, or remove `when` if the sender only notifies you of an id; stored events keep their type"
+            "correct `map.event_type`, or remove `when` from the effects if the sender sends \
+             only an id. Events that are already stored keep their type"
         }
         IdleCause::NearMiss(_) => {
-            "correct it in the effect's `when` or in the handler, and replay the events as docs/run/repair.md shows"
+            "correct the pattern in the effect's `when` or in the handler, and replay the \
+             events as docs/run/repair.md shows"
         }
         IdleCause::Unknown => {
             "check the effects' `when` and `condition`, the handlers, and the types that the sender subscribes to"
         }
     };
     format!(
-        "{remedy}. `sekali sources types {}` lists what arrives",
+        "{remedy}. `sekali sources types {}` lists the event types that arrive",
         shell_word(id)
     )
 }

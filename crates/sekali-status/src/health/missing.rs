@@ -129,11 +129,13 @@ impl LostEventFacts<'_> {
 
         let id = &self.source.id;
         let text = format!(
-            "source {id} is missing {} of a type that it handles, but had never received",
+            "source {id} is missing {} of a type that it handles, but for which no webhook had \
+             arrived before",
             counted(count, "event")
         );
         let advice = format!(
-            "{}. If an endpoint goes on handling a type, leave it out of reconcile.types",
+            "{}. If another endpoint will keep handling a type, leave that type out of \
+             reconcile.types",
             missing.advice_for_new_types()
         );
         let problem = HealthProblem::new(

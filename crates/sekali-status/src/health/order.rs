@@ -109,7 +109,8 @@ impl LostOrder {
             OrderRemedy::FormerName => "may have",
         };
         format!(
-            "table {} {has} lost the stored order of {}, as after a rename or a change of its effects",
+            "table {} {has} lost the stored order of {}, which happens after a rename or a \
+             change of its effects",
             self.table,
             Vec::from_iter(parts).join(" and ")
         )
@@ -193,18 +194,20 @@ async fn find_losses(
 fn advice(tables: &[&LostOrder]) -> String {
     let steps = tables.iter().map(|lost| match lost.remedy {
         OrderRemedy::Rebuild => format!(
-            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, \
-             which writes none of your rows",
+            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, which \
+             restores the order and changes none of your rows",
             shell_word(&lost.table)
         ),
         OrderRemedy::FormerName => format!(
-            "If you have renamed {} or a part of it, only the former name restores that order, \
-             because its events are pruned or have no entity",
+            "If you have renamed {}, its key or a column, go back to the former name. A rebuild \
+             cannot restore the order, because the table's events are pruned or have no entity",
             lost.table
         ),
     });
     format!(
-        "a late event or a worse payment attempt can overwrite newer values, and rows that leave a list stay. {}",
+        "Sekali no longer knows which event wrote each value. So a late event can overwrite \
+         newer values, a failed payment attempt can overwrite a paid one, and rows that were \
+         removed from a list are not deleted. {}",
         Vec::from_iter(steps).join(". ")
     )
 }

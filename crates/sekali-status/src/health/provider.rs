@@ -182,13 +182,20 @@ impl ProviderFacts<'_> {
         let id = shell_word(&source.id);
         let has_ignored = open.iter().any(|object| !object.lost.ignored.is_empty());
         let remedy = if has_ignored {
-            "some have an event that was stored and ran nothing; `sekali events list --entity ID` shows it, and `sekali events replay EVENT --force` runs it".to_owned()
+            "for some of these objects, an event was stored but ran nothing; `sekali events \
+             list --entity ID` shows that event, and `sekali events replay EVENT --force` runs \
+             it"
+            .to_owned()
         } else if source.has_log {
             format!(
-                "`sekali reconcile {id} --since 30d` names the events if the provider's log still has them, and api.key may read it"
+                "`sekali reconcile {id} --since 30d` lists the lost events, if the provider's \
+                 event log still has them and api.key is allowed to read that log"
             )
         } else if source.built.as_ref()?.objects.own_events.is_some() {
-            "have the provider send the webhooks again. If the source has no reconcile.start, set that to when Sekali took over, and import again".to_owned()
+            "have the provider send the webhooks again. If the source has no reconcile.start, \
+             set it to the time at which Sekali began to receive this source's webhooks, and \
+             import again"
+                .to_owned()
         } else {
             "have the provider send the webhooks again".to_owned()
         };
@@ -200,7 +207,8 @@ impl ProviderFacts<'_> {
             counted(open.len(), "object")
         );
         let detail = format!(
-            "{remedy}. If you have settled them by hand, run `sekali sources dismiss {id} {kind}`"
+            "{remedy}. If you have dealt with these changes by hand, run `sekali sources \
+             dismiss {id} {kind}`"
         );
         let ids = open
             .iter()
@@ -217,14 +225,17 @@ impl ProviderFacts<'_> {
         let id = &self.source.id;
         let (count, at) = *self.notices.get("full_event")?;
         let text = format!(
-            "source {id} fetches for thin events, and got {}, which ran nothing",
+            "source {id} expects thin events because it has fetch = true, but got {}, which ran \
+             nothing",
             counted(count, "full event")
         );
         let detail = format!(
-            "send only thin events to this source. A full event may be the only copy of a payment, and \
-             `sekali import {}` shows what never ran. `sekali events list --status dead_letter` lists the full events. \
-             If one has no thin twin, run it with `sekali events redrive ID`. If its twin has run, \
-             run `sekali events dismiss ID --because handled`",
+            "configure the provider to send only thin events to this source. A full event may \
+             be the only report of a payment, and `sekali import {}` shows which changes were \
+             never handled. `sekali events list --status dead_letter` lists the full events. If \
+             no thin event reported the same change, apply the full event with `sekali events \
+             redrive ID`. If a thin event has already applied the change, run `sekali events \
+             dismiss ID --because handled`",
             shell_word(id)
         );
         Some(HealthProblem::new(ProblemKind::FetchFailed, id, count, at, text).with_detail(detail))
@@ -238,7 +249,9 @@ impl ProviderFacts<'_> {
             counted(count, "recent notice")
         );
         let detail = format!(
-            "anyone may send an id, but api.key may also be of another mode or account; after correcting it, run `sekali events replay --source {} --type notice --force --because key`",
+            "the ids may be made up, since anyone can send one. Or api.key may belong to \
+             another account, or to the wrong mode (test or live). If you correct the key, then \
+             run `sekali events replay --source {} --type notice --force --because key`",
             shell_word(id)
         );
         Some(

@@ -28,8 +28,8 @@ use crate::watch::traffic::Series;
 const RECENT_ANSWER_MS: i64 = 5_000;
 
 /// What to check if the provider's API does not confirm a notification. Its reason code would blame a mapped field.
-const UNCONFIRMED_ADVICE: &str =
-    "it may be forged, or api.key and api.url may be those of another mode or account.";
+const UNCONFIRMED_ADVICE: &str = "the notification may be forged. Or api.key and api.url may \
+    belong to another account, or to the wrong mode (test or live).";
 
 /// A source's events, or a destination's messages.
 #[derive(Clone, Copy)]
@@ -317,7 +317,7 @@ impl HealthFacts {
             counted(depth.pending, item)
         );
         let detail = format!(
-            "the oldest has waited for {}; `{list}` says what for",
+            "the oldest has waited for {}; `{list}` shows why",
             duration(self.traffic.now_ms - oldest)
         );
         Some(HealthProblem::new(kind, id, depth.pending, oldest, text).with_detail(detail))
@@ -367,14 +367,14 @@ impl HealthFacts {
             Some(cause) if cause.is_unreachable() => {
                 format!("{id} unreachable for {lasted}: {cause}")
             }
-            Some(cause) => format!("{id} has taken no message for {lasted}: {cause}"),
-            None => format!("{id} has taken no message for {lasted}"),
+            Some(cause) => format!("{id} has accepted no message for {lasted}: {cause}"),
+            None => format!("{id} has accepted no message for {lasted}"),
         };
 
         let waiting = self.depth.destinations.get(id);
         let waiting = waiting.map_or(0, |queue| queue.pending);
         let advice = cause.as_ref().map_or(
-            "check that it runs and accepts Sekali",
+            "check that the destination is running and accepts Sekali's requests",
             FailureCause::advice,
         );
         let detail = if waiting > 0 {
@@ -384,7 +384,8 @@ impl HealthFacts {
             )
         } else {
             format!(
-                "{advice}, and check with `sekali destinations test {id}`. Nothing waits for it, so this ends when it takes the next message"
+                "{advice}, and check with `sekali destinations test {id}`. No message is \
+                 waiting, so this problem ends when the destination accepts the next one"
             )
         };
 
@@ -429,7 +430,9 @@ impl HealthFacts {
         };
 
         let detail = format!(
-            "{advice} `sekali events list {filter}` lists them; remove the cause before their attempts run out, and `sekali events redrive {filter}` retries them at once"
+            "{advice} `sekali events list {filter}` lists the affected events. Fix the cause \
+             before their attempts run out. Then `sekali events redrive {filter}` retries them \
+             at once"
         );
         HealthProblem {
             error: last.error.clone(),
@@ -457,7 +460,8 @@ fn removed_remedy(id: &str, is_retired: bool) -> String {
         format!("add \"{id}\" to `retired` in the config file, run `sekali reload`, and then ")
     };
     format!(
-        "to send its messages, configure it again and run `sekali reload`. To give them up, {retire}run `sekali messages discard --all --to {id}`"
+        "to send its messages, add the destination to the config file again and run `sekali \
+         reload`. To discard them, {retire}run `sekali messages discard --all --to {id}`"
     )
 }
 
@@ -467,7 +471,8 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
         Some(lock) if stall.waits_for_lock => (
             format!("{text}: {lock}"),
             format!(
-                "{} waiting, without using up attempts; they go on by themselves once that session ends its transaction or is ended",
+                "{} waiting, without using up attempts; processing resumes automatically once \
+                 that database session finishes its transaction or is terminated",
                 counted(stall.events, "event")
             ),
         ),
@@ -475,7 +480,8 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
             // The text is also the console's banner, so advice that follows the cause goes into the detail.
             let (cause, advice) = error.split_at(error.find(". ").unwrap_or(error.len()));
             let detail = format!(
-                "{} waiting, without using up attempts; they go on by themselves once the provider answers and accepts the key{advice}",
+                "{} waiting, without using up attempts; processing resumes automatically once \
+                 the provider answers and accepts the key{advice}",
                 counted(stall.events, "event")
             );
             (format!("{text}: {cause}"), detail)
@@ -483,7 +489,8 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
         _ if stall.waits_for_table => (
             text,
             format!(
-                "{stall}; change the table, or correct the effect and run `sekali reload`, and they go on by themselves"
+                "{stall}; change the table, or correct the effect and run `sekali reload`. The \
+                 events are then applied automatically"
             ),
         ),
         _ => (text, stall.to_string()),

@@ -83,7 +83,9 @@ pub(super) fn detect(
 
     if !facts.may_read_nodes {
         findings.push(DetectedProblem::Note(
-            "the database role may not read webhook_nodes, so it is unknown which servers run; run this release's grants".to_owned(),
+            "the database role may not read webhook_nodes, so it is unknown which servers run; \
+             run the grants in docs/run/database-roles.md again"
+                .to_owned(),
         ));
     }
     findings.extend(
@@ -153,8 +155,10 @@ impl HealthFacts {
             .is_served
             .unwrap_or_else(|| self.nodes.may_have_unreported())
         {
-            let note = "no node reports, so it is unknown whether a server runs and has loaded its config file; \
-                nodes of 0.1.1 do not report, nor do Rust applications or roles without this release's grants";
+            let note = "no node reports its status, so it is unknown whether a server runs and \
+                has loaded its config file. A node writes no status if it runs Sekali 0.1.1, is \
+                embedded in a Rust application, or uses a database role that lacks this \
+                release's grants";
             DetectedProblem::Note(note.to_owned())
         } else {
             no_server(last, self.traffic.now_ms).into()
@@ -172,7 +176,10 @@ impl HealthFacts {
             let (name, path) = (&node.name, &node.config.path);
             findings.push(DetectedProblem::Note(match &node.config.lag {
                 Some(lag) => format!("node {name} {}: {}", lag.text(), lag.detail()),
-                None => format!("node {name} cannot read {path} again, as with a pipe, so it is unknown whether its configuration is current"),
+                None => format!(
+                    "node {name} cannot read {path} again, for example because it is \
+                    a pipe, so it is unknown whether its configuration is current"
+                ),
             }));
         }
 
@@ -223,7 +230,10 @@ impl HealthFacts {
             && !at_risk.is_empty()
         {
             let (span, sources) = (span(outage), at_risk.join(", "));
-            findings.push(DetectedProblem::Note(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time")));
+            findings.push(DetectedProblem::Note(format!(
+                "no server ran {span}; the senders of {sources} do not retry, so fetch the \
+                 webhooks of that period with `sekali reconcile --fill`, or have them resent"
+            )));
         }
         findings
     }
@@ -257,7 +267,8 @@ impl HealthFacts {
                 .as_ref()
                 .map_or_else(String::new, |cause| format!("{cause}; "));
             let detail = format!(
-                "{cause}it lasted {}; reconcile or resend that time for senders that do not retry",
+                "{cause}it lasted {}; if a sender does not retry, fetch its webhooks of that \
+                 period with `sekali reconcile --fill`, or have them resent",
                 span(outage)
             );
             Some(

@@ -109,7 +109,8 @@ fn shifted(id: &str, seqs: &[i64]) -> EventGroup {
         kind: ProblemKind::TimesShifted,
         causes: Dismissals::from_iter(seqs.last().copied().map(Dismissal::ShiftedUpTo)),
         text: format!(
-            "{} of source {id} lost against an older event, which was stored with another time_offset",
+            "{} of source {id} counted as late by mistake, because an older event was stored \
+             with a different time_offset",
             counted(seqs.len(), "event")
         ),
         advice: "reset each entity, replay its newest event and dismiss this problem, as docs/reference/columns.md#time-zones shows",
@@ -126,8 +127,9 @@ fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> EventGroup {
             counted(events.len(), "event"),
             Vec::from_iter(lacks).join(", or ")
         ),
-        advice: "the sender may use another form of payload, so rows may be out of date; look at one with `sekali events show`, \
-            correct the effect or add one for that form, and replay the events as docs/run/repair.md shows",
+        advice: "the sender may use a second payload format, so your rows may be out of date. \
+            Look at one of the events with `sekali events show`, correct the effect or add an \
+            effect for that format, and replay the events as docs/run/repair.md shows",
         seqs: events.keys().copied().collect(),
         causes: events
             .into_values()

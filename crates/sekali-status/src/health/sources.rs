@@ -135,7 +135,7 @@ impl HealthFacts {
 
         let last_at = hours.last()?.last_at;
         let text = format!(
-            "{id} silent for {}, usually every {}",
+            "{id} silent for {}, although an event usually arrives every {}",
             duration(self.traffic.now_ms - last_at),
             duration(usual)
         );
@@ -187,14 +187,18 @@ fn variants(id: &str, open: &AlertCondition, repeats: i64) -> HealthProblem {
     if open.count > repeats {
         let ids = counted(open.count - repeats, "known event id");
         what.push(format!("sent different content under {ids}"));
-        advice.push("only the first content was applied; accept or dismiss the other on the console's page Variants");
+        advice.push(
+            "only the content that arrived first was applied; accept or dismiss the \
+            later content on the console's page Variants",
+        );
     }
     if repeats > 0 {
         let ids = counted(repeats, "new event id");
         what.push(format!("repeated an earlier body under {ids}"));
         advice.push(
-            "a repeated body is not applied, since it may be a captured request; if a value changed and changed back, \
-             your data is out of date until you accept the repeat on the console's page Variants",
+            "a repeated body is not applied, since someone may have captured the request and \
+             sent it again. But if a value really changed and changed back, your data is out of \
+             date until you accept the repeat on the console's page Variants",
         );
     }
     let text = format!("source {id} {}", what.join(", and "));
@@ -240,7 +244,8 @@ fn field_problem(
     text: String,
 ) -> HealthProblem {
     let detail = format!(
-        "the provider may have changed its payloads or your API version; check the mapping, and the rows written since. {}",
+        "the provider may have changed its payloads or your API version; check the paths in \
+         your effects, and the rows that were written since the change. {}",
         kind.how_to_dismiss(id)
     );
     HealthProblem::new(kind, id, fields as i64, since, text).with_detail(detail)
@@ -259,8 +264,9 @@ fn contradicted(id: &str, events: AlertCondition) -> HealthProblem {
         counted(events.count, "dead letter")
     );
     let detail = format!(
-        "such an event may be forged, and runs nothing; `sekali events list --source {id} --status dead_letter` lists them; \
-         ask the provider for the true state, then run `sekali events dismiss`"
+        "such an event may be forged, so Sekali does not apply it. `sekali events list --source \
+         {id} --status dead_letter` lists these events. Look up the true status at the \
+         provider, then run `sekali events dismiss`"
     );
     let kind = ProblemKind::SignatureContradicted;
     HealthProblem::new(kind, id, events.count, events.latest_at, text).with_detail(detail)

@@ -223,8 +223,8 @@ impl TenantFacts<'_> {
         );
         if named.is_empty() {
             return Some(format!(
-                "{head}. A tenant is named once a request comes to its URL, because swapped columns in secrets_query would make \
-                 a secret look like a tenant"
+                "{head}. A tenant's id is shown only after a request has arrived at its URL. \
+                 Otherwise, swapped columns in secrets_query could reveal a secret here"
             ));
         }
         let items = named
@@ -269,8 +269,9 @@ impl TenantFacts<'_> {
             return None;
         }
         Some(format!(
-            "source {} has refused a request whose URL names no known tenant (at {}), and no tenant has succeeded \
-             recently; check that the first column of secrets_query is what the URLs have",
+            "source {} has refused a request whose URL names no known tenant (at {}), and no \
+             tenant has succeeded recently; check that the first column of secrets_query \
+             contains the tenant ids that appear in the webhook URLs",
             self.source,
             time(at)
         ))

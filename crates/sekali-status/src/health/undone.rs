@@ -76,7 +76,8 @@ pub(super) fn detect(
 /// The jobs that call the provider would otherwise blame the API key, which is the one thing that is right.
 pub fn set_to_test(id: &str) -> String {
     format!(
-        "source {id} gets live events, but has environment = \"test\"; correct that, and `sekali status` says how to replay the ignored events"
+        "source {id} gets live events, but has environment = \"test\"; correct that setting. \
+         `sekali status` says how to replay the ignored events"
     )
 }
 
@@ -163,8 +164,9 @@ fn nothing_has_run(
 
 fn run_test_events(id: &str) -> String {
     format!(
-        "on a live system, this ends with the first live event. On a test system, set environment = \"test\", then run \
-         `sekali events replay --source {} --status ignored_unmatched --force --because environment`",
+        "on a live system, this problem ends when the first live event arrives. On a test \
+         system, set environment = \"test\", then run `sekali events replay --source {} \
+         --status ignored_unmatched --force --because environment`",
         shell_word(id)
     )
 }
@@ -180,12 +182,14 @@ fn ignored_transitions(id: &str, undone: &UndoneEvents) -> Option<HealthProblem>
         (
             Detail::EarlierStateMissing,
             "timed out waiting for an earlier state",
-            "If it timed out, have the missing event resent, or write its state and do what that state's `on` statements do.",
+            "If the event timed out, have the provider resend the missing earlier event. Or set \
+             the row to that earlier state yourself, and do what the `on` statements of that \
+             state would have done.",
         ),
         (
             Detail::ClosedByOther,
-            "found a row in a state that no event gave it",
-            "If your application closed the row, set it back to the state that it had before.",
+            "found a row in a state that was not set by an event",
+            "If your application changed the row's state, set the row back to its previous state.",
         ),
     ] {
         let group = events().filter(|event| event.detail == detail);
@@ -204,8 +208,9 @@ fn ignored_transitions(id: &str, undone: &UndoneEvents) -> Option<HealthProblem>
     );
     let seq = first.seq;
     let mut advice = format!(
-        "money may have moved that no row shows. For each event, correct the row and then replay the event. {} For the oldest, \
-         `sekali events show '#{seq}'` names the states, and `sekali events replay '#{seq}' --force` replays it",
+        "a payment or refund may be missing from your rows. For each event, correct the row and \
+         then replay the event. {} For the oldest event, `sekali events show '#{seq}'` names \
+         the states, and `sekali events replay '#{seq}' --force` replays it",
         corrections.join(" ")
     );
     if events().any(|event| event.is_partly_applied) {

@@ -187,9 +187,9 @@ impl<'a> RowReader<'a> {
         let table = self.table.name.clone();
 
         let named = match self.key_from_events().or_else(|| self.key_from_entity()) {
-            None => Err("no stored event has its key"),
+            None => Err("no stored event contains the row's key"),
             Some((row, key)) if row.lookups[..key.len()].iter().any(Option::is_some) => {
-                Err("its key is looked up")
+                Err("the row's key comes from a lookup in another table")
             }
             Some(named) => Ok(named),
         };

@@ -80,8 +80,8 @@ impl NullTally {
 
         if self.cut_short > 0 {
             let message = format!(
-                "the provider cut the list short in {} of the last {events} events, \
-                 so {table} may lack rows, and may keep some that left the list",
+                "the provider cut the list short in {} of the last {events} events, so {table} \
+                 may lack rows, and may keep rows that were removed from the list",
                 self.cut_short
             );
             warnings.push(Warning::new(WarningCode::ListCutShort, message));

@@ -133,13 +133,16 @@ fn orphan_risk<'e>(
     let Some(parent) = parent else {
         let (name, _) = deletes.next()?;
         return Some(format!(
-            "its parent has neither a lookup nor a foreign key, so its rows stay if {name} deletes their parent; add one of the two"
+            "neither a lookup nor a foreign key links this list to its parent table, so the \
+             list's rows are left behind if {name} deletes their parent; add a lookup or a \
+             foreign key"
         ));
     };
     let (name, shape) =
         deletes.find(|(_, shape)| shape.table == parent.shape.table && **shape != parent.shape)?;
     Some(format!(
-        "it names its parent in {} by {}, but {name} deletes by {}, so its rows are not deleted first; use one key for both",
+        "this list finds its parent row in {} by {}, but {name} deletes by {}, so the list's \
+         rows are not deleted before their parent; use the same key in both effects",
         parent.table, parent.shape.columns, shape.columns
     ))
 }

@@ -85,7 +85,9 @@ impl TestResults {
         };
 
         let next = match &test.id.forward_of {
-            _ if problem.count == 0 => "this ends when it takes the next message".to_owned(),
+            _ if problem.count == 0 => "this problem ends when the destination accepts the next \
+                message"
+                .to_owned(),
             Some(source) => {
                 format!(
                     "`sekali events redrive --source {source} --result retrying` retries at once"
@@ -98,7 +100,7 @@ impl TestResults {
                 "{} accepts {accepted}, but its last attempt failed: {cause}",
                 test.id
             ),
-            detail: Some(format!("the cause seems removed; {next}")),
+            detail: Some(format!("the cause seems to be fixed; {next}")),
             error: None,
             ..problem
         }
@@ -219,7 +221,8 @@ impl DestinationTest {
                     format!(
                         "{id} accepts a test, which runs no handler, but its last events have failed"
                     ),
-                    "a test cannot show the cause above; once that is removed, `sekali events redrive --result retrying` retries at once",
+                    "a test cannot reproduce the failure that is reported above. Once you have \
+                     fixed its cause, `sekali events redrive --result retrying` retries at once",
                 )
             } else {
                 let at_address = at_address.unwrap_or_default();

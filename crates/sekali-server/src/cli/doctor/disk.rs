@@ -22,7 +22,8 @@ pub(super) async fn check_growth(store: &Store, config: &Config) -> DoctorFindin
         Ok(estimate) => passed(describe(&estimate)),
         Err(error) => warned(
             chain(&error),
-            "estimate their size with docs/understand/performance.md#what-it-costs",
+            "estimate the size of Sekali's tables with \
+             docs/understand/performance.md#what-it-costs",
         ),
     }
 }
@@ -45,7 +46,7 @@ fn describe(estimate: &GrowthEstimate) -> String {
         None => format!("if {events} arrive a day"),
     };
     if estimate.is_size_assumed {
-        traffic += ", each of 1 KB and not sent on";
+        traffic += ", each of 1 KB and not sent to a destination";
     }
 
     let settled = size(estimate.settled_bytes);

@@ -31,7 +31,8 @@ async fn ask(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<Vec
     }));
     if findings.is_empty() {
         findings.push(passed(format!(
-            "source {id}: the provider has its endpoint, enabled and with every type that is used"
+            "source {id}: its endpoint at the provider is enabled, and subscribes to every \
+             event type that you handle"
         )));
     }
 

@@ -16,12 +16,13 @@ pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<Do
 
     if overview.listed_at.is_none() && has_answered {
         findings.push(passed(format!(
-            "{id} has not listed its handlers, so only those that its answers named are known; a library of 0.1.2 never lists them"
+            "{id} has not listed its handlers, so Sekali knows only the handlers that were \
+             named in answers to events; version 0.1.2 of the library never sends a list"
         )));
     } else if overview.listed_at.is_some() && overview.handlers.is_empty() {
         findings.push(warned(
             format!("{id} has no handlers"),
-            "import the module that registers them",
+            "make sure that the application imports the module that registers its handlers",
         ));
     }
 
@@ -29,7 +30,8 @@ pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<Do
         let text = format!("{id}: {}", describe(line));
         findings.push(match line.state {
             HandlerState::Active => passed(text),
-            HandlerState::Missing => warned(text, "it no longer takes a type that it has run for"),
+            HandlerState::Missing => warned(text, "this handler no longer handles an event type \
+                that it used to run for"),
             HandlerState::UnknownSource => warned(text, "the config file has no source with that id"),
             HandlerState::NotSent => warned(
                 text,

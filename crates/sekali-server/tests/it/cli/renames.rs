@@ -316,7 +316,7 @@ fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
         shop.edit_config(old, new);
         for said in [shop.succeeds("check"), shop.succeeds("reload")] {
             assert_has(&said, part);
-            assert_has(&said, "only the former name");
+            assert_has(&said, "go back to the former name");
         }
     }
     shop.succeeds("status");

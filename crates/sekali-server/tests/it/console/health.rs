@@ -157,7 +157,7 @@ fn an_outage_outlasts_its_messages_and_ends_with_an_answer() {
 #[test]
 fn a_silent_source_is_a_problem_until_its_next_event() {
     const METRIC: &str = "sekali_problem{kind=\"source_silent\",subject=\"orders\"}";
-    const SILENT: &str = "orders silent for 3 h, usually every 2 min";
+    const SILENT: &str = "orders silent for 3 h, although an event usually arrives every 2 min";
     let console = Console::start(&format!("{ORDERS}{ALERTS}"));
     let server = &console.server;
     for number in 0..25 {

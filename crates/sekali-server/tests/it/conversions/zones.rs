@@ -59,7 +59,7 @@ fn an_event_that_loses_against_a_former_offset_is_reported_and_repaired(store: &
     let said = String::from_utf8(server.run(&["status"]).stdout).unwrap();
     assert_has(
         &said,
-        "1 event of source orders lost against an older event",
+        "1 event of source orders counted as late by mistake, because an older event",
     );
     assert_has(&said, "newest events: newer");
     for command in [

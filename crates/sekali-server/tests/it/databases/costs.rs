@@ -55,7 +55,7 @@ fn doctor_estimates_the_size_from_the_stored_events(store: &TestStore) {
     let (line, empty) = estimate(store, "");
     assert_has(
         &line,
-        "if 1000 events arrive a day, each of 1 KB and not sent on, they will settle at about 45",
+        "if 1000 events arrive a day, each of 1 KB and not sent to a destination, they will settle at about 45",
     );
     assert!(empty[0] < 2.0, "{line}");
     let (line, _) = estimate(store, "source.crm = { keys = 'forever' }");

@@ -9,7 +9,7 @@ use crate::support::{TestStore, assert_has};
 
 const URL: &str = "https://localhost:8443/hooks/shop";
 const OTHER_URL: &str = "https://localhost:8443/hooks/shop2";
-const SOUND: &str = "the provider has its endpoint";
+const SOUND: &str = "its endpoint at the provider is enabled";
 const MISSING: &str = "has no endpoint";
 const DISABLED: &str = "the endpoint is disabled";
 

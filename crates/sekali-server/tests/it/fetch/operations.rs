@@ -55,7 +55,7 @@ fn the_remedy_for_a_full_event_ends_its_problem() {
     let store = TestStore::sqlite();
     let shop = start(&store);
     send_as_stripe(&shop.server, &full("evt_1", "Ada"));
-    assert_has(&shop.fails("status"), "may be the only copy");
+    assert_has(&shop.fails("status"), "may be the only report");
     assert_eq!(shop.remedy("import"), "import shop");
     assert_has(&shop.succeeds(&shop.remedy("events list")), "evt_1");
     shop.succeeds(&shop.remedy("events dismiss").replace("ID", "evt_1"));

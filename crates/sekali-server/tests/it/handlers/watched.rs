@@ -84,7 +84,7 @@ fn a_missing_handler_is_named_until_it_is_back_or_dismissed(store: &TestStore) {
     wait_for(&sekali, &[]);
     assert_has(
         &sekali.start.succeeds(&["status"]),
-        "pay is back, but events went without it until 20",
+        "pay is back, but the handler did not run for some events until 20",
     );
     sekali
         .start
@@ -119,7 +119,7 @@ fn a_forward_has_the_same_problems_and_each_can_be_dismissed() {
     );
     assert_has(
         problems[2]["text"].as_str().unwrap(),
-        "forward: these handlers write beside their event's transaction: pay",
+        "forward: these handlers write outside their event's transaction: pay",
     );
     assert_has(
         problems[0]["detail"].as_str().unwrap(),

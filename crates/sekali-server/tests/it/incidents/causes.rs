@@ -18,7 +18,7 @@ const QUOTE: &str = "said-by-the-application";
 
 /// The route of the application, and the cause that it stages.
 const CAUSES: [(&str, &str); 16] = [
-    ("secret", "it has another secret"),
+    ("secret", "it uses a different secret"),
     ("clock", "its clock is 400 s ahead of Sekali's"),
     ("old-clock", "its clock is 3 h behind Sekali's"),
     ("login", "it answers 200 with a login page"),
@@ -33,7 +33,7 @@ const CAUSES: [(&str, &str); 16] = [
     ("crash", "the connection fails or ends before an answer"),
     ("tls", "the TLS handshake fails"),
     ("stopped", "the connection is refused"),
-    ("hang", "the handler add_credits hangs"),
+    ("hang", "the handler add_credits does not finish"),
 ];
 
 /// Answers one request as its path says.
@@ -216,7 +216,7 @@ fn each_failure_of_an_application_is_named() {
     assert_has(&doctor, "warning  destination hang accepts a test");
     let listed = server.start.succeeds(&["destinations", "list"]);
     assert!(
-        has_line(&listed, &["secret", "unavailable", "another secret"]),
+        has_line(&listed, &["secret", "unavailable", "a different secret"]),
         "{listed}"
     );
 }
@@ -259,7 +259,7 @@ fn failures_of_forwards_and_plain_destinations_are_named() {
     let doctor = server.start.fails(&["doctor"]);
     assert_has(
         &doctor,
-        "the forward of to-secret did not accept a test: it has another secret",
+        "the forward of to-secret did not accept a test: it uses a different secret",
     );
     assert!(!doctor.contains("proxy is reachable"), "{doctor}");
 }
@@ -272,7 +272,8 @@ fn a_handler_that_hangs_for_some_events_is_named_while_others_pass() {
         "its handlers accept a test",
     );
     send_order(&server, "orders", "stuck", "order.updated");
-    let problem = "destination app has 1 message that keeps failing: the handler add_credits hangs";
+    let problem =
+        "destination app has 1 message that keeps failing: the handler add_credits does not finish";
     let mut sent = 0;
     eventually("status names the handler", || {
         sent += 1;
@@ -289,7 +290,7 @@ fn a_hang_is_blamed_on_the_handler_of_the_oldest_message() {
     server.start.succeeds(&["destinations", "test", "app"]);
     send_order(&server, "orders", "stuck", "order.updated");
     send_order(&server, "orders", "behind", "customer.created");
-    expect(&server, &["the handler add_credits hangs"]);
+    expect(&server, &["the handler add_credits does not finish"]);
     // The later message then has the last attempt.
     let first = "(select min(seq) from webhook_outbox where destination = 'app')";
     server.start.succeeds(&["destinations", "pause", "app"]);
@@ -302,7 +303,7 @@ fn a_hang_is_blamed_on_the_handler_of_the_oldest_message() {
     ));
     assert_has(
         &printed(&server, &["status"]),
-        "the handler add_credits hangs",
+        "the handler add_credits does not finish",
     );
 }
 
@@ -332,7 +333,7 @@ fn an_outage_keeps_its_start_if_its_minute_had_an_earlier_one(store: &TestStore)
     let listed: Value =
         serde_json::from_str(&printed(&server, &["destinations", "list", "--json"])).unwrap();
     assert_eq!(listed[0]["unavailable_since"], minute + 10_000);
-    assert_has(&printed(&server, &["status"]), "Nothing waits for it");
+    assert_has(&printed(&server, &["status"]), "No message is waiting");
 }
 
 #[test]
@@ -350,7 +351,7 @@ fn doctor_advises_a_retry_once_the_cause_is_removed() {
     let doctor = server.start.succeeds(&["doctor"]);
     assert_has(
         &doctor,
-        "the cause seems removed; `sekali events redrive --result retrying`",
+        "the cause seems to be fixed; `sekali events redrive --result retrying`",
     );
     assert!(
         !doctor.contains("unreachable") && !doctor.contains("start it"),
@@ -366,11 +367,14 @@ fn doctor_advises_a_retry_once_the_cause_is_removed() {
 fn messages_of_a_removed_destination_are_a_problem_until_they_are_given_up() {
     let server = serve(&destination("app", "app", &application()("reject")));
     send_order(&server, "orders", "first", "order.updated");
-    expect(&server, &["because the handler add_credits rejects it"]);
+    expect(
+        &server,
+        &["because the handler add_credits rejects the event"],
+    );
     assert_has(&printed(&server, &["status"]), QUOTE);
     server.reconfigure(&with_alerts(""));
     server.reload();
-    assert_has(&printed(&server, &["status"]), "configure it again");
+    assert_has(&printed(&server, &["status"]), "to the config file again");
     // As a redrive by an earlier release does.
     server.edit(
         "update webhook_outbox set processing_status = 'received', status_reason = 'redriven', attempts = 0, \

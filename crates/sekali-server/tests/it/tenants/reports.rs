@@ -149,7 +149,7 @@ fn swapped_columns_show_no_secret_as_a_name() {
             WRONG,
             "names no known tenant",
         ),
-        (only_second, ACCEPTED, "a secret look like a tenant"),
+        (only_second, ACCEPTED, "could reveal a secret here"),
     ] {
         let store = TestStore::sqlite();
         let start = receiver(&store, &["7", "long-enough-for-a-secret"], "");

@@ -80,7 +80,10 @@ fn a_missed_transition_is_reported_until_the_row_is_corrected_and_the_event_repl
     send(&shop, "A1-settlement B1-refund");
     let status = shop.fails("status");
     assert_has(&status, "1 timed out waiting for an earlier state");
-    assert_has(&status, "1 found a row in a state that no event gave it");
+    assert_has(
+        &status,
+        "1 found a row in a state that was not set by an event",
+    );
     assert_has(&status, "correct the row");
     assert_has(&shop.succeeds("events show #1"), "from EXPIRED to PAID");
     shop.succeeds("doctor");

@@ -69,7 +69,8 @@ impl SourceTypes {
             ", but many events are not counted yet"
         };
         format!(
-            "Counted since {}{gap}. The results are those of each type's newest {} events, unless they are pruned.",
+            "Counted since {}{gap}. The results cover the newest {} events of each type, except \
+             for events that were pruned.",
             time(since),
             self.results_cover
         )
