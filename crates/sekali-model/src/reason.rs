@@ -252,26 +252,43 @@ codes! {
     /// Why an event or message has its status, if the [`Reason`] is too coarse. Later releases add codes.
     #[non_exhaustive]
     Detail {
-        WaitingForTable = "waiting_for_table", "An effect no longer fits its table; the event waits until it does.";
-        WaitingForLock = "waiting_for_lock", "Another session has locked a table or row that the event needs; the event waits until it is free.";
-        WaitingForProvider = "waiting_for_provider", "The provider's API cannot be read; the notice waits until it can.";
-        Fetched = "fetched", "The notice has been checked with the provider's API; what it announced is an event of its own.";
+        WaitingForTable = "waiting_for_table", "An effect no longer fits its table, for example \
+            because a column was dropped; the event waits until the table or the effect is \
+            corrected.";
+        WaitingForLock = "waiting_for_lock", "Another session has locked a table or row that the \
+            event needs; the event waits until the lock is released.";
+        WaitingForProvider = "waiting_for_provider", "The provider's API cannot be read at the \
+            moment; the notice waits until Sekali can fetch its object.";
+        Fetched = "fetched", "The notice has been checked with the provider's API; the change \
+            that it announced is stored as a separate event.";
         ObjectUnknown = "object_unknown", "The provider does not know the object that the notice names.";
-        NotConfirmed = "not_confirmed", "The provider's API does not confirm the notice, so it has run nothing.";
-        FullEvent = "full_event", "The source fetches the objects of thin events, so a full event runs nothing.";
+        NotConfirmed = "not_confirmed", "The provider's API does not confirm the notice, so no \
+            effect has run for it.";
+        FullEvent = "full_event", "The source expects thin events and fetches their objects, so \
+            this full event is not applied.";
         WaitTimedOut = "wait_timed_out", "The event waited for a row for longer than wait_for_row allows.";
         NoHandler = "no_handler", "The application has no handler for the event.";
         GrantMissing = "grant_missing", "An effect needs one of Sekali's tables that the database role may not use.";
-        SignatureContradicted = "signature_contradicted", "An unsigned field contradicts a signed one, so the event may be forged and runs nothing.";
-        Forwarded = "forwarded", "The application of the source's forward has accepted the event, whatever the handlers of its messages do.";
-        OrderUndecodable = "order_undecodable", "The stored order of a row or an entity is damaged, or a later version wrote it.";
-        NoColumns = "no_columns", "The event does not match its effect: it has none of the mapped fields.";
-        NoState = "no_state", "The event does not match its effect: it lacks the state of its payment.";
-        NoTime = "no_time", "The event does not match its effect: it has no time for a column that needs one.";
-        UnknownForm = "unknown_form", "The event does not match any effect: it has no type, or has it in an unusual place.";
-        LiveIgnored = "live_ignored", "The event is live, and ran nothing because its source was set to test.";
-        EarlierStateMissing = "earlier_state_missing", "A transition was ignored, because the event for an earlier state did not come in time.";
-        ClosedByOther = "closed_by_other", "A transition was ignored, because its row is in a state that no event gave it.";
+        SignatureContradicted = "signature_contradicted", "An unsigned field contradicts a \
+            signed one, so the event may be forged and is not applied.";
+        Forwarded = "forwarded", "The event was forwarded, and the application accepted it; this \
+            does not depend on the handlers that get the event as a message.";
+        OrderUndecodable = "order_undecodable", "The ordering data that Sekali stores for a row \
+            or an entity is damaged, or was written by a newer version of Sekali.";
+        NoColumns = "no_columns", "The event contains none of the fields that its effects map to \
+            columns.";
+        NoState = "no_state", "The event lacks the field from which its effect reads the \
+            payment's state.";
+        NoTime = "no_time", "The event has no timestamp, but its effect writes the event's time \
+            to a required column.";
+        UnknownForm = "unknown_form", "No effect handles the event, because it has no type, or \
+            its type is not in the usual field.";
+        LiveIgnored = "live_ignored", "The event is a live event, and was not applied because \
+            its source was set to the test environment.";
+        EarlierStateMissing = "earlier_state_missing", "A transition was ignored, because the \
+            event for an earlier state did not arrive in time.";
+        ClosedByOther = "closed_by_other", "A transition was ignored, because the row is in a \
+            state that was not set by an event, for example by your application.";
     }
 }
 
