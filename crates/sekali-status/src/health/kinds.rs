@@ -139,13 +139,13 @@ macro_rules! problems {
 
 problems! {
     NoServer {
-        means: "no node receives webhooks",
-        reported_after: "at once; after a crash on PostgreSQL or MySQL, 25 s",
+        means: "No Sekali server is running to receive webhooks.",
+        reported_after: "immediately; 25 s after a crash on PostgreSQL or MySQL",
         subject: Receiver,
         link: "/#nodes",
     }
     StoreUnavailable {
-        means: "the database is down, full or read-only, so deliveries get 503",
+        means: "The database is down, full or read-only, so Sekali answers deliveries with 503.",
         reported_after: "the first failure",
         subject: Receiver,
         link: "/#nodes",
@@ -153,30 +153,35 @@ problems! {
         time_advances: true,
     }
     Stalled {
-        means: "a source's events are [stored, but not applied](#if-no-event-is-applied)",
-        reported_after: "20 s; 15 s for [a lock](#if-a-table-is-locked); at once if an effect [does not fit its \
-            table](../run/change.md)",
+        means: "A source's events are [stored, but none is being \
+            applied](#if-no-event-is-applied).",
+        reported_after: "20 s; 15 s if [a lock](#if-a-table-is-locked) is the cause; immediately \
+            if an effect [no longer fits its table](../run/change.md)",
         subject: Source,
         link: "/?source={subject}",
         level: DoctorLevel::Error,
-        level_exceptions: "An effect that does not fit its table fails it only while a server runs. A lock is a warning, and so is a \
-            stall without a database error",
+        level_exceptions: "It is only a warning if the cause is a lock or the provider's API, or \
+            if there is no database error. If an effect no longer fits its table, `doctor` \
+            fails only while a server runs.",
         time_advances: true,
     }
     CertificateExpiring {
-        means: "the certificate of `[tls]` that a node serves expires within 3 days, or has expired. From 14 days before, it is a note",
-        reported_after: "at once",
+        means: "The TLS certificate that a node serves (`[tls]`) expires within 3 days, or has \
+            expired. A [note](#notes) warns you 14 days before the expiry.",
+        reported_after: "immediately",
         subject: Receiver,
         link: "/#nodes",
     }
     SecretEnded {
-        means: "all of a source's secrets have expired",
-        reported_after: "at once",
+        means: "All of a source's secrets have expired, so its webhooks are rejected.",
+        reported_after: "immediately",
         subject: Source,
         link: "/sources",
     }
     SecretsQueryFailed {
-        means: "a source's [`secrets_query`](sources.md#a-secret-for-each-tenant) fails, so deliveries get 503",
+        means: "The query that reads the tenants' secrets \
+            ([`secrets_query`](sources.md#a-secret-for-each-tenant)) fails, so the source \
+            answers deliveries with 503.",
         reported_after: "the first failure",
         subject: Source,
         link: "/sources#source-{subject}",
@@ -184,7 +189,8 @@ problems! {
         time_advances: true,
     }
     NoTenants {
-        means: "a source's `secrets_query` returns no rows, although tenants have sent events",
+        means: "A source's `secrets_query` returns no rows, although tenants have sent events \
+            before. Every delivery is refused.",
         reported_after: "the query's next run",
         subject: Source,
         link: "/sources#source-{subject}",
@@ -193,36 +199,43 @@ problems! {
         time_advances: true,
     }
     WrongSignatures {
-        means: "a source's last delivery and half of its last 20 within a day had a [wrong signature](#if-the-secret-is-wrong). \
-            With `secrets_query`, [several tenants are refused and none succeeds](sources.md#if-a-tenant-is-refused)",
-        reported_after: "at once; with `secrets_query`, up to 15 min",
+        means: "A source's latest delivery had a [wrong signature](#if-the-secret-is-wrong), and \
+            so did at least half of its last 20 deliveries within a day. For a source with \
+            `secrets_query`, it means that [several tenants are refused and no tenant \
+            succeeds](sources.md#if-a-tenant-is-refused).",
+        reported_after: "immediately; up to 15 min with `secrets_query`",
         subject: Source,
         link: "/refusals?source={subject}#kept",
     }
     SignatureContradicted {
-        means: "a source has dead letters whose unsigned status contradicts a signed field, such as a Midtrans `settlement` with \
-            the code 201; `sekali events dismiss` ends it",
-        reported_after: "at once",
+        means: "A source has dead letters that may be forged, because their unsigned status \
+            contradicts a signed field. An example is a Midtrans `settlement` with the status \
+            code 201. The problem ends when you dismiss those events with `sekali events \
+            dismiss`.",
+        reported_after: "immediately",
         subject: Source,
         link: "/failures?source={subject}#failed",
     }
     DeliveriesRejected {
-        means: "as `wrong_signatures`, but for another reason, such as [the time](#if-a-clock-is-wrong), size or address",
-        reported_after: "five deliveries",
+        means: "A source's deliveries are rejected for a reason other than the signature, such \
+            as [their timestamp](#if-a-clock-is-wrong), their size or the sender's IP address. \
+            They are counted in the same way as for `wrong_signatures`.",
+        reported_after: "five rejected deliveries",
         subject: Source,
         link: "/refusals?source={subject}",
     }
     DeliveriesLost {
-        means: "a sender that does not retry [got 503](#after-an-outage)",
-        reported_after: "the outage",
+        means: "Sekali [answered 503](#after-an-outage) to a sender that does not retry, so \
+            those webhooks are lost.",
+        reported_after: "the end of the outage",
         subject: Source,
         link: "/refusals?source={subject}#lost",
         button: Some("Mark as settled"),
     }
     PaymentUnhandled {
-        means: "an import has found [an object with a change for which no event ran](import.md#without-a-log), such as a payment or a \
-            refund",
-        reported_after: "the comparison",
+        means: "An import has found [a change at the provider for which no event was \
+            applied](import.md#without-a-log), such as a payment or a refund.",
+        reported_after: "the import that finds it",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
@@ -230,9 +243,10 @@ problems! {
         error_lists_items: true,
     }
     EndpointWrong {
-        means: "[the endpoint at the provider](import.md#the-endpoint) is missing or disabled, has another mode or version, or \
-            lacks a type",
-        reported_after: "the check",
+        means: "[The webhook endpoint at the provider](import.md#the-endpoint) is missing or \
+            disabled, has the wrong mode (test or live) or API version, or does not subscribe \
+            to an event type that you handle.",
+        reported_after: "the next scheduled check of the endpoint",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
@@ -240,24 +254,30 @@ problems! {
         level: DoctorLevel::OwnCheck,
     }
     FetchFailed {
-        means: "the last 50 events of a source with [`fetch`](import.md#fetch) include a full event, or five unknown ids and no \
-            known one",
-        reported_after: "at once",
+        means: "A source with [`fetch`](import.md#fetch) has received something unexpected \
+            within its last 50 events. Either a full event arrived in place of a thin one, or \
+            five notices named ids that the provider does not know and no notice named a known \
+            id.",
+        reported_after: "immediately",
         subject: Source,
         link: "/events?source={subject}",
     }
     WrongEnvironment {
-        means: "a source has ignored live events because it was [set to `test`](sources.md#test-and-live-events), or all of its \
-            events are of the other environment",
-        reported_after: "one event",
+        means: "A source has ignored live events because it was [set to \
+            `test`](sources.md#test-and-live-events). Or a live source has received only test \
+            events, or a test source only live events.",
+        reported_after: "the first such event",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
     TransitionIgnored {
-        means: "[a transition](effects.md#ignored-transitions) has timed out, or its row is closed in a state that no event gave it",
-        reported_after: "one event",
+        means: "[A state transition was ignored](effects.md#ignored-transitions), so a payment \
+            or refund may be missing from your rows. Either the event for an earlier state did \
+            not arrive in time, or the row is in a state that no event set and that does not \
+            allow the transition.",
+        reported_after: "the first such event",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
@@ -265,8 +285,8 @@ problems! {
         error_lists_items: true,
     }
     EventsIgnored {
-        means: "a source's events [do nothing](#events-that-do-nothing) and a likely cause is known, or an effect's `when` has a \
-            typo",
+        means: "A source's events arrive but [do nothing](#events-that-do-nothing), and Sekali \
+            knows a likely cause. Or an effect's `when` contains a misspelled event type.",
         reported_after: "20 events",
         subject: Source,
         link: "/sources#source-{subject}",
@@ -275,7 +295,8 @@ problems! {
         error_lists_items: true,
     }
     EventFailing {
-        means: "an event has failed twice, or three have failed and none has succeeded since",
+        means: "An event has failed twice and is still being retried. Or three events have each \
+            failed once, and no event has succeeded since.",
         reported_after: "20 s",
         subject: Source,
         link: "/failures?source={subject}#retrying",
@@ -284,64 +305,76 @@ problems! {
         time_advances: true,
     }
     DestinationUnavailable {
-        means: "a destination takes no message, for one of [these causes](#if-a-destination-fails). This ends when it takes one \
-            again, not when its messages become dead letters",
-        reported_after: "20 s, or five failures and 5 s without an answer",
+        means: "A destination accepts no messages, for one of [these \
+            causes](#if-a-destination-fails). The problem lasts until the destination accepts a \
+            message again, even if all waiting messages have become dead letters.",
+        reported_after: "20 s; sooner if five attempts have failed and the destination has not \
+            answered for 5 s",
         subject: Destination,
         link: "/destinations/{subject}?status=received#messages",
         button: Some("Try now"),
     }
     MessageFailing {
-        means: "a message has failed twice, or three have failed and none has succeeded since",
+        means: "A message has failed twice and is still being retried. Or three messages have \
+            each failed once, and no message has succeeded since.",
         reported_after: "20 s",
         subject: Destination,
         link: "/destinations/{subject}?status=received#messages",
         button: Some("Try now"),
         level: DoctorLevel::ErrorWhileServing,
-        level_exceptions: "It is a warning if the destination only leaves some messages unanswered",
+        level_exceptions: "It is only a warning if the destination leaves some messages \
+            unanswered but accepts others.",
         time_advances: true,
     }
     HandlerMissing {
-        means: "a handler that has run for a type [no longer takes it](#handlers)",
-        reported_after: "the next event, and 15 s after an answer last named it",
+        means: "A handler that used to run for an event type [no longer handles that \
+            type](#handlers).",
+        reported_after: "the next event, but no sooner than 15 s after the application last \
+            named the handler",
         subject: Destination,
         link: "/destinations#handlers",
         dismissal: DismissalRule::Handlers,
         error_lists_items: true,
     }
     HandlerSourceUnknown {
-        means: "an application has handlers for a source that is not configured",
-        reported_after: "its next event, or `doctor`",
+        means: "An application has handlers for a source that is not in the config file, so \
+            those handlers never run.",
+        reported_after: "the application's next event, or a run of `doctor`",
         subject: Destination,
         link: "/destinations#handlers",
         dismissal: DismissalRule::Handlers,
     }
     HandlerWritesBeside {
-        means: "a handler without `strict` wrote beside its event's transaction",
+        means: "A handler wrote to the database outside its event's transaction, so a retry \
+            would repeat that write. The library's option `strict` prevents this.",
         reported_after: "2 s",
         subject: Destination,
         link: "/destinations#handlers",
         dismissal: DismissalRule::Handlers,
     }
     ConfigNotLoaded {
-        means: "a [reload](operations.md#reload) failed or waits, a setting needs a restart, or the file has changed",
-        reported_after: "at once; for a changed file, 15 s",
+        means: "A node is not running the config file that is on disk. A \
+            [reload](operations.md#reload) has failed or is waiting, a changed setting needs a \
+            restart, or the file has changed and was not reloaded.",
+        reported_after: "immediately; 15 s for a changed file",
         subject: Receiver,
         link: "/#nodes",
     }
     OrderLost {
-        means: "a table has lost its stored order, [as after a rename](../run/change.md#renames). This is found in a sample of 50 \
-            rows of each table and 30 entities of each source. It ends with `sekali rebuild TABLE --order-only`. `sekali sources \
-            dismiss SOURCE order_lost` accepts the present loss, also for `check`",
-        reported_after: "at once; a minute on a running node",
+        means: "Sekali no longer knows which event wrote each value of a table, usually [after a \
+            rename](../run/change.md#renames), so a late event could overwrite newer values. \
+            `sekali rebuild TABLE --order-only` repairs this. If you dismiss the problem, \
+            `check` also stops warning about this loss.",
+        reported_after: "immediately; within a minute on a running node",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
     EventsMismatched {
-        means: "an event [does not match its effects](#events-that-do-not-match), although nothing failed",
-        reported_after: "one event",
+        means: "An event finished without an error, but [lacks the fields that its effects \
+            read](#events-that-do-not-match).",
+        reported_after: "the first such event",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
@@ -349,9 +382,9 @@ problems! {
         error_lists_items: true,
     }
     TimesShifted {
-        means: "an event counts as older than one that it follows, because that one was stored [with another \
-            `time_offset`](columns.md#time-zones)",
-        reported_after: "at once",
+        means: "A newer event was wrongly treated as late, because an older event was stored \
+            [with a different `time_offset`](columns.md#time-zones).",
+        reported_after: "immediately",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
@@ -359,36 +392,42 @@ problems! {
         error_lists_items: true,
     }
     SourceSilent {
-        means: "a source that usually sends often [has stopped](#silent-sources)",
-        reported_after: "`alerts.silence` or more",
+        means: "A source that usually receives events often [has stopped receiving \
+            them](#silent-sources).",
+        reported_after: "`alerts.silence` or longer",
         subject: Source,
         link: "/?source={subject}",
     }
     EventsMissing {
-        means: "a provider [lists events](../run/repair.md#find-webhooks-that-never-came) that the inbox lacks",
-        reported_after: "the comparison",
+        means: "The provider's event log [lists events that Sekali never \
+            received](../run/repair.md#find-webhooks-that-never-came).",
+        reported_after: "the comparison that finds it",
         subject: Source,
         link: "/?source={subject}",
     }
     TypeNotReceived {
-        means: "a provider lists events that an effect or handler takes, from [before the first webhook of their \
-            type](operations.md#types-that-have-never-arrived)",
-        reported_after: "the comparison",
+        means: "The provider's event log lists missing events of a type that you handle, but \
+            they date from [before the first webhook of that type \
+            arrived](operations.md#types-that-have-never-arrived). Another endpoint may have \
+            handled them.",
+        reported_after: "the comparison that finds it",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
     RowsDiffer {
-        means: "a [scheduled import](import.md#schedules) has found rows that are not what the provider has",
-        reported_after: "the comparison",
+        means: "A [scheduled import](import.md#schedules) has found rows that differ from the \
+            provider's data.",
+        reported_after: "the import that finds it",
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
     FieldMissing {
-        means: "a mapped field that was always there [is missing in all new events](#missing-fields)",
+        means: "A mapped field that every event used to contain [is missing from all new \
+            events](#missing-fields).",
         reported_after: "five events",
         subject: Source,
         link: "/sources#source-{subject}",
@@ -396,7 +435,8 @@ problems! {
         dismissal: DismissalRule::Fields(FieldFault::Vanished),
     }
     FieldChanged {
-        means: "a mapped field [has changed](#changed-fields) between a plain value, an object and a list",
+        means: "A mapped field [has changed its shape](#changed-fields), for example from a \
+            plain value to an object or a list.",
         reported_after: "five events",
         subject: Source,
         link: "/sources#source-{subject}",
@@ -404,15 +444,15 @@ problems! {
         dismissal: DismissalRule::Fields(FieldFault::Changed),
     }
     EventDeadLetter {
-        means: "a source has dead letters",
-        reported_after: "at once",
+        means: "A source has events that failed and are no longer retried (dead letters).",
+        reported_after: "immediately",
         subject: Source,
         link: "/failures?source={subject}#failed",
         button: Some("Retry"),
         hidden_by: HiddenBy::SameCount(&[ProblemKind::SignatureContradicted, ProblemKind::FetchFailed]),
     }
     EventBacklog {
-        means: "the oldest event has waited too long",
+        means: "A source's oldest pending event has waited too long to be applied.",
         reported_after: "`alerts.backlog`",
         subject: Source,
         link: "/events?source={subject}",
@@ -420,45 +460,49 @@ problems! {
         time_advances: true,
     }
     MessageDeadLetter {
-        means: "a destination has dead letters",
-        reported_after: "at once",
+        means: "A destination has messages that failed and are no longer retried (dead letters).",
+        reported_after: "immediately",
         subject: Destination,
         link: "/destinations/{subject}?status=dead_letter#messages",
         button: Some("Retry"),
     }
     MessageBacklog {
-        means: "the oldest message has waited too long, and no operator paused its destination. Also if messages wait for a \
-            destination that is neither configured nor [`retired`](configuration.md)",
-        reported_after: "`alerts.backlog`; at once for such a destination",
+        means: "A destination's oldest pending message has waited too long, and no operator has \
+            paused the destination. Or messages are waiting for a destination that is neither \
+            in the config file nor listed in [`retired`](configuration.md).",
+        reported_after: "`alerts.backlog`; immediately if the destination is not in the config \
+            file",
         subject: Destination,
         link: "/destinations/{subject}",
         hidden_by: HiddenBy::Any(&[ProblemKind::DestinationUnavailable, ProblemKind::MessageFailing]),
         time_advances: true,
     }
     ReconcileFailed {
-        means: "the last scheduled comparison failed, for example on an expired key. Also if the log did not go back far enough, \
-            or the source has never received any of its events",
-        reported_after: "the comparison",
+        means: "The last scheduled comparison with the provider's event log failed, for example \
+            because the API key has expired. It also counts as failed if the log did not go \
+            back far enough, or if the source has never received any of the events in the log.",
+        reported_after: "that comparison",
         subject: Source,
         link: "/?source={subject}",
     }
     ImportFailed {
-        means: "the last scheduled import failed or was incomplete",
-        reported_after: "the comparison",
+        means: "The last scheduled import failed or was incomplete.",
+        reported_after: "that import",
         subject: Source,
         link: "/?source={subject}",
     }
     InconsistentDuplicate {
-        means: "different content arrived under a known id, or [a known body under a new id](#repeated-bodies), and has not been \
-            reviewed",
-        reported_after: "at once",
+        means: "A known event id arrived again with different content, or [a known body arrived \
+            under a new id](#repeated-bodies). Sekali has kept the delivery as a *variant*, \
+            which waits for your review.",
+        reported_after: "immediately",
         subject: Source,
         link: "/variants",
         button: Some("Review"),
     }
     SecretEnding {
-        means: "a source's secret expires within `alerts.secret_ends`",
-        reported_after: "at once",
+        means: "One of a source's secrets expires within `alerts.secret_ends`.",
+        reported_after: "immediately",
         subject: Source,
         link: "/sources",
         level: DoctorLevel::OwnCheck,
