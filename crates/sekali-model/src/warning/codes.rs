@@ -49,478 +49,613 @@ warnings! {
     /// The connection to the database is less protected than its URL suggests.
     DatabaseTls {
         strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "the connection is less protected than its URL suggests",
-        remedy: "see [TLS](databases.md#tls)",
+        meaning: "The database connection is less secure than its URL suggests. Either a TLS \
+            parameter in the URL has no effect, or TLS failed and Sekali connected without \
+            encryption.",
+        remedy: "Set `sslmode` in the URL, as described under [TLS](databases.md#tls).",
     }
     /// The server cannot repair a page that a crash left half written.
     TornPages {
         strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "`innodb_doublewrite = DETECT_ONLY` cannot repair a half-written page",
-        remedy: "set it to `ON`",
+        meaning: "The MySQL server runs with `innodb_doublewrite = DETECT_ONLY`. It cannot repair \
+            a database page that a crash left half written.",
+        remedy: "Set `innodb_doublewrite` to `ON` on the server.",
     }
     /// The server's binary log refuses writes at READ COMMITTED.
     BinlogFormat {
         strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "`binlog_format = STATEMENT` refuses Sekali's writes",
-        remedy: "set it to `ROW` or `MIXED`",
+        meaning: "The database server runs with `binlog_format = STATEMENT`. With that format, it \
+            refuses Sekali's writes.",
+        remedy: "Set `binlog_format` to `ROW` or `MIXED` on the server.",
     }
     /// The URL leads to a transaction pooler, and the configuration does not say so.
     UndeclaredPooler {
         strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "`store.url` leads to a transaction pooler",
-        remedy: "see [poolers](databases.md#poolers)",
+        meaning: "`store.url` points to a connection pooler in transaction mode, but the config \
+            file does not say so.",
+        remedy: "Set `store.pooler = \"transaction\"` and `store.direct_url`. See \
+            [poolers](databases.md#poolers).",
     }
     /// The key of an upsert has no unique index that it can use.
     NoUniqueKey {
         strict: Always, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "the key of an upsert has no unique index that it can use",
-        remedy: "run the `create unique index` statement in the warning",
+        meaning: "An upsert needs a unique index on its key columns, and the table has no such \
+            index that it can use.",
+        remedy: "Run the `create unique index` statement that the warning prints.",
     }
     /// An upsert does not fill a `not null` column without a default.
     UnfilledColumn {
         strict: Always, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "an upsert does not fill a `not null` column without a default",
-        remedy: "add the `insert_only` column or run the statement in the warning; accept this if your own code, another effect \
-            or a trigger creates the rows",
+        meaning: "The table has a `not null` column without a default, and the upsert gives it no \
+            value. So the upsert cannot insert rows, and an event waits until its row exists.",
+        remedy: "Add the `insert_only` column that the warning suggests, or run the statement that \
+            it prints. Accept the warning if your own code, another effect or a trigger creates \
+            the rows.",
     }
     /// A mapped value can never fit the type of its column.
     TypeMismatch {
         strict: Always, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "a literal, an `event:` field or a preset's field can never fit [its column's type](columns.md#types), or the \
-            column is generated",
-        remedy: "map another field, or change the type",
+        meaning: "An effect writes a value that can never be converted to [the column's \
+            type](columns.md#types), or writes to a generated column. Sekali checks this for \
+            literals, `event:` fields and fields that the preset knows.",
+        remedy: "Map another field to the column, or change the column's type.",
     }
     /// A mapped column got NULL from every recent event.
     AlwaysNull {
         strict: Always, found_by: RecentEvents, shown_by: [Doctor],
-        meaning: "an upsert matched 100 or more of its source's last 1,000 events, and none filled a mapped column",
-        remedy: "correct the path and run `sekali rebuild TABLE --columns NAME`; accept this if the field is rare",
+        meaning: "A mapped column never gets a value, so its path is probably wrong. The upsert \
+            handled at least 100 of the source's last 1,000 events, and none of them had a value \
+            for that column.",
+        remedy: "Correct the path, and run `sekali rebuild TABLE --columns NAME`. Accept the \
+            warning if the provider rarely sends the field.",
     }
     /// Row-level security may hide rows from Sekali's role.
     RowSecurity {
         strict: Always, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "row-level security may hide rows from Sekali's role",
-        remedy: "run the `create policy` statement in the warning; accept this if your policies are meant to apply",
+        meaning: "The table has row-level security, which may hide rows from Sekali's database \
+            role.",
+        remedy: "Run the `create policy` statement that the warning prints. Accept the warning if \
+            your policies are meant to apply to Sekali.",
     }
     /// A key's collation treats different ids as equal.
     LooseKey {
         strict: Always, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "a key's collation treats different ids as equal",
-        remedy: "use the collation that the warning names; accept this if ids never differ only in case",
+        meaning: "The collation of a key column treats some different ids as equal, such as `abc` \
+            and `ABC`. Their events would write the same row.",
+        remedy: "Give the column the collation that the warning names. Accept the warning if two \
+            ids never differ only in letter case.",
     }
     /// The database would refuse the largest body that a source accepts.
     PacketTooSmall {
         strict: Always, found_by: PacketSize, shown_by: [Check],
-        meaning: "the database would refuse the largest body that a source accepts",
-        remedy: "raise `max_allowed_packet`, or lower `server.max_body`",
+        meaning: "A source accepts request bodies that are too large for the database server's \
+            `max_allowed_packet`, so Sekali could not store them.",
+        remedy: "Raise `max_allowed_packet` on the database server, or lower `server.max_body`.",
     }
     /// A source names no `event_id`, so every resend is applied again.
     MissingEventId {
         strict: Always, found_by: Settings, shown_by: [Check, Doctor, Serve],
-        meaning: "a source names no `event_id`, so every resend is applied again",
-        remedy: "set `map.event_id`, or write `\"none\"` if you mean that",
+        meaning: "A source has no `map.event_id`, so Sekali cannot detect duplicates. If the \
+            sender sends an event twice, it is applied twice.",
+        remedy: "Set `map.event_id` to the path of the event's id. If the sender has no ids, set \
+            it to `\"none\"`.",
     }
     /// A forward has no `final`, so most 4xx answers are stored and never retried.
     ImplicitFinal {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "a forward has no `final`, so most 4xx answers are never retried",
-        remedy: "write `final = []`, or list the statuses not to retry",
+        meaning: "A forward does not set `final`. So if your application responds with a 4xx \
+            status, Sekali treats most such responses as permanent, and never retries the event.",
+        remedy: "Write `final = []` to retry after every 4xx status, or list the statuses that \
+            must not be retried.",
     }
     /// Events of several sources or tenants can reach one application under the same `Idempotency-Key`.
     SharedIdempotencyKey {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "several sources or tenants are forwarded to one host and port with the event id as key",
-        remedy: "write [`idempotency_key = \"scoped\"`](effects.md#the-key); accept this if their ids never repeat",
+        meaning: "Events of several sources or tenants are forwarded to the same host and port, \
+            with only the event id as `Idempotency-Key`. If two senders use the same id, your \
+            application may drop an event as a duplicate.",
+        remedy: "Write [`idempotency_key = \"scoped\"`](effects.md#the-key). Accept the warning if \
+            the senders never use the same id.",
     }
     /// A forward or an HTTP destination has no `header_encoding`, so ids outside of ASCII may arrive garbled.
     ImplicitHeaderEncoding {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "a forward or an `http` destination has no `header_encoding`, so ids outside of ASCII may arrive garbled",
-        remedy: "write [`\"percent\"` or `\"utf8\"`](destinations.md#header-values)",
+        meaning: "A forward or an `http` destination does not set `header_encoding`. Ids with \
+            non-ASCII characters may reach your application garbled.",
+        remedy: "Set `header_encoding` to [`\"percent\"` or \
+            `\"utf8\"`](destinations.md#header-values).",
     }
     /// An optional column has no `missing`, so an event without the field erases its value.
     ImplicitMissing {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "a column has `optional = true` and no `missing`, so an event without the field erases its value",
-        remedy: "write [`missing = \"keep\"` or `\"null\"`](columns.md#missing-fields)",
+        meaning: "A column has `optional = true` and does not set `missing`. An event that lacks \
+            the field sets the column to NULL.",
+        remedy: "Replace `optional = true` with [`missing = \"keep\"` or `missing = \
+            \"null\"`](columns.md#missing-fields).",
     }
     /// A source names no revision, and its preset has a newer one.
     OldRevision {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "a source names no `revision`, and its preset has a newer one",
-        remedy: "[switch](../run/upgrade/0.1.1.md#switch-a-source-to-revision-2), or write `revision = 1`",
+        meaning: "A source does not set `revision`, so it uses revision 1 of its preset. The \
+            preset has a newer revision with corrections.",
+        remedy: "[Switch to the newer revision](../run/upgrade.md#switch-a-source-to-revision-2), \
+            or write `revision = 1` to stay on the old one.",
     }
     /// An effect that must not run twice has a type whose deliveries can be replayed.
     RepeatingType {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "an `sql` effect, a message or a forward matches a type whose [bodies \
-            repeat](../../SECURITY.md#types-whose-bodies-repeat), so it may run twice",
-        remedy: "narrow `when`; accept this if running twice does no harm",
+        meaning: "An `sql` effect, a message or a forward may run twice for one event. It handles \
+            an event type for which different events can have [identical \
+            bodies](../../SECURITY.md#types-whose-bodies-repeat), so Sekali cannot always \
+            recognise a duplicate.",
+        remedy: "Remove that event type from `when`. Accept the warning if running twice does no \
+            harm.",
     }
     /// A type in `when` has leading or trailing whitespace, or an invisible or typographic character.
     OddEventType {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "a type in `when` has leading or trailing whitespace, or an invisible or typographic character",
-        remedy: "retype it",
+        meaning: "An event type in `when` has leading or trailing whitespace, or an invisible or \
+            typographic character. It probably matches no event.",
+        remedy: "Delete the event type, and type it again by hand.",
     }
     /// Every user of the machine can change a file that holds a secret.
     WritableSecret {
         strict: Always, found_by: Settings, shown_by: [Check, Doctor, Serve],
-        meaning: "every user of the machine can change a file that holds a secret, or the `env_file`",
-        remedy: "`chmod o-w FILE`",
+        meaning: "Every user of the machine can modify a file that contains a secret, or the \
+            `env_file`.",
+        remedy: "Run `chmod o-w FILE`.",
     }
     /// No source is configured.
     NoSource {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "no source is configured",
-        remedy: "add a `[[source]]`",
+        meaning: "The config file has no source, so every webhook gets 404.",
+        remedy: "Add a `[[source]]` table.",
     }
     /// An effect may take more than half of a lease.
     ShortLease {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "an effect may take more than half of a lease",
-        remedy: "raise `worker.lease`",
+        meaning: "An effect's time limit is more than half of `worker.lease`. A worker could lose \
+            its claim on an event while it is still applying that event.",
+        remedy: "Raise `worker.lease` to the value that the warning names.",
     }
     /// A late event skips a transition, or a statement that adds to a column.
     LateEventSkipped {
         strict: Always, found_by: Effects, shown_by: [Check],
-        meaning: "a late event skips a transition, or a statement that adds to a column",
-        remedy: "write `order = \"none\"`, or accept this",
+        meaning: "A transition, or a statement that adds to a column, has `order = \
+            \"latest_wins\"`. Sekali skips it for an event that arrives after a newer one, so that \
+            state change or amount is lost.",
+        remedy: "Write `order = \"none\"`. Accept the warning if late events should be skipped.",
     }
     /// The order of arrival decides in which state an entity ends.
     TransitionRace {
         strict: Always, found_by: Effects, shown_by: [Check],
-        meaning: "arrival order decides an entity's final state",
-        remedy: "add a transition between the two states, or accept this",
+        meaning: "A state machine allows two states after the same state, and the final state \
+            depends on which of the two events arrives first. An example is `PENDING = [\"PAID\", \
+            \"EXPIRED\"]`.",
+        remedy: "Add a transition from one of the two states to the one that should win. Accept \
+            the warning if either result is fine.",
     }
     /// A source's `concurrency` is higher than the number of workers.
     UnusedConcurrency {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "a source's `concurrency` is higher than the number of workers",
-        remedy: "raise `worker.count`",
+        meaning: "A source's `worker.concurrency` is higher than the number of workers in a \
+            process, so it limits nothing.",
+        remedy: "Raise `worker.count`, or lower the source's `worker.concurrency`.",
     }
     /// On SQLite, deliveries may wait for more than a second.
     LongApplyBudget {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "on SQLite, deliveries may wait for more than a second",
-        remedy: "lower `worker.apply_budget`",
+        meaning: "`worker.apply_budget` is more than a second. SQLite has only one writer at a \
+            time, so an incoming webhook may wait that long for its response.",
+        remedy: "Lower `worker.apply_budget`.",
     }
     /// On MySQL, a statement compares a text column with a number parameter.
     NumberAgainstText {
         strict: FromEdition2, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "on MySQL, a statement compares a text column with an `integer` or `decimal` parameter, so `7` also finds `007`",
-        remedy: "compare it with a `text` parameter; accept this if you mean to ignore leading zeros",
+        meaning: "On MySQL, a statement compares a text column with an `integer` or `decimal` \
+            parameter. MySQL compares both as numbers, so `7` also matches `007`.",
+        remedy: "Give the parameter `type = \"text\"`. Accept the warning if you want to ignore \
+            leading zeros.",
     }
     /// The parser does not know a statement's syntax, so what it writes is a guess.
     UnparsedStatement {
         strict: FromEdition2, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "Sekali cannot parse a statement, so it counts as writing every table that it names",
-        remedy: "add `table` and `key`, or accept this",
+        meaning: "Sekali cannot parse one of your SQL statements, so it does not know what the \
+            statement writes. When it orders events, it assumes that the statement writes every \
+            table that it names.",
+        remedy: "Add `table` and `key` to the effect, or accept the warning.",
     }
     /// An `sql` effect has no `order`, so it also runs for late events.
     ImplicitOrder {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "an `sql` effect has no `order`, so it also runs for late events",
-        remedy: "[choose one](effects.md#sql)",
+        meaning: "An `sql` effect does not set `order`. It runs for every event, including one \
+            that arrives after a newer event.",
+        remedy: "[Set `order`](effects.md#sql) to `\"none\"` or `\"latest_wins\"`.",
     }
     /// An `sql` effect has no `no_row`, so its update or delete is lost if the row does not exist yet.
     ImplicitNoRow {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "an `sql` effect has no `no_row`, so it is lost if its row does not exist yet",
-        remedy: "[choose one](effects.md#sql)",
+        meaning: "An `sql` effect does not set `no_row`. If the row that it updates or deletes \
+            does not exist yet, the effect does nothing and is not retried.",
+        remedy: "[Set `no_row`](effects.md#sql) to `\"wait\"` or `\"skip\"`.",
     }
     /// A waiting statement guards itself, and would wait although its row exists.
     GuardedWait {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "a waiting statement's condition reads a column that it sets, so it would wait although its row exists",
-        remedy: "add `table` and `key`",
+        meaning: "An `sql` effect has `no_row = \"wait\"`, and its first statement tests a column \
+            that it also sets, as in `set status = 'paid' where status <> 'paid'`. A repeated \
+            event changes no row, so it would wait although the row exists.",
+        remedy: "Add `table` and `key` to the effect. It then waits only if the row is missing.",
     }
     /// Two `sql` effects write overlapping columns, so skipping one of them loses values.
     OverlappingStatements {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "two `latest_wins` statements set some of the same columns, so skipping one loses the others",
-        remedy: "use `kind = \"update\"`, or split the statements",
+        meaning: "Two `sql` effects with `order = \"latest_wins\"` set some of the same columns. \
+            If Sekali skips one of them for a late event, the columns that only that effect sets \
+            are not written either.",
+        remedy: "Use `kind = \"update\"`, which decides for each column separately, or split the \
+            statements.",
     }
     /// Two lists of one parent may have the same row, so one may delete what the other still has.
     OverlappingLists {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "two lists of one parent may have the same row, so one may delete what the other still has",
-        remedy: "put a different literal in each key. If no row is ever in both, accept this, and rebuild the table whenever you \
-            add, remove or edit either effect",
+        meaning: "Two effects with `each` write rows for the same parent into the same table, and \
+            an element may be in both lists. If it leaves one list, its row may be deleted \
+            although the other list still has it.",
+        remedy: "Add a column with a different literal to each effect's `key`. If no element is \
+            ever in both lists, accept the warning, and rebuild the table whenever you add, remove \
+            or edit either effect.",
     }
     /// Two effects write one column through different keys, so they cannot be ordered.
     DifferentKeys {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "two effects write one column through different keys, so they cannot be ordered",
-        remedy: "give both the same key; accept this if they never meet in one row",
+        meaning: "Two effects write the same column, but find the row by different keys, such as \
+            `id` and `email`. Sekali cannot tell that they mean the same row, so a late event can \
+            overwrite a newer value.",
+        remedy: "Give both effects the same `key`. Accept the warning if they never write the same \
+            row.",
     }
     /// A transition waits for the row that an upsert of the same event would create.
     OwnRowAwaited {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "a transition waits for the row that an upsert of the same event would create",
-        remedy: "create the row with an event that takes no transition, or write `kind = \"update\"`",
+        meaning: "An event runs both a transition and the upsert that would create the \
+            transition's row. Sekali checks transitions first, so the event waits for a row that \
+            is never created.",
+        remedy: "Create the row with an event type that runs no transition. If your application \
+            creates the row, change the upsert to `kind = \"update\"`.",
     }
     /// The rows of a list are not deleted with their parent, or its `parent` may name several rows.
     UnknownParent {
         strict: FromEdition2, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "the rows of a list would stay when their parent is deleted, or be deleted by another tenant's list",
-        remedy: "give `parent` a lookup or a foreign key, and delete by that key; move a tenant from `key` to `parent`",
+        meaning: "Sekali cannot reliably link the rows of an effect with `each` to their parent. \
+            The rows would remain after the parent is deleted, or one tenant's list could delete \
+            another tenant's rows.",
+        remedy: "Give `parent` a lookup or a foreign key, and let the parent's `delete` effect use \
+            that same key. If `key` has a tenant column, move that column to `parent`.",
     }
     /// A path can never have a value.
     UnreadablePath {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "a path can never have a value",
-        remedy: "correct or remove it",
+        meaning: "An effect reads a path that can never have a value, such as `event:version` in a \
+            source without `map.version`.",
+        remedy: "Correct or remove the path.",
     }
     /// The role may not use the tables that this release adds.
     MissingGrant {
         strict: FromEdition2, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "the role may not use a table that this release adds; the message says what is missing without it",
-        remedy: "run [the grants](../run/database-roles.md) again",
+        meaning: "Sekali's database role lacks permissions on a table that a newer version of \
+            Sekali added. The warning says what does not work without them.",
+        remedy: "Run [the grant script](../run/database-roles.md) again.",
     }
     /// A parent has rows that none of its lists knows, so they are never deleted.
     UnknownRows {
         strict: OnlyAll, found_by: ListRows, shown_by: [Doctor],
-        meaning: "a parent has [rows that no list knows](effects.md#rows-that-no-list-knows), such as those from before Sekali",
-        remedy: "write `delete_unknown = true`; accept this if they are your application's own",
+        meaning: "The table of an effect with `each` has [rows that were never in any event's \
+            list](effects.md#rows-that-no-list-knows), such as rows from before you used Sekali. \
+            Sekali does not delete such rows.",
+        remedy: "Write `delete_unknown = true` in the effect to delete them. Accept the warning if \
+            your application created them on purpose.",
     }
     /// The order of a table's rows is stored under names that the configuration no longer has.
     OrderLost {
         strict: OnlyAll, found_by: StoredOrder, shown_by: [Check, Reload],
-        meaning: "a table, key or column was [renamed](../run/change.md#renames), and its order is stored under the former name. \
-            It also appears if an `sql` effect ran before it had `table`, `key` and `order = \"latest_wins\"`",
-        remedy: "reload, then run `sekali rebuild TABLE --order-only`",
+        meaning: "Sekali has lost track of which event last wrote each row, so a late event can \
+            overwrite newer values. This happens after you [rename](../run/change.md#renames) a \
+            table, key or column. It also happens if an `sql` effect ran before you gave it \
+            `table`, `key` and `order = \"latest_wins\"`.",
+        remedy: "Reload the configuration, and then run `sekali rebuild TABLE --order-only`.",
     }
     /// The provider cut a list short, so rows that left it were not deleted.
     ListCutShort {
         strict: FromEdition2, found_by: RecentEvents, shown_by: [Doctor],
-        meaning: "the provider sent only a part of a list, so no row was deleted",
-        remedy: "read the list from the provider's API, or accept this",
+        meaning: "In some recent events, the provider sent only a part of a list. Sekali deleted \
+            no rows for those events, so the table may have rows that have left the list, and may \
+            lack others.",
+        remedy: "Read the whole list from the provider's API, or accept the warning.",
     }
     /// A source sends events to handlers under a revision whose entities will change.
     HandlersOnOldRevision {
         strict: FromEdition2, found_by: Settings, shown_by: [Check],
-        meaning: "a source sends events to [handlers](../use/handler.md) under an old revision, whose entities differ from the \
-            newest one's",
-        remedy: "write `edition = 2` before the first event. A later switch loses the order of the entities that it renames",
+        meaning: "A source sends events to [handlers](../use/handler.md), and uses an old revision \
+            of its preset. The newest revision has different entity ids. If you switch later, \
+            Sekali forgets the order of events for the entities whose ids change.",
+        remedy: "Write `edition = 2` before the source receives its first event.",
     }
     /// A private value is part of an id, and ids are not hidden.
     PrivateInId {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "an id is made of a field in `admin.private`, and ids are not hidden",
-        remedy: "map another id, or accept this",
+        meaning: "A field that is listed in `admin.private` is also used in an id. Sekali does not \
+            hide ids, so the value is visible in the console, the API and the logs.",
+        remedy: "Use another field for the id, or accept the warning.",
     }
     /// A setting waits until no node of an earlier version runs, or a change of the tables was postponed.
     UnfinishedUpgrade {
         strict: FromEdition2, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "`store.compression` has no effect, because nodes from before an [upgrade](../run/upgrade/0.1.2.md) may still run. Or a long vacuum has kept a start from raising the \
-            [`fillfactor`](databases.md#versions-and-settings)",
-        remedy: "once no such node runs, run `sekali migrate --finish` and restart. After the vacuum, run `sekali migrate`",
+        meaning: "A step of an [upgrade](../run/upgrade.md#012) is still open. Either \
+            `store.compression` has no effect yet, because nodes of an older version may still be \
+            running. Or a long PostgreSQL vacuum prevented Sekali from raising the \
+            [`fillfactor`](databases.md#versions-and-settings) of its tables.",
+        remedy: "For compression: once no older node is running, run `sekali migrate --finish` and \
+            restart. For the `fillfactor`: run `sekali migrate` after the vacuum has finished.",
     }
     /// A table on the search path has the name of one of Sekali's tables in `store.schema`.
     HiddenTable {
         strict: OnlyAll, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "with `store.schema`, a table on the role's search path has the name of one of Sekali's, such as \
-            `public.webhook_deliveries`. In your effects and their triggers, that name means Sekali's table, and `create table` \
-            creates in Sekali's schema",
-        remedy: "write `public.webhook_deliveries` there, then accept the code",
+        meaning: "You have set `store.schema`, and another schema on the role's search path has a \
+            table with the same name as one of Sekali's, such as `public.webhook_deliveries`. In \
+            your effects and their triggers, that name then refers to Sekali's table, and `create \
+            table` creates tables in Sekali's schema.",
+        remedy: "In your effects and triggers, write the name with its schema, as in \
+            `public.webhook_deliveries`. Then accept the warning.",
     }
     /// The role may not write a column that a later release than its grants added.
     MissingColumnGrant {
         strict: OnlyAll, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "the role may not update `status_detail` and `status_detail_at`, so events get no [detail \
-            code](codes.md#details)",
-        remedy: "run [the grants](../run/database-roles.md) again",
+        meaning: "Sekali's database role may not update the columns `status_detail` and \
+            `status_detail_at`, so events get no [detail code](codes.md#details).",
+        remedy: "Run [the grant script](../run/database-roles.md) again.",
     }
     /// A configuration without `store.schema` uses one set of Sekali's tables, and that key has placed another.
     SecondSet {
         strict: OnlyAll, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "the database has Sekali's tables twice, for example in `sekali` and in `public`, and the file has no \
-            `store.schema`. Version 0.1.2 creates the second set if you start it after moving the first",
-        remedy: "set `store.schema` to the schema that you mean",
+        meaning: "Sekali's tables exist in two schemas of the database, for example `sekali` and \
+            `public`, and the config file does not set `store.schema`. This happens if you start \
+            version 0.1.2 after moving the tables to another schema.",
+        remedy: "Set `store.schema` to the schema whose tables you want to use.",
     }
     /// The role may not record what the handlers of applications do.
     UnwatchedHandlers {
         strict: OnlyAll, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "the role may not use `webhook_applications`, so `status` does not notice [a missing \
-            handler](monitoring.md#handlers)",
-        remedy: "run [the grants](../run/database-roles.md) again",
+        meaning: "Sekali's database role may not use the table `webhook_applications`, so `sekali \
+            status` cannot report [a missing handler](monitoring.md#handlers).",
+        remedy: "Run [the grant script](../run/database-roles.md) again.",
     }
     /// The role may not record the event types and mapped fields of sources.
     UnwatchedSources {
         strict: OnlyAll, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "the role may not use `webhook_fields`, so `status` does not notice [a missing or changed \
-            field](monitoring.md#missing-fields), and counts only the newest 5,000 events",
-        remedy: "run [the grants](../run/database-roles.md) again",
+        meaning: "Sekali's database role may not use the table `webhook_fields`. So `sekali \
+            status` cannot report [a missing or changed field](monitoring.md#missing-fields), and \
+            it counts only the newest 5,000 events.",
+        remedy: "Run [the grant script](../run/database-roles.md) again.",
     }
     /// A transition keeps one state for an order that can have several payment attempts.
     TransitionIgnoresAttempts {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a transition keeps one state for an order that can have several payment attempts, so the failure or refund of \
-            one changes an order that another has paid",
-        remedy: "use [`states`, and a handler](../use/payments.md) for the stock; accept this if an order never has a second \
-            attempt",
+        meaning: "A transition stores one state per order, but at this provider an order can have \
+            several payment attempts. If one attempt fails or is refunded, the order's state \
+            changes although another attempt has paid for it.",
+        remedy: "Use an effect with [`states`](../use/payments.md) for the order's state, and a \
+            handler for actions such as reducing stock. Accept the warning if an order never has a \
+            second attempt.",
     }
     /// Events that have states go to an application's handlers without `follow_states`.
     HandlersIgnoreStates {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a message or a forward sends events that have states to an application, so a `latest` handler can end at a \
-            failed attempt of a paid order, or at an earlier state",
-        remedy: "write [`follow_states = true`](handlers.md#states-and-payment-attempts), or `false` if no `latest` handler keeps \
-            such a state. A forward cannot follow states: accept this if it has no such handler",
+        meaning: "A message or a forward sends events with states, such as payments, to your \
+            handlers without ordering them by state. The last event that a `latest` handler sees \
+            can then be a failed attempt of an order that is paid, or an earlier state.",
+        remedy: "Write [`follow_states = true`](handlers.md#states-and-payment-attempts) in the \
+            message effect, or `false` if no `latest` handler stores such a state. A forward does \
+            not support this key, so accept the warning if the forward calls no such handler.",
     }
     /// A source makes events of what its provider's API says, and does not say from when.
     NoStart {
         strict: OnlyAll, found_by: Providers, shown_by: [Check],
-        meaning: "a source [makes events of what the API says](import.md), and cannot tell old payments from new ones",
-        remedy: "set `reconcile.start` to when Sekali took over",
+        meaning: "A source [creates events from the provider's API](import.md), and does not set \
+            `reconcile.start`. Sekali cannot tell new payments from those that your previous \
+            system has already handled.",
+        remedy: "Set `reconcile.start` to the time when Sekali took over from your previous \
+            system.",
     }
     /// A statement would run for a fetched payment, and again for each of its refunds.
     RepeatedByRefund {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a statement runs for a [fetched payment](import.md#bare-notices), and again for each of its refunds",
-        remedy: "name only the paid type in `when`",
+        meaning: "An `sql` effect runs when a [fetched payment](import.md#bare-notices) is paid, \
+            and again for each refund of that payment. It could count the payment more than once.",
+        remedy: "In `when`, list only the event type for a successful payment, such as \
+            `payment.paid`.",
     }
     /// The database role may not use the tables that an import needs.
     CannotImport {
         strict: OnlyAll, found_by: Providers, shown_by: [Check],
-        meaning: "the role may not use `webhook_import_marks` and `webhook_unhandled`",
-        remedy: "run [the grants](../run/database-roles.md)",
+        meaning: "Imports fail, because Sekali's database role may not use the tables \
+            `webhook_import_marks` and `webhook_unhandled`.",
+        remedy: "Run [the grant script](../run/database-roles.md).",
     }
     /// A statement is ordered within one entity, but finds its row by something else.
     OrderedByEntity {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a `latest_wins` statement without `table` and `key` finds its row by something other than the entity's id, such \
-            as a subscription's customer. A late event of another entity then overwrites a newer one. It is not noticed if a \
-            subquery or join leads from the entity's id to that row, or if an insert stores that id and does not name its columns \
-            and its key",
-        remedy: "add [`table` and `key`](effects.md#sql); accept this if only one entity ever writes the row",
+        meaning: "An `sql` effect has `order = \"latest_wins\"` but no `table` and `key`, so \
+            Sekali compares only events of the same entity. But its statement finds the row by \
+            another value, such as a subscription's customer. A late event of one subscription can \
+            then overwrite a newer event of another.",
+        remedy: "Add [`table` and `key`](effects.md#sql) to the effect. Accept the warning if only \
+            one entity ever writes each row.",
     }
     /// A late event skips a merge that adds to a column.
     LateMergeSkipped {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a late event skips a `merge` that adds to a column",
-        remedy: "write `order = \"none\"`",
+        meaning: "A `merge` statement adds to a column, and its effect has `order = \
+            \"latest_wins\"`. Sekali skips it for an event that arrives after a newer one, so that \
+            amount is lost.",
+        remedy: "Write `order = \"none\"`.",
     }
     /// The elements of a list violate a unique index if they swap their values.
     ListElementsCollide {
         strict: OnlyAll, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "the table of a [list](effects.md#lists) has a unique index besides its key, such as `(product_id, position)`, \
-            so an event in which two elements swap their values is never applied",
-        remedy: "on PostgreSQL, run the statements in the warning, which defer the constraint; on other databases, make the index \
-            not unique; accept this if a value never moves to another element",
+        meaning: "The table of an effect with [`each`](effects.md#lists) has a unique index \
+            besides its key, such as `(product_id, position)`. If two elements of the list swap \
+            their values, the write violates that index, and the event is never applied.",
+        remedy: "On PostgreSQL, run the statements that the warning prints, which make the \
+            constraint deferred. On other databases, replace the index with one that is not \
+            unique. Accept the warning if a value never moves from one element to another.",
     }
     /// The provider is known to cut a list short, and the effect has no `incomplete_if`.
     IncompleteList {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "the provider sends only a part of a long list, as Shopify does beyond 100 variants, so rows of elements that \
-            still exist are deleted",
-        remedy: "write the [`incomplete_if`](effects.md#lists) in the warning, and run `sekali rebuild TABLE`",
+        meaning: "The provider sends only a part of a long list. For example, Shopify sends only a \
+            product's first 100 variants. The effect would delete the rows of the other elements, \
+            although they still exist.",
+        remedy: "Add the [`incomplete_if`](effects.md#lists) line that the warning prints, and run \
+            `sekali rebuild TABLE`.",
     }
     /// A column seems to hold a payment's state, in a form that its guard does not know.
     UnguardedState {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "an effect has `states.paid`, but [its guard](effects.md#values-that-sekali-did-not-write) cannot read the \
-            state's column: none is recognised, a filter translates the states into unknown values, or the column cannot show a \
-            refund",
-        remedy: "do as the warning says; accept this if only Sekali writes that column",
+        meaning: "An effect has `states.paid`, but Sekali cannot tell from the row whether it is \
+            already paid, so it cannot [protect a payment that your application \
+            recorded](effects.md#values-that-sekali-did-not-write). Either Sekali does not \
+            recognise which column has the state, or a filter translates the states into values \
+            that it does not know, or the column cannot show a refund.",
+        remedy: "Make the change that the warning describes. Accept the warning if only Sekali \
+            writes that column.",
     }
     /// An update sets the column that names the parent of a list's rows.
     MovedByUpdate {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "an `update` or a statement sets the parent's column of a [list](effects.md#lists). Lists compare only upserts, \
-            so one can delete a row that has moved",
-        remedy: "move rows with an `upsert`, or leave that column out",
+        meaning: "An `update` or `sql` effect sets the parent column of rows that an effect with \
+            [`each`](effects.md#lists) maintains. Sekali notices that a row has moved to another \
+            parent only if an upsert moves it, so the old parent's list can delete the moved row.",
+        remedy: "Move rows with an `upsert`, or do not set that column.",
     }
     /// The file still has a mark by which `init` asks for a guess to be confirmed.
     Guess {
         strict: Always, found_by: Settings, shown_by: [Check, Serve],
-        meaning: "the file has [a mark of `init`](columns.md#questions). It cannot be accepted",
-        remedy: "check the setting, and delete the mark",
+        meaning: "The config file still has a `# sekali-guess:` comment, with which `sekali init` \
+            [marks a setting that it had to guess](columns.md#questions). You cannot accept this \
+            warning.",
+        remedy: "Check the setting, correct it if necessary, and delete the comment.",
     }
     /// A type in `when` is not in the provider's complete list.
     UnknownType {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a pattern in `when` matches none of the provider's types",
-        remedy: "take the suggested one; accept this if the provider has added the type since",
+        meaning: "An entry in `when` matches none of the provider's event types.",
+        remedy: "Use the event type that the warning suggests. Accept the warning if the provider \
+            added the type after your version of Sekali was released.",
     }
     /// A path names a field that the provider's object does not have.
     UnknownPath {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a path, an `each` or a plain jq path names a field that the object has in no API version",
-        remedy: "take the suggested one; accept this if the provider has added the field since",
+        meaning: "A path, an `each` or a simple path in a jq filter names a field that the \
+            provider's object does not have in any API version.",
+        remedy: "Use the path that the warning suggests. Accept the warning if the provider added \
+            the field after your version of Sekali was released.",
     }
     /// A state seems to be a misspelling of one of the provider's.
     UnknownState {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a state in `states`, or one that a filter compares with, differs from the provider's by a typo or by its letter \
-            case",
-        remedy: "take the suggested one",
+        meaning: "A state in `states`, or in a comparison in a jq filter, looks like a misspelling \
+            of one of the provider's states, or differs from it in letter case.",
+        remedy: "Use the spelling that the warning suggests.",
     }
     /// An upsert takes several kinds of object into one table.
     MixedObjects {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "an upsert takes several kinds of object into one table, as `customer.*` takes subscriptions",
-        remedy: "list the object's own types",
+        meaning: "An upsert writes several kinds of object into one table, because its `when` \
+            matches too much. For example, Stripe's `customer.*` also matches \
+            `customer.subscription.created`.",
+        remedy: "In `when`, list only the event types of the object that belongs in the table.",
     }
     /// The rows of an object have the id of an event as their key.
     EventIdAsKey {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "a table that is named after an object has the event's id as its key",
-        remedy: "use the object's id; accept this if the table is a log",
+        meaning: "A table is named after an object, such as `customers`, but the effect uses the \
+            event's id as the key. So each event adds another row for the same object.",
+        remedy: "Use the object's id as the key. Accept the warning if the table is meant to be a \
+            log of events.",
     }
     /// An amount in minor units goes into a column with decimals unconverted, or one in whole units is converted.
     WrongUnits {
         strict: OnlyAll, found_by: Tables, shown_by: [Check, Serve],
-        meaning: "an amount in minor units goes into a column with decimals, or one in whole units is divided",
-        remedy: "add or remove [`minor_units`](effects.md#values); accept this if the column holds cents",
+        meaning: "An amount would be stored in the wrong unit. Either an amount in minor units, \
+            such as cents, is written unconverted to a column with decimals. Or `minor_units` \
+            divides an amount that is already in whole units.",
+        remedy: "Add [`minor_units`](effects.md#values) in the first case, and remove it in the \
+            second. Accept the warning if the column is meant to contain cents.",
     }
     /// An effect writes the status of a payment without `states`, or with too few in `states.paid`.
     MissingStates {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "an effect writes a payment's status without `states`, or its `states.paid` lacks one of the provider's paid \
-            states",
-        remedy: "copy [`states`](effects.md#states) from `sekali init`",
+        meaning: "An effect writes a payment's status without `states`, or its `states.paid` lacks \
+            one of the provider's paid states. A failed or expired payment attempt can then \
+            overwrite a successful payment.",
+        remedy: "Copy the [`states`](effects.md#states) keys that `sekali init` writes for this \
+            provider.",
     }
     /// A statement adds to a column for several types that report one payment.
     CountedTwice {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "statements add to one column for two types that report one payment",
-        remedy: "keep one type, or first insert the payment's id into a ledger",
+        meaning: "Your SQL statements add to the same column for two event types, and the provider \
+            sends both types for a single payment. Each payment is counted twice.",
+        remedy: "Handle only one of the two types. Or first insert the payment's id into a ledger \
+            table, and set `only_if_changed = true`.",
     }
     /// A source has several secrets and takes its tenant from the URL, so any tenant can sign for another.
     TenantFromUrl {
         strict: OnlyAll, found_by: Settings, shown_by: [Check],
-        meaning: "a source has several secrets and takes its tenant from the URL, so any tenant can sign for another",
-        remedy: "use [`secrets_query`](sources.md#a-secret-for-each-tenant); accept this if one sender holds all secrets, as during a rotation",
+        meaning: "A source has several secrets, and reads the tenant from the URL. Every secret is \
+            valid for every URL, so one tenant can sign events for another.",
+        remedy: "Use [`secrets_query`](sources.md#a-secret-for-each-tenant) instead of `secrets`. \
+            Accept the warning if all the secrets belong to one sender, as during a secret \
+            rotation.",
     }
     /// A type of an effect or a handler does not fit the thin events of its source.
     ThinType {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "with `fetch`, no [thin event](import.md#thin-events) has a type as it is spelled, or its object cannot be \
-            fetched",
-        remedy: "do as the warning says",
+        meaning: "A source has `fetch = true`, and an effect or a handler names an event type that \
+            does not work with [thin events](import.md#thin-events). Either no event will have the \
+            type as it is spelled, or Sekali cannot fetch that event's object.",
+        remedy: "Make the change that the warning describes. It usually gives the right spelling \
+            of the type.",
     }
     /// A second paid state replaces what the application has written after the first.
     OwnStateOverwritten {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "an effect on orders has several paid states, and neither `states.keep` nor `states.keep_after_payment`, so a \
-            settlement turns `shipped` back into paid",
-        remedy: "write [`states.keep_after_payment`](effects.md#values-that-sekali-did-not-write)",
+        meaning: "An effect has several paid states, and sets neither `states.keep` nor \
+            `states.keep_after_payment`. If your application writes `shipped` after the first paid \
+            event, a second paid event, such as a settlement, overwrites that value.",
+        remedy: "Write [`states.keep_after_payment = \
+            true`](effects.md#values-that-sekali-did-not-write), or `false` if only Sekali writes \
+            that column.",
     }
     /// The events of all subscriptions of a customer write one row.
     SeveralSubscriptions {
         strict: OnlyAll, found_by: Effects, shown_by: [Check],
-        meaning: "an effect writes a subscription into a row that it does not find by that subscription's id, such as the user's",
-        remedy: "keep [a row for each subscription](columns.md#a-subscription-on-the-users-row); accept this if no customer \
-            can subscribe twice",
+        meaning: "An effect writes a subscription's data into a row that it does not find by the \
+            subscription's id, such as the user's row. If a customer has two subscriptions, the \
+            end of the old one can overwrite the new one.",
+        remedy: "Keep [a row for each subscription](columns.md#a-subscription-on-the-users-row). \
+            Accept the warning if a customer can never subscribe twice.",
     }
     /// An effect of a source with `secrets_query` could reach another tenant's data.
     UncheckedTenant {
         strict: Always, found_by: Effects, shown_by: [Check],
-        meaning: "with `secrets_query`, a key, lookup or statement does not use `event:scope`, or a message or forward reaches an \
-            application, so [one tenant could change another's data](sources.md#each-tenants-data)",
-        remedy: "use the tenant there. It can be accepted only for single effects, as `unchecked_tenant:EFFECT`",
+        meaning: "In a source with `secrets_query`, [one tenant could change another tenant's \
+            data](sources.md#each-tenants-data). Either a key, lookup or statement does not use \
+            the tenant (`event:scope`). Or a message or forward calls your application, whose \
+            queries Sekali cannot check.",
+        remedy: "Restrict the key, lookup, statement or query to the event's tenant. You can \
+            accept this warning only for one effect at a time, as `unchecked_tenant:EFFECT`.",
     }
 }
 
