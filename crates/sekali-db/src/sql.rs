@@ -408,8 +408,9 @@ impl Sql {
         if !self.is_parsed {
             let start: Vec<&str> = self.text.split_whitespace().take(6).collect();
             let message = format!(
-                "Sekali cannot parse `{} …`, so it counts as writing every column of every table that it names, and late events do \
-                 not change those; use simpler syntax, or accept this",
+                "Sekali cannot parse `{} …`, so it assumes that the statement writes every column \
+                 of every table that it names. An older event that arrives later cannot change \
+                 those columns; use simpler syntax, or accept this warning",
                 start.join(" ")
             );
             warnings.push(Warning::new(WarningCode::UnparsedStatement, message));

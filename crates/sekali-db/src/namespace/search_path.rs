@@ -56,8 +56,9 @@ impl SearchPath {
 
     fn hiding_warning(&self, tables: &str) -> Warning {
         let message = format!(
-            "Sekali's tables in the schema {} hide {tables}; if your effects or their triggers use a hidden table or create a \
-             table, name its schema there",
+            "Sekali's tables in the schema {} hide {tables}; in your effects and their triggers, a \
+             table name without a schema refers to Sekali's schema. Write the schema before the \
+             name wherever they use a hidden table or create a table",
             self.namespace
         );
         Warning::new(WarningCode::HiddenTable, message)

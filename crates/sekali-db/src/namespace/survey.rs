@@ -186,8 +186,9 @@ impl NamespaceSurvey {
             .name;
         let placed = &self.installations().find(|found| found.is_placed)?.name;
         let message = format!(
-            "Sekali's tables exist in the schemas {used} and {placed}. This configuration uses {used}, so it would not recognise \
-             a retry of an event in {placed}; set {KEY} to the schema that you mean"
+            "Sekali's tables exist in the schemas {used} and {placed}. This configuration uses \
+             {used}, so it would not recognise a resend of an event that is stored in {placed}; \
+             set {KEY} to the schema that you want to use"
         );
         Some(Warning::new(WarningCode::SecondSet, message))
     }

@@ -105,7 +105,8 @@ fn unfilled(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Vec<War
             name: column_name, ..
         } = column;
         let message = format!(
-            "{name}.{column_name} is not null and this effect does not fill it, so an event waits until its row exists; {}",
+            "{name}.{column_name} is not null and this effect does not fill it, so the effect \
+             cannot insert a row, and an event waits until its row exists; {}",
             remedy(conn, name, column)
         );
         warnings.push(Warning::new(WarningCode::UnfilledColumn, message));
@@ -118,11 +119,13 @@ fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
     let name = &column.name;
     let Some(start) = column.starting_value() else {
         return format!(
-            "map it, with a lookup if it refers to another table, or write columns.{name} = {{ from = …, insert_only = true }}"
+            "map the column, with a lookup if it refers to another table, or write columns.{name} \
+             = {{ from = …, insert_only = true }}"
         );
     };
     let setting = format!(
-        "map it if events may overwrite it, or write columns.{name} = {{ from = {start:?}, insert_only = true }}"
+        "map the column if events may overwrite it, or write columns.{name} = {{ from = {start:?}, \
+         insert_only = true }}"
     );
 
     let default = match (start, conn) {

@@ -146,8 +146,9 @@ pub(super) async fn collisions(
             && !is_always_distinct(index)
         {
             let message = format!(
-                "{table} has {}, so if two elements of the list swap their {column}, none of the event's effects is \
-                 ever applied; accept this if {column} never moves to another element, or else {}",
+                "{table} has {}, so if two elements of the list swap their {column}, none of the \
+                 event's effects is ever applied; accept this warning if {column} never moves to \
+                 another element, or else {}",
                 index.describe(name),
                 index.remedy(name, table, vendor(conn))
             );

@@ -189,7 +189,8 @@ impl Effect {
         }
         if order == EffectOrder::None && config.states.is_some() {
             return Err(
-                "states orders the events, so it cannot be used with order = \"none\"".into(),
+                "states decides which event wins, so it cannot be used with order = \"none\""
+                    .into(),
             );
         }
 
@@ -214,7 +215,8 @@ impl Effect {
     fn check_items(&self) -> Result<(), String> {
         match self.paths().into_iter().find(|path| path.reads_item()) {
             Some(path) if self.list().is_none() => Err(format!(
-                "{path} reads an element of a list, so the effect needs each"
+                "{path} reads an element of a list, so the effect needs each, which is the path of \
+                 that list"
             )),
             _ => Ok(()),
         }
@@ -332,7 +334,9 @@ impl Effect {
         let mut objects =
             definition.objects(&payloads, |object| !self.types_of(object).is_empty())?;
         if self.is_ordered() && !objects.is_empty() {
-            return Err("needs late events too, so remove order = \"latest_wins\"".into());
+            return Err("also needs the events that arrive late, so remove order = \
+                \"latest_wins\""
+                .into());
         }
 
         // An object is left out if the usual sort keys already order its events correctly.

@@ -660,9 +660,9 @@ impl Source {
             return None;
         }
 
-        let problem = "forward orders events without their states, so a `latest` handler can end \
-             at a failed payment attempt of an order that another has paid; send them as a \
-             message with follow_states = true, or act on payments in `each` handlers";
+        let problem = "forward does not order events by their states, so a `latest` handler can \
+            end at a failed payment attempt, although another attempt has paid the order; send the \
+            events as a message with follow_states = true, or act on payments in `each` handlers";
         Some(Warning::new(WarningCode::HandlersIgnoreStates, problem))
     }
 

@@ -176,7 +176,9 @@ impl DestinationConfig {
         if matches!(self.kind, DestinationKind::App) && self.order != MessageOrder::None {
             return Err(InvalidKey::new(
                 "order",
-                "does not apply to kind = \"app\"; `latest` handlers keep the order, and a Wait would block the event that it waits for",
+                "does not apply to kind = \"app\"; remove this key, and use `latest` handlers to \
+                 keep events in order. With this key, a handler that raises Wait would block the \
+                 event that it is waiting for",
             ));
         }
         if self.on_dead == OnDead::Block && self.order == MessageOrder::None {

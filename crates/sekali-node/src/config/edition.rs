@@ -58,8 +58,8 @@ impl Config {
 
         changes.extend(sources.risks().into_iter().filter_map(|risk| {
             let keeps = match risk.code {
-                WarningCode::ImplicitOrder => "order = \"none\" keeps today's behaviour",
-                WarningCode::ImplicitNoRow => "no_row = \"skip\" keeps today's behaviour",
+                WarningCode::ImplicitOrder => "order = \"none\" keeps the current behaviour",
+                WarningCode::ImplicitNoRow => "no_row = \"skip\" keeps the current behaviour",
                 WarningCode::UnreadablePath => "remove or correct the path",
                 _ => return None,
             };
@@ -83,7 +83,7 @@ fn source_changes(source: &SourceDefinition) -> Vec<String> {
             .as_ref()
             .map_or_else(String::new, |what| format!(": {what}"));
         changes.push(format!(
-            "its preset gets revision 3{what}; revision = 1 keeps today's"
+            "its preset gets revision 3{what}; revision = 1 keeps the current revision"
         ));
     }
 
@@ -96,7 +96,11 @@ fn source_changes(source: &SourceDefinition) -> Vec<String> {
         changes.push("every 4xx answer of the application is retried; list those that stay permanent in forward.final, such as final = [400, 422]".to_owned());
     }
     if upgraded.idempotency_key != forward.idempotency_key {
-        changes.push("new events get a scoped Idempotency-Key; forward.idempotency_key = \"event_id\" keeps today's".to_owned());
+        changes.push(
+            "new events get a scoped Idempotency-Key; forward.idempotency_key = \
+            \"event_id\" keeps the current key"
+                .to_owned(),
+        );
     }
     if forward.header_encoding.is_none() {
         changes.push(format!("forward: {PERCENT}"));
@@ -112,7 +116,11 @@ fn effect_changes(source: &Source) -> Vec<String> {
             .is_some_and(|row| !row.write.kind().deletes())
     };
     if source.effects.iter().any(writes) {
-        changes.push("an upsert or update that violates a unique index waits before it becomes a dead letter; no key keeps today's behaviour".to_owned());
+        changes.push(
+            "an upsert or update that violates a unique index waits before it becomes a \
+            dead letter; there is no setting to keep the current behaviour"
+                .to_owned(),
+        );
         changes.push("on SQLite, a datetime column gets a Unix time as text; unix_time = \"number\" on the column keeps the number".to_owned());
     }
 
@@ -121,7 +129,11 @@ fn effect_changes(source: &Source) -> Vec<String> {
         .iter()
         .any(|effect| effect.destination().is_some())
     {
-        changes.push("the ids of new messages are derived from their events, so stop all nodes of 0.1.1 first; no key keeps today's behaviour".to_owned());
+        changes.push(
+            "the ids of new messages are derived from their events, so stop all nodes of \
+            0.1.1 first; there is no setting to keep the current behaviour"
+                .to_owned(),
+        );
     }
 
     for effect in source
@@ -131,8 +143,10 @@ fn effect_changes(source: &Source) -> Vec<String> {
     {
         if matches!(effect.action(), EffectAction::Statements(_)) && effect.key().is_none() {
             changes.push(format!(
-                "{} is skipped only if a newer event of its entity wrote one of its columns, and no longer for any newer event; no key \
-                 keeps today's behaviour", effect.name()
+                "{} is skipped only if a newer event of its entity wrote one of its columns, and \
+                 no longer for any newer event; there is no setting to keep the current \
+                 behaviour",
+                effect.name()
             ));
         }
     }

@@ -20,7 +20,10 @@ impl Config {
         let lines = source.map_or(0..usize::MAX, |id| self.lines_of_source(id));
         let guess = |(number, line): (usize, &str)| {
             let about = line.trim().strip_prefix(GUESS_MARK)?.trim();
-            let message = format!("{name}:{number}: {about}; once that is right, delete this line");
+            let message = format!(
+                "{name}:{number}: {about}; check the setting, and then delete \
+                this comment line"
+            );
             lines
                 .contains(&number)
                 .then(|| Warning::new(WarningCode::Guess, message))

@@ -62,7 +62,8 @@ impl Config {
             let outlives = |keys| kept.payloads_ms.is_some_and(|payloads| keys >= payloads);
             if !kept.keys_ms.is_none_or(outlives) {
                 bail!(
-                    "retention.{prefix}keys: keys must outlive payloads, or a resent event would be treated as new"
+                    "retention.{prefix}keys: event ids must be kept at least as long as payloads, \
+                     or a resent event would be treated as new; raise keys, or lower payloads"
                 );
             }
         }
@@ -77,7 +78,10 @@ impl Config {
             let keys_ms = self.retention_of(&source.id).keys_ms;
             if keys_ms.is_some_and(|keys_ms| keys_ms < tolerance_ms.saturating_mul(2)) {
                 let id = &source.id;
-                bail!("retention.keys: keys must outlive twice the tolerance of source {id}");
+                bail!(
+                    "retention.keys: event ids must be kept for at least twice the tolerance of \
+                    source {id}, or a captured request could be applied again"
+                );
             }
         }
         Ok(())
@@ -129,7 +133,7 @@ mod tests {
     fn retention_that_forgets_too_early_is_refused() {
         let source = "[[source]]\nid = \"a\"\nunsigned = true\n";
         for (text, says) in [
-            ("payloads = \"30d\"\nkeys = \"1d\"", "outlive payloads"),
+            ("payloads = \"30d\"\nkeys = \"1d\"", "as long as payloads"),
             (
                 "payloads = \"1m\"\naudit = \"1m\"\nkeys = \"5m\"",
                 "twice the tolerance",

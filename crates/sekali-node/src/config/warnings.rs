@@ -40,7 +40,8 @@ impl Config {
         if sources.received().next().is_none() {
             warnings.push(Warning::new(
                 WarningCode::NoSource,
-                "no source is configured: every webhook will be answered 404",
+                "no source is configured: every webhook will be answered 404; add a [[source]] \
+                 table",
             ));
         }
 
@@ -58,9 +59,9 @@ impl Config {
             // A lease is renewed after a third of its duration, and once more if that fails.
             if !source.effects.is_empty() && longest > limits.lease / 2 {
                 let message = format!(
-                    "source {}: an effect may take {longest:?}, but a lease lasts {:?}, so \
-                     one failed renewal can make a running worker lose it; set worker.lease \
-                     to at least {:?}",
+                    "source {}: an effect may take {longest:?}, but a worker's claim on an event \
+                     (its lease) lasts {:?}, so after one failed renewal another worker can take \
+                     over an event that is still running; set worker.lease to at least {:?}",
                     source.id,
                     limits.lease,
                     longest.saturating_mul(2)
@@ -82,7 +83,8 @@ impl Config {
                 .is_some_and(|most| most as usize > workers)
             {
                 let message = format!(
-                    "source {}: worker.concurrency is higher than the number of workers per process ({workers})",
+                    "source {}: worker.concurrency is higher than the number of workers per \
+                     process ({workers}), so it limits nothing; lower it, or raise worker.count",
                     source.id
                 );
                 warnings.push(Warning::new(WarningCode::UnusedConcurrency, message));
@@ -91,7 +93,8 @@ impl Config {
 
         if limits.apply_budget > Duration::from_secs(1) {
             let message = format!(
-                "worker.apply_budget: on SQLite, deliveries may wait up to {:?} for an answer",
+                "worker.apply_budget: on SQLite, deliveries may wait up to {:?} for an answer \
+                 while a worker applies events; set it to 1s or less",
                 limits.apply_budget
             );
             warnings.push(Warning::new(WarningCode::LongApplyBudget, message));
@@ -110,9 +113,9 @@ impl Config {
             .filter(|source| source.preset.is_none() && source.map.event_id.is_none());
         without_id.map(|source| {
             let message = format!(
-                "source {}: map.event_id is not set, so an event that is sent twice is \
-                 applied twice; write where the id is, such as event_id = \"/id\", or \
-                 event_id = \"none\" if the sender has no ids",
+                "source {}: map.event_id is not set, so an event that is sent twice is applied \
+                 twice; set the path of the event's id, such as event_id = \"/id\", or event_id = \
+                 \"none\" if the sender has no ids",
                 source.id
             );
             Warning::new(WarningCode::MissingEventId, message)
@@ -128,10 +131,10 @@ impl Config {
         });
         without_list.map(|source| {
             let message = format!(
-                "source {}: forward.final is not set, so a 400 caused by a bug in the \
-                 application is stored permanently, and resends never reach it; write \
-                 final = [], or list the statuses that are permanent, such as final = \
-                 [422]",
+                "source {}: forward.final is not set, so a 400 caused by a bug in the application \
+                 counts as its permanent answer, and resends of that event never reach the \
+                 application; write final = [], or list the statuses that are permanent, such as \
+                 final = [422]",
                 source.id
             );
             Warning::new(WarningCode::ImplicitFinal, message)
@@ -181,10 +184,9 @@ impl Config {
         with_several.filter_map(move |source| {
             let place = source.map.scope.as_ref()?.all().find(is_in_url)?;
             let message = format!(
-                "each of its secrets is valid for every tenant, because the tenant comes \
-                 from the URL ({place}). So any tenant can sign for another; replace \
-                 secrets by secrets_query, or accept this if one sender holds all \
-                 secrets"
+                "each of its secrets is valid for every tenant, because the tenant comes from the \
+                 URL ({place}). So any tenant can sign for another; use secrets_query instead of \
+                 secrets, or accept this warning if all the secrets belong to one sender"
             );
             Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))
         })
@@ -209,7 +211,8 @@ impl Config {
         forwards.chain(destinations).map(|setting| {
             let message = format!(
                 "{setting} is not set, so ids outside of ASCII are sent as UTF-8, which many \
-                 servers garble; write header_encoding = \"percent\", or \"utf8\" to keep that"
+                 servers garble; write header_encoding = \"percent\", or \"utf8\" to keep sending \
+                 UTF-8"
             );
             Warning::new(WarningCode::ImplicitHeaderEncoding, message)
         })
@@ -225,9 +228,9 @@ impl Config {
                     .revision_2
                     .as_ref()?;
                 let message = format!(
-                    "source {}: revision = 2 of its preset is recommended: {changes}. Check \
-                 the keys and routes that use event:entity_id or types before you switch, \
-                 or write revision = 1 to keep them",
+                    "source {}: revision = 2 of its preset is recommended: {changes}. Before you \
+                     switch, check the effects that use event:entity_id or name event types. To \
+                     stay on the old revision, write revision = 1",
                     source.id
                 );
                 Some(Warning::new(WarningCode::OldRevision, message))
@@ -261,9 +264,10 @@ impl Config {
                         )
                     });
                 let message = format!(
-                    "source {}: an event that lacks a field erases its value in {} ({}); in \
-                     place of optional = true, write missing = \"keep\" if the value is \
-                     unchanged, or missing = \"null\" if it was removed{}",
+                    "source {}: an event that lacks a field erases its value in {} ({}); in place \
+                     of optional = true, write missing = \"keep\" if an absent field means that \
+                     the value is unchanged, or missing = \"null\" if it means that the value was \
+                     removed{}",
                     source.id,
                     effect.table().unwrap_or_default(),
                     undecided.join(", "),
@@ -288,7 +292,10 @@ impl Config {
                 .filter(is_odd)
                 .map(|text| {
                     let id = &source.id;
-                    let message = format!("source {id}: the type {text:?} has a stray character");
+                    let message = format!(
+                        "source {id}: the type {text:?} has a stray character, \
+                        such as a space or an invisible one; type it again in `when`"
+                    );
                     Warning::new(WarningCode::OddEventType, message)
                 })
         })
@@ -348,9 +355,9 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
         .filter_map(|effect| {
             let types = source.repeating_types(effect);
             let message = format!(
-                "source {}: {} may run twice for {}, because different events of these \
-                 types have equal bodies, so a repeated or replayed delivery can count as \
-                 new; make it safe to repeat, or leave these types out of `when`",
+                "source {}: {} may run twice for {}, because different events of these types can \
+                 have identical bodies, so Sekali may mistake a resent request for a new event; \
+                 make the effect safe to run twice, or leave these types out of `when`",
                 source.id,
                 effect.map_or("the forward", Effect::name),
                 types.join(", ")
@@ -371,9 +378,9 @@ fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
             let [one, other] = race.to;
             let [first, second] = race.ends;
             format!(
-                "source {source}: {}: from {}, {one} and {other} end in {first} or in \
-             {second}, whichever arrives first; add a transition between them if one \
-             of them should win",
+                "source {source}: {}: if the state is {}, and events for both {one} and {other} \
+                 arrive, the final state is {first} or {second}, depending on which arrives first; \
+                 add a transition between them if one of them should win",
                 effect.name(),
                 race.from
             )
@@ -382,8 +389,10 @@ fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
 
 /// Warns if handlers run on an old revision of a preset. A later revision renames the entities, which loses the handlers' order.
 fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
-    let message = "handlers keep their order under the entities of an old revision, so after a later switch one late event \
-        could overwrite a newer one; write edition = 2 or revision = 3 before the handlers get their first event";
+    let message = "this source uses an old revision of its preset, whose entity ids differ from \
+        the newest revision's. If you switch later, handlers lose the order of earlier events, and \
+        a late event could overwrite a newer one; write edition = 2 or revision = 3 before the \
+        handlers get their first event";
     (source.feeds_app() && source.has_newer_entities())
         .then(|| Warning::new(WarningCode::HandlersOnOldRevision, message).of_source(&source.id))
 }

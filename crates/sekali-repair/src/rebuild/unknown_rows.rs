@@ -50,15 +50,17 @@ pub struct UnknownRows {
 
 impl UnknownRows {
     /// What an operator can do about them.
-    pub const ADVICE: &str = "With delete_unknown = true in the list's effect, the next complete list of each parent deletes them, \
-        and `sekali rebuild TABLE` does so at once. Leave that key out if they are your application's own";
+    pub const ADVICE: &str = "With delete_unknown = true in the list's effect, the next complete \
+        list of each parent deletes them, and `sekali rebuild TABLE` does so at once. Do not set \
+        delete_unknown if your application created these rows on purpose";
 
     /// Returns the warning for a sample.
     pub fn warning(&self) -> Warning {
         let Self { table, rows, .. } = self;
         let examples = rows.examples.iter().take(MAX_EXAMPLES).map(String::as_str);
         let message = format!(
-            "{table} has rows that no list knows; the parents of the newest events have {}, such as {}",
+            "{table} has rows that were never in any event's list, so Sekali does not delete them; \
+             found {} under the parents of the newest events, such as {}",
             rows.count,
             Vec::from_iter(examples).join("; ")
         );

@@ -65,7 +65,7 @@ impl FollowDefinition {
             Self::ByOrder { order_id } => Some(order_id),
         };
         if order_id.is_some_and(|id| id.lookup.is_some() || id.minor_units.is_some()) {
-            return Err("order_id takes no lookup and no minor_units".into());
+            return Err("order_id cannot have a lookup or minor_units".into());
         }
 
         let mut objects = Vec::new();
@@ -82,7 +82,8 @@ impl FollowDefinition {
 
         if objects.is_empty() {
             return Err(
-                "no preset knows states of the events that this effect sends; remove the key"
+                "the source has no preset that defines states for the events that this effect \
+                 sends; remove the key"
                     .into(),
             );
         }

@@ -139,7 +139,9 @@ impl RowKey {
             .find(|(_, value)| value.paths().any(ValuePath::is_random))
         {
             return Err(format!(
-                "{name}: a new UUID never finds a row; name the row by a value of the event, and fill {name} in columns, with insert_only = true"
+                "{name}: a newly generated UUID cannot be a key, because it never matches an \
+                 existing row; use a value from the event as the key, and move {name} to columns, \
+                 with insert_only = true"
             ));
         }
 

@@ -107,8 +107,8 @@ impl ListSettings {
     fn validate(&self) -> Result<(), String> {
         if self.row.parent.is_empty() {
             return Err(
-                "each needs parent, the column that says whose rows these are, \
-                 such as parent.order_id = \"/id\""
+                "each needs parent, the column that links the list's rows to their parent, such as \
+                 parent.order_id = \"/id\""
                     .into(),
             );
         }

@@ -56,7 +56,8 @@ pub(crate) fn check_row_dependencies(sources: &[SourceEffects<'_>]) -> Result<()
         .map(|(_, (_, effect, table))| format!(", and {} for one in {table}", effect.name()))
         .collect();
     let problem = format!(
-        "{} waits for a row in {table}{}, so none of these events is ever applied; keep the lookup in one direction only",
+        "{} waits for a row in {table}{}, so none of these events is ever applied. The lookups \
+         form a cycle; remove one of them",
         effect.name(),
         String::from_iter(others)
     );
@@ -119,8 +120,9 @@ impl<'s> EventKind<'s> {
                         .all(|(earlier, _)| earlier != first)
                 {
                     let problem = format!(
-                        "{} needs the row in {table} that {} creates only afterwards, so the event would wait for itself; write \
-                         the effect that creates the row first",
+                        "{} needs the row in {table} that {} creates only afterwards, so the event \
+                         would wait for itself; move the effect that creates the row above the \
+                         effect that needs it",
                         effect.name(),
                         creator.name()
                     );

@@ -89,7 +89,8 @@ impl Effect {
         })?;
 
         Some(format!(
-            "also takes {stray}, so {} gets a row for each {other} as well as for each {name}; for the {name} alone, write when = {:?}",
+            "also handles {stray}, so {} gets a row for each {other} as well as for each {name}; \
+             for the {name} alone, write when = {:?}",
             row.key.table(),
             meant.changed
         ))
@@ -213,8 +214,10 @@ impl Effect {
         }
 
         Some(format!(
-            "writes a payment's status from {status} without states, so an attempt that fails or expires later, or an earlier state \
-             with the same time, can overwrite a payment; use an upsert or update with states, as `sekali init` writes it"
+            "writes a payment's status from {status} without states, so a paid status can be \
+             overwritten by another payment attempt that fails or expires later, or by an earlier \
+             state with the same time; use an upsert or update with states, as `sekali init` \
+             writes it"
         ))
     }
 
@@ -238,8 +241,8 @@ impl Effect {
                     .any(|state| type_of(state) == *paid || super::matches_pattern(state, paid))
             });
         Some(format!(
-            "has {} in states.paid, but not {}, which is a payment too, so another attempt can overwrite it; \
-             copy states from `sekali init`",
+            "has {} in states.paid, but not {}, which also means paid, so another payment attempt \
+             can overwrite that state; copy the states that `sekali init` writes",
             listed.first()?,
             unlisted.first()?
         ))
@@ -278,8 +281,9 @@ impl Effect {
                     .any(|effect| also_adds(effect, other))
         })?;
         Some(format!(
-            "adds to {} for {handled_type}, and {other} does too. The provider sends both for one payment, so it counts twice; keep one type, \
-             or first insert the payment's id into a ledger, with only_if_changed = true",
+            "adds to {} for {handled_type}, and {other} does too. The provider sends both event \
+             types for one payment, so the payment counts twice; handle only one of the types, or \
+             first insert the payment's id into a ledger table and set only_if_changed = true",
             sum.0
         ))
     }

@@ -108,8 +108,8 @@ impl Source {
                 .iter()
                 .find(|hidden| places.all().any(|place| is_within(place, hidden)))?;
             let message = format!(
-                "the private path {hidden} is part of the {id}, which the console, the API and \
-                 the logs show; map another field, or accept this"
+                "the private path {hidden} is part of the {id}, which the console, the API and the \
+                 logs show; use another field for the id, or accept this warning"
             );
             Some(Warning::new(WarningCode::PrivateInId, message))
         })

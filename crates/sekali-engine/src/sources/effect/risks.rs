@@ -9,12 +9,14 @@ use super::row::NoRow;
 use super::{Effect, Statements};
 
 /// The advice on how to choose `order`. It ends an error or a warning about a missing `order`.
-pub(super) const ORDER_ADVICE: &str = "write order = \"none\" if it must run for every event, as a ledger's `set credits = credits + :amount` \
-    must, or order = \"latest_wins\" if a late event must not undo a newer one, as with `set status = :status`";
+pub(super) const ORDER_ADVICE: &str = "write order = \"none\" if it must run for every event, as \
+    with `set credits = credits + :amount`, or order = \"latest_wins\" if a late event must not \
+    undo a newer one, as with `set status = :status`";
 
 /// The advice on how to choose `no_row`.
-pub(super) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may still come, as a customer may after its purchase, or \
-    no_row = \"skip\" if there may be nothing to change, as with `delete from items where order_id = :order`";
+pub(super) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may be created later, \
+    as when a purchase arrives before its customer, or no_row = \"skip\" if there may be nothing \
+    to change, as with `delete from items where order_id = :order`";
 
 impl Effect {
     /// Creates a warning about this effect. The message is the effect's name, followed by `problem`.
@@ -39,7 +41,11 @@ impl Effect {
             };
             warn(
                 WarningCode::LateEventSkipped,
-                format!("has order = \"latest_wins\", so late events skip this effect{loss}"),
+                format!(
+                    "has order = \"latest_wins\", so late events skip this effect{loss}; write \
+                    order = \"none\" if it must also run for an event that arrives after a newer \
+                    one"
+                ),
             );
         } else if self.is_ordered() && self.statements().is_some_and(Statements::has_adding_merge) {
             // A merge has its own warning code. `check --strict` fails for the code above, and has to keep passing for files
@@ -53,8 +59,9 @@ impl Effect {
             && let Some(column) = list.unscoped_key_column()
         {
             let message = format!(
-                "has {column} in its key, but not in its parent, so a list deletes the parent's rows that have another {column}; if it \
-                 names a tenant, move it to parent"
+                "has {column} in its key, but not in its parent, so an event's list also deletes \
+                 the parent's rows that have a different {column}; if that column is the tenant, \
+                 move it from key to parent"
             );
             warn(WarningCode::UnknownParent, message);
         }
@@ -83,7 +90,10 @@ impl Effect {
         if statements.lacks_no_row() {
             warn(
                 WarningCode::ImplicitNoRow,
-                format!("has no no_row, so it is lost if it finds no row; {NO_ROW_ADVICE}"),
+                format!(
+                    "does not set no_row, so if its row does not exist, it does nothing and is \
+                    not retried; {NO_ROW_ADVICE}"
+                ),
             );
         }
 
@@ -97,8 +107,10 @@ impl Effect {
             && statements.row.is_none()
             && first.iter().any(|change| change.guards_itself)
         {
-            let message = "waits if its first statement changes no row, but that statement's condition reads a column that it sets. A \
-                repeated notice would wait, and run again once the column changes; add table and key, so that it waits only for a missing row";
+            let message = "waits if its first statement changes no row, but that statement's \
+                condition reads a column that it sets. So a repeated event changes no row, waits, \
+                and runs again once that column changes; add table and key, so that the effect \
+                waits only for a missing row";
             warn(WarningCode::GuardedWait, message.to_owned());
         }
         risks
@@ -148,8 +160,9 @@ fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
 
     let (column, _) = list.parent_columns().find(|(column, _)| sets(column))?;
     let message = format!(
-        "{} sets {column}, the parent of the list of {}, so a list can delete a row that has moved; move rows with an upsert, or \
-         leave that column out",
+        "{} sets {column}, which is the parent column of the list that {} writes. If that moves a \
+         row to another parent, the old parent's list can still delete the row; move rows with an \
+         upsert, or do not set that column",
         update.name, of_list.name
     );
     Some(Warning::new(WarningCode::MovedByUpdate, message).about(&update.name))
@@ -166,10 +179,12 @@ fn twin_lists(one: &Effect, other: &Effect) -> Option<Warning> {
     let path = &list.from().from;
     let other_path = &other_list.from().from;
     let message = format!(
-        "{} and {} keep the lists {path} and {other_path} of one parent in {}. A row belongs to the list that wrote it last, and is \
-         deleted when it leaves that one, even if the other still has it. If they are one list, give both effects both paths in each. If not, \
-         add a column with a different literal to each one's key, such as key.role = \"literal:author\". Run sekali rebuild after \
-         you add, remove or edit either",
+        "{} and {} keep the lists {path} and {other_path} of one parent in {}. If an element is in \
+         both lists, its row is deleted when it leaves the list that wrote it last, even if the \
+         other list still has it. If the two paths are the same list, write both paths in `each` \
+         of both effects. Otherwise, add a column with a different literal to the key of each \
+         effect, such as key.role = \"literal:author\". Run sekali rebuild after you add, remove \
+         or edit either effect",
         one.name,
         other.name,
         list.row().write.table()
@@ -200,8 +215,9 @@ fn own_row_awaited(upsert: &Effect, transition: &Effect) -> Option<Warning> {
             .all(|(one, other)| one.from == other.from);
 
     let message = format!(
-        "{} never creates its row, because {} reads {}.{} before any effect runs, and waits while the row is absent. Create the row \
-         with an event that takes no transition, or write kind = \"update\" if your application creates it",
+        "{} never creates its row, because {} reads {}.{} before any effect runs, and waits while \
+         the row is absent. Create the row with an event type that runs no transition, or write \
+         kind = \"update\" if your application creates it",
         upsert.name,
         transition.name,
         state.table(),
@@ -302,8 +318,9 @@ fn overlapping(one: &Effect, other: &Effect) -> Option<Warning> {
         .chain(&second)
         .find(|column| !first.contains(column) || !second.contains(column))?;
     let message = format!(
-        "{} and {} both set {shared}, but only one sets {lost}, so a late event that is skipped loses that value; use kind = \"update\", \
-         which decides column by column, or split the statements",
+        "{} and {} both set {shared}, but only one sets {lost}, so that column is not written if \
+         that effect is skipped for a late event; use kind = \"update\", which decides column by \
+         column, or split the statements",
         one.name, other.name
     );
     Some(Warning::new(WarningCode::OverlappingStatements, message).about(&other.name))

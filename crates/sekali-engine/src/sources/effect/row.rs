@@ -110,7 +110,8 @@ impl RowSettings {
         // back to the values of version 1.
         if self.states.is_some() && self.version_column.is_some() {
             return Err(
-                "states may write an older event again, so it cannot be used with version_column"
+                "states cannot be used with version_column, because it may have to write the \
+                 values of an older event again; remove one of them"
                     .into(),
             );
         }

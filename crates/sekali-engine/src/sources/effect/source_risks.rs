@@ -116,8 +116,9 @@ impl Effect {
             format!("by {}", parameters.join(", "))
         };
         Some(format!(
-            "compares an event only with those of its entity ({usual_id}), but finds its row in {} {finds}, so a late event of another entity \
-             can overwrite a newer one; add table and key, which name the row, or accept this if only one entity ever writes it",
+            "orders only the events of one entity ({usual_id}), but finds its row in {} {finds}, \
+             so a late event of another entity can overwrite a newer one; add table and key to \
+             name the row, or accept this warning if only one entity ever writes each row",
             choice.table
         ))
     }
@@ -144,9 +145,11 @@ impl Effect {
 
         (!types.is_empty() && !has_state_per_attempt).then(|| {
             format!(
-                "knows no payment attempts, but an order can have several ({attempt}), so the failure or refund of one changes an \
-                 order that another has paid; keep the state with an upsert or update that has states, as `sekali init` writes it, \
-                 and act on payments in a handler. Accept this if an order never has a second attempt"
+                "does not distinguish payment attempts, but an order can have several ({attempt}). \
+                 If one attempt fails or is refunded, the order's state changes although another \
+                 attempt has paid for it; store the state with an upsert or update that has \
+                 states, as `sekali init` writes it, and act on payments in a handler. Accept this \
+                 warning if an order never has a second attempt"
             )
         })
     }
@@ -171,14 +174,14 @@ impl Effect {
             .max_by_key(|(_, states)| states.attempt.is_some())?;
 
         let risk = if states.attempt.is_some() {
-            "at a failed payment attempt of an order that another has paid".to_owned()
+            "at a failed payment attempt, although another attempt has paid the order".to_owned()
         } else {
             let name = name.replace('_', " ");
-            format!("at an earlier state of its {name} if two events have one time")
+            format!("at an earlier state of its {name} if two events have the same time")
         };
         Some(format!(
-            "orders events without their states, so a `latest` handler can end {risk}; write follow_states = true, \
-             or false if no `latest` handler keeps such a state"
+            "does not order events by their states, so a `latest` handler can end {risk}; write \
+             follow_states = true, or false if no `latest` handler stores such a state"
         ))
     }
 

@@ -71,7 +71,8 @@ impl Effect {
                 && let Some(near) = nearest_type(pattern, &payloads.types)
             {
                 let problem = format!(
-                    "takes the type {pattern}, which the provider does not have; did you mean {near}?"
+                    "handles the event type {pattern}, which the provider does not have; did you \
+                     mean {near}?"
                 );
                 unknown.push(UnknownName {
                     written: pattern.to_owned(),

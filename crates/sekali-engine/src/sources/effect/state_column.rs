@@ -116,8 +116,8 @@ pub(super) fn blind_spot(
                 .any(|state_path| is_part_of(state_path, path));
             if !is_flag && hides_paid(filter.text(), returns_state, states) {
                 return Some(format!(
-                    "translates the states for {name}, but does not know your value for a \
-                     payment, {OVERWRITE_RISK}; add that value to states.paid"
+                    "translates the states for {name}, but Sekali does not know which of your \
+                     values means paid, {OVERWRITE_RISK}; add that value to states.paid"
                 ));
             }
         } else if state_is_filter && !is_stored_whole && !states.refunded.is_empty() {
@@ -127,7 +127,7 @@ pub(super) fn blind_spot(
             // `status` looks paid after the refund.
             return Some(format!(
                 "fills {name} from only a part of the state, so a refund may read like a payment \
-                 there; give that column the filter of states.state"
+                 there; fill that column with the same jq filter as states.state"
             ));
         }
     }
@@ -150,9 +150,9 @@ fn unrecognized_column(
             && (is_named_like_state(name) || column.value.from.0.iter().any(may_be_state))
     })?;
     Some(format!(
-        "cannot tell whether {name} holds the state, {OVERWRITE_RISK}; give states.state the same \
-         value as that column, and list its values as the states. Accept this if only Sekali \
-         writes it"
+        "cannot tell whether {name} holds the state, {OVERWRITE_RISK}; read states.state from the \
+         same path or filter as that column, and list the column's values as the states. Accept \
+         this warning if only Sekali writes the column"
     ))
 }
 

@@ -88,7 +88,9 @@ impl StatesDefinition {
         let is_converted =
             |value: &ValueDefinition| value.lookup.is_some() || value.minor_units.is_some();
         if is_converted(&self.state) || self.attempt.as_ref().is_some_and(is_converted) {
-            return Err("states.state and states.attempt take no lookup and no minor_units".into());
+            return Err(
+                "states.state and states.attempt cannot have a lookup or minor_units".into(),
+            );
         }
 
         // Each state has exactly one payment rank.
@@ -172,8 +174,9 @@ impl StateRule {
             return None;
         }
         Some(format!(
-            "writes {column} for each paid state, so a settlement can turn your own value, such as shipped, back into paid; \
-             write states.keep_after_payment = true, or false if only Sekali writes that column"
+            "writes {column} for each paid state, so a second paid event, such as a settlement, \
+             can overwrite a value that your application wrote, such as shipped; write \
+             states.keep_after_payment = true, or false if only Sekali writes that column"
         ))
     }
 

@@ -10,8 +10,9 @@ use super::{
 
 impl Effect {
     /// The risk of all code that Sekali cannot read.
-    pub(crate) const APPLICATION_RISK: &str = "Sekali cannot see whether your application checks whose data it changes; use the event's tenant \
-        in each of its queries, and then accept this warning";
+    pub(crate) const APPLICATION_RISK: &str = "Sekali cannot see whether your application checks \
+        whose data it changes; restrict each query in your application to the event's tenant, and \
+        then accept this warning";
 
     /// Returns how the effect could reach another tenant's data, and what to do about it.
     pub(crate) fn tenant_risk(&self) -> Option<String> {
@@ -78,14 +79,16 @@ impl Statements {
             let start = Vec::from_iter(sql.text().split_whitespace().take(3)).join(" ");
             if !chooses_rows_by(sql, &tenants) {
                 return Some(format!(
-                    "`{start} …` does not visibly choose its rows by the tenant; write shop_id = :shop for its table, with \
-                     parameters.shop = \"event:scope\", or accept this warning if a join or subquery does that"
+                    "`{start} …` does not seem to be restricted to the tenant's rows; add a \
+                     condition such as shop_id = :shop for its table, with parameters.shop = \
+                     \"event:scope\", or accept this warning if a join or subquery does that"
                 ));
             }
             if !conflicts_only_within(sql, &tenants) {
                 return Some(format!(
-                    "`{start} …` overwrites a row that is not chosen by the tenant; name the tenant's column in on conflict (…), \
-                     or accept this warning if every unique index of the table has that column"
+                    "`{start} …` can overwrite a row of another tenant; name the tenant's column \
+                     in on conflict (…), or accept this warning if every unique index of the table \
+                     has that column"
                 ));
             }
         }

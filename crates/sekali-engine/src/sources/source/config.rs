@@ -379,7 +379,8 @@ impl<E> SourceDefinition<E> {
         if effects.iter().any(Effect::is_ordered) && !has_entity {
             return Err(self.error(
                 "map.entity_id",
-                "an effect with order = \"latest_wins\" needs an entity",
+                "an effect with order = \"latest_wins\" needs an entity, which is the object that \
+                 an event is about; set the path of its id",
             ));
         }
         if effects.iter().any(Effect::needs_position)
@@ -398,7 +399,8 @@ impl<E> SourceDefinition<E> {
         if machines > 0 && !has_entity {
             return Err(self.error(
                 "map.entity_id",
-                "a transition without table, key and column needs an entity",
+                "a transition without table, key and column needs an entity, which is the object \
+                 whose state it stores; set the path of its id",
             ));
         }
         if machines > 1 {
@@ -457,7 +459,7 @@ impl<E> SourceDefinition<E> {
             (Mode::Sync, _) if has_batches => Err(self.error(
                 "mode",
                 "a delivery that carries several events has no single answer; leave batch out or \
-                 write \"async\"",
+                 write mode = \"async\"",
             )),
             (Mode::Sync, lease) => match lease.map_or(Duration::from_secs(300), Duration::from) {
                 lease if lease < Duration::from_secs(1) => {

@@ -129,7 +129,8 @@ impl<E> SourceDefinition<E> {
                 .as_ref()
                 .is_some_and(|api| api.description.is_none())
         {
-            let problem = "the API's answers are recognised by the preset's ids, so a payment could count twice; remove this key or [source.api]";
+            let problem = "Sekali uses the preset's ids to match the API's answers with webhooks, \
+                so with other ids a payment could count twice; remove this key or [source.api]";
             return Err(self.error("map.event_id", problem));
         }
         Ok(objects)
@@ -175,7 +176,8 @@ impl<E> SourceDefinition<E> {
                 && !(when.is_empty() || effect.is_ordered_row())
             {
                 let problem = format!(
-                    "with fetch, an event has the type of the object's state; write that in when, such as {paid}"
+                    "with fetch, an event's type is the state of the fetched object; write such a \
+                     type in when, such as {paid}"
                 );
                 return Err(self.error(&format!("effect[{index}]"), problem));
             }
@@ -210,7 +212,8 @@ impl<E> SourceDefinition<E> {
                 && let Some(full) = prefixed.find(|full| is_fetched(full) && !effect.matches(full))
             {
                 format!(
-                    "with fetch, a thin event has the type of the full one; write {full} in when"
+                    "with fetch, a thin event gets the type of the full event, without the prefix; \
+                     write {full} in when"
                 )
             } else if is_ledger(effect)
                 && !effect.accepts_fetched
@@ -237,8 +240,9 @@ fn is_ledger(effect: &Effect) -> bool {
 
 impl ObjectApi {
     /// The end of an error for an effect or handler that runs for each event. It says why that gets no fetched object, and what to do.
-    pub const LEDGER_ADVICE: &str = "but a fetched object shows the state of now, so two events of one checkout can both say that it is paid; \
-        record each purchase under the object's id, then add accept_fetched = true to the effect";
+    pub const LEDGER_ADVICE: &str = "but a fetched object shows its current state, so two events \
+        of one checkout can both say that it is paid; record each purchase under the object's id, \
+        then add accept_fetched = true to the effect";
 
     /// Returns whether a thin event of these types may get a fetched object. Without any pattern, all types count.
     pub fn fetches_for(&self, patterns: &[String]) -> bool {

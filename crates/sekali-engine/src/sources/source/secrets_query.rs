@@ -63,8 +63,9 @@ impl<E> SourceDefinition<E> {
 
         let scope = self.map.scope.as_ref().map(|places| &places.0[..]);
         let Some(&[ValueSource::Tail(tenant_segment)]) = scope else {
-            let problem = "with secrets_query, the URL has to name the tenant whose secret is tried; \
-                write map.scope = \"tail:0\", and give each tenant the URL /hooks/SOURCE/TENANT";
+            let problem = "with secrets_query, the URL has to name the tenant, so that Sekali \
+                knows whose secret to verify with; write map.scope = \"tail:0\", and give each \
+                tenant the URL /hooks/SOURCE/TENANT";
             return Err(self.error("map.scope", problem));
         };
 

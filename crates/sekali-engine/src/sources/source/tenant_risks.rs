@@ -39,7 +39,8 @@ impl Source {
 
 fn warning(effect: &str, risk: &str) -> Warning {
     let message = format!(
-        "{effect}: a tenant can sign any body, also one with another tenant's ids, and {risk}"
+        "{effect}: a tenant can sign any body, even one that contains another tenant's ids, and \
+         {risk}"
     );
     Warning::new(WarningCode::UncheckedTenant, message).about(effect)
 }

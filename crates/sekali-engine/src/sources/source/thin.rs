@@ -209,7 +209,7 @@ impl Source {
                     .misspelling(pattern, &known)
                     .or_else(|| self.missing_object(effect, pattern, &known));
                 warnings.extend(problem.map(|problem| {
-                    let message = format!("{} takes {pattern}, {problem}", effect.name());
+                    let message = format!("{} handles {pattern}, {problem}", effect.name());
                     Warning::new(WarningCode::ThinType, message).about(effect.name())
                 }));
             }
@@ -254,7 +254,9 @@ impl Source {
             .filter(|full| !full.starts_with(&thin.type_prefix));
         if full_types.any(|full| patterns_overlap(pattern, full)) && !pattern.starts_with("v2.") {
             return Some(
-                "which the provider sends only as a full event; receive that at a source without fetch".to_owned(),
+                "which the provider sends only as a full event; receive that type at a source \
+                 without fetch"
+                    .to_owned(),
             );
         }
         None
@@ -291,8 +293,9 @@ impl Source {
                         return None;
                     }
                     Some(format!(
-                        "but Sekali cannot fetch the {object} of {delivered}, so that becomes a dead letter; \
-                         write {sent} to get it without its object, or describe the object in api.read.object"
+                        "but Sekali cannot fetch the {object} of {delivered}, so that event \
+                         becomes a dead letter; write {sent} to get the event without its object, \
+                         or describe the object in api.read.object"
                     ))
                 }
                 _ if !is_named || !reads_object => None,

@@ -59,12 +59,15 @@ pub(super) async fn check(
         if matches!(source.fetch(), Some(FetchRules::Bare(_))) {
             warn(
                 WarningCode::NoStart,
-                "a notice about a payment from before Sekali would count it again; set reconcile.start to when Sekali took over",
+                "a notification about a payment that your previous system has handled would count \
+                 that payment again; set reconcile.start to the time when Sekali took over",
             );
         } else if source.objects.own_events.is_some() && settings.import.is_some() {
             warn(
                 WarningCode::NoStart,
-                "a lost notification runs no ledger and no handler; set reconcile.start to when Sekali took over",
+                "if an import finds a payment whose notification was lost, it only updates rows, \
+                 and runs no sql effect and no handler, because it cannot tell new payments from \
+                 old ones; set reconcile.start to the time when Sekali took over",
             );
         }
     }
@@ -122,7 +125,7 @@ async fn check_handlers(
         for pattern in &handler.types {
             if let Some(problem) = source.thin_misspelling(pattern) {
                 let message = format!(
-                    "handler {} of {to} takes {pattern}, {problem}",
+                    "handler {} of {to} handles {pattern}, {problem}",
                     handler.name
                 );
                 report.warn(vec![

@@ -375,11 +375,11 @@ fn check_warns_only_if_states_are_sent_and_the_key_is_missing() {
     for (keys, problem) in [
         (
             "follow_states = true\nwhen = ['customer.*']",
-            "no preset knows states",
+            "no preset that defines states",
         ),
         (
             "follow_states = true\norder = 'latest_wins'",
-            "needs late events too",
+            "also needs the events that arrive late",
         ),
         (
             "follow_states.order_id = '/id'\nwhen = ['invoice.*']",

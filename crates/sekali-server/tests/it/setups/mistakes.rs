@@ -79,7 +79,7 @@ const IN_BILLING: [Mistake; 27] = [
     [".canceled_at", ".status != \"cancelled\"", "the provider spells it canceled"],
     [CREDITS, "when = ['invoice.paid']\ncondition = '.data.object.status == \"PAID\"'", "the provider spells it paid"],
     ["'customer.updated'", "'customer.update'", "did you mean customer.updated?"],
-    ["subscription.deleted", "subscription.canceled", "takes the type customer.subscription.canceled"],
+    ["subscription.deleted", "subscription.canceled", "handles the event type customer.subscription.canceled"],
     ["'customer.subscription.updated'", "'subscription.updated'", "did you mean customer.subscription.updated?"],
     ["customer.subscription.*", "customer.subscriptions.*", "[unknown_type]"],
     [CREDITS, "when = ['Invoice.Paid']", "did you mean invoice.paid?"],

@@ -175,7 +175,7 @@ fn every_way_to_another_tenant_s_rows_is_a_warning() {
         assert_eq!(warning(&safe), None, "{safe}");
     }
 
-    let statement = "does not visibly choose its rows by the tenant";
+    let statement = "does not seem to be restricted to the tenant's rows";
     for (risky, says) in [
         (row("", "'/by'"), "its key lacks the tenant"),
         (
