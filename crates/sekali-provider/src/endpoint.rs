@@ -201,7 +201,10 @@ impl EndpointCheck {
         } else {
             format!("reconcile {} --fill", self.source.id)
         };
-        let catch_up = format!("That resends nothing, so then run `sekali {command}`");
+        let catch_up = format!(
+            "That does not resend the events that were missed, so afterwards run `sekali \
+             {command}`"
+        );
 
         // Disabled endpoints are examined only if none is enabled.
         let (mut endpoints, disabled): (Vec<_>, Vec<_>) = all
@@ -258,9 +261,9 @@ impl EndpointCheck {
             && let Some(version) = versions.iter().find(|version| *version != had)
         {
             causes.push(format!(
-                "the endpoint has the API version {}, but the newest event had {}; \
-                 check the paths of your effects against it, \
-                 or create the endpoint again with the other in {place}",
+                "the endpoint has the API version {}, but the newest event had {}; check that the \
+                 paths in your effects exist in the endpoint's version, or create the endpoint \
+                 again with the event's version in {place}",
                 version.escape_debug(),
                 had.escape_debug()
             ));
@@ -291,7 +294,8 @@ impl EndpointCheck {
         let endings = self.unsubscribed_endings(&subscribed, needed_types);
         if !endings.is_empty() {
             causes.push(format!(
-                "the endpoint does not subscribe to {}, so it never hears that such an object has ended; add that in {place}. {catch_up}",
+                "the endpoint does not subscribe to {}, so Sekali never learns that such an object \
+                 has ended or was deleted; add that in {place}. {catch_up}",
                 endings.join(", ")
             ));
         }

@@ -90,7 +90,8 @@ impl NoticeFetcher {
     ) -> Result<Vec<FetchResult>> {
         let (first, notice) = &notices[0];
         let Some((fetch, object)) = self.source.fetch().zip(self.source.object_of(notice)) else {
-            let problem = "Sekali does not know how to read its kind of object; describe that in api.read.object, and redrive it";
+            let problem = "Sekali does not know how to fetch this kind of object; describe it in \
+                           api.read.object, and then redrive the event";
             return Ok(vec![
                 FetchResult::Refused(problem.to_owned());
                 notices.len()
@@ -271,7 +272,7 @@ impl ObjectFetch<'_> {
         event.context = narrowing.to_context();
         self.admit(vec![event]).await?;
         Ok(FetchResult::Done(
-            "fetched its object, which only writes rows".to_owned(),
+            "fetched its object, which only writes rows and runs no other effects".to_owned(),
         ))
     }
 }

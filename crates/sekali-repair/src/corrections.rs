@@ -287,8 +287,9 @@ impl Transaction for AcceptVariant {
             .step(Self::STEP)?
             && !discard_reconciled(conn, seq).await?
         {
-            let problem = "this variant is the same event as the provider's API listed, \
-                which is not a dead letter or has partly run"
+            let problem = "this variant is the webhook of an event that `sekali reconcile` has \
+                           already stored from the provider's log; it can replace that event only \
+                           if the event has failed and none of it has run"
                 .into();
             return Err(Error::Conflict { problem });
         }

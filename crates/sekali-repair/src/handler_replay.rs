@@ -395,7 +395,8 @@ fn check_handler<'a>(name: &str, registered: impl Iterator<Item = &'a Registrati
     }
     let problem = if after.iter().any(|registration| registration.name == name) {
         format!(
-            "{name} is an `after` handler; a replay without --handler runs it for the events that lack it, and repeats no other handler"
+            "{name} is an `after` handler, so --handler cannot run it. Replay without --handler: \
+             that runs it for the events that lack it, and repeats no other handler"
         )
     } else if others.is_empty() {
         format!(

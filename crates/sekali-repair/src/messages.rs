@@ -108,7 +108,9 @@ impl ChangeMessages {
             }
         }
         if changed.is_empty() && !self.seqs.is_empty() {
-            let problem = "only failed messages and dead letters can be redriven or discarded; a message whose transform failed can only be discarded, and so can one that a replay has replaced";
+            let problem = "only failed messages and dead letters can be redriven or discarded. A \
+                           message can only be discarded, and not redriven, if its transform \
+                           failed or a replay has replaced it";
             return Err(Error::Conflict {
                 problem: problem.into(),
             });

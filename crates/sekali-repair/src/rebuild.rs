@@ -187,8 +187,10 @@ impl Rebuild {
             .map(|state| state.column().to_owned())
             .collect();
         if mode == RebuildMode::Into && !state_columns.is_empty() {
-            let problem =
-                format!("{into} would lack the states that a state machine keeps in {table}");
+            let problem = format!(
+                "{into} would lack the states that a state machine keeps in {table}; rebuild the \
+                 table in place"
+            );
             return Err(Error::config("into", problem));
         }
 

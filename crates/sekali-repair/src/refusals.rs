@@ -232,10 +232,9 @@ fn events_of(
         None => source.verify(&request, kept.at_ms, &NoDocuments),
     };
     let verified = verdict.map_err(|rejection| match rejection {
-        Rejection::KeyNeeded(_) => {
-            "its key has to be fetched, which only a delivery does; have the provider resend it"
-                .to_owned()
-        }
+        Rejection::KeyNeeded(_) => "verifying it needs a key from the provider, which Sekali only \
+                                    fetches when a webhook arrives; have the provider resend it"
+            .to_owned(),
         _ if verifier.schemes().iter().all(|scheme| !scheme.signs_text()) => {
             "it was sent with a token, and tokens are not kept; have the provider resend it"
                 .to_owned()

@@ -94,10 +94,10 @@ pub struct Storm {
     /// Test database of the endpoint: sqlite:PATH, postgres://…, mysql://… or env:NAME
     #[arg(long, value_name = "URL")]
     database: Option<String>,
-    /// Statements that put the data back to what it is before the events
+    /// SQL statements that reset the data to its state before the events. They run before each case
     #[arg(long, value_name = "SQL", requires = "database")]
     reset: Option<String>,
-    /// Query that shows what the events did
+    /// SQL query that selects the data that the events change. Every case must give the same result
     #[arg(long, value_name = "SQL", requires = "database")]
     check: Option<String>,
     /// Shell command to run instead of --reset
@@ -225,7 +225,8 @@ impl Storm {
         }
         if let Some(Err(error)) = sekali.as_ref().map(SekaliStore::database) {
             report.add_note(format!(
-                "the calm rounds cannot wait for Sekali or see late events, because its store could not be read: {error}"
+                "could not read Sekali's database, so the calm rounds, which send the events one \
+                 at a time, cannot wait for Sekali or see late events: {error}"
             ));
         }
 
@@ -304,7 +305,7 @@ impl Storm {
                 progress.step(&case.name);
                 let verdict = match kind.builds_on() {
                     Some(cause) if report.has_fault(cause) => {
-                        Verdict::Skipped(format!("mend the fault under {} first", cause.name()))
+                        Verdict::Skipped(format!("fix the fault under {} first", cause.name()))
                     }
                     _ => self
                         .play_case(player, case, &baseline)
@@ -415,7 +416,8 @@ impl Storm {
             let source = config.sender(self.source.as_deref())?;
             anyhow::ensure!(
                 source.fetch().is_none(),
-                "with fetch = true, the provider would be asked about made-up events; use a copy of the file without that key"
+                "this source has fetch = true, so Sekali would ask the provider about the storm's \
+                 made-up events; use a copy of the config file without that key"
             );
             let tenant = self.tenant.as_deref();
             let identity = SigningIdentity::read(&config, &source, tenant).await?;

@@ -67,7 +67,8 @@ pub struct TestArgs {
     /// Tenant of the events, if the source has `secrets_query` [default: 1]
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
-    /// Test database that has your tables, empty: sqlite:PATH, postgres://…, mysql://… or env:NAME
+    /// Test database with your tables, which must be empty:
+    /// sqlite:PATH, postgres://…, mysql://… or env:NAME
     #[arg(long, value_name = "URL")]
     database: String,
     #[command(flatten)]
@@ -78,13 +79,15 @@ pub struct TestArgs {
     /// Compare the final rows and messages with this TOML file
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
-    /// Write the --expect file instead, unless there is a fault other than a wrong ending
+    /// Write the --expect file instead of comparing with it. It is not written if the test finds a
+    /// fault, unless the only fault is that the rows do not match the scenario's final event
     #[arg(long, requires = "expect")]
     update: bool,
     /// Leave a table or a column out of the comparison (repeatable)
     #[arg(long, value_name = "TABLE[.COLUMN]")]
     ignore: Vec<String>,
-    /// Number of random orders, besides the swaps of neighbours [default: every order of up to 6 events, otherwise 200]
+    /// Number of random orders to try, in addition to swapping each pair of adjacent events
+    /// [default: every order of up to 6 events, otherwise 200]
     #[arg(long, value_name = "COUNT")]
     shuffles: Option<u16>,
     /// Seed of the random orders

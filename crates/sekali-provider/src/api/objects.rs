@@ -106,8 +106,12 @@ impl<'r> ObjectReader<'r> {
 
     fn request(&self, call: &Call, item: ResponseItem<'_>) -> Result<ApiRequest> {
         let api = self.client.api;
-        item.request(call, &api.values)
-            .ok_or_else(|| api.error(format!("has given no value for the request {}", call.path)))
+        item.request(call, &api.values).ok_or_else(|| {
+            api.error(format!(
+                "did not return a value that is needed for the request {}",
+                call.path
+            ))
+        })
     }
 
     /// Builds the request for one object.
@@ -129,10 +133,12 @@ impl<'r> ObjectReader<'r> {
         item: ResponseItem<'_>,
     ) -> Result<Pager<'r>> {
         let api = self.client.api;
-        let listing = object
-            .pages
-            .clone()
-            .ok_or_else(|| api.error("is described without pages"))?;
+        let listing = object.pages.clone().ok_or_else(|| {
+            api.error(
+                "has no `pages` in its description, so its lists cannot be read; add them in \
+                 api.read",
+            )
+        })?;
         Ok(Pager::new(api, listing, self.request(call, item)?))
     }
 
@@ -284,7 +290,7 @@ impl<'r> ObjectReader<'r> {
         };
         whole().map(Some).ok_or_else(|| {
             self.client.api.error(format!(
-                "did not list the rest of {pointer} of a {}",
+                "did not return the remaining items of the list {pointer} of a {}",
                 object.name
             ))
         })

@@ -172,7 +172,9 @@ impl<'r> Pager<'r> {
                 .as_ref()
                 .map_or(has_more == Some(true), |next| *next == request)
             {
-                return Err(api.error("has more pages, but named no way to the next one"));
+                return Err(
+                    api.error("has more pages, but did not say how to request the next page")
+                );
             }
         }
 

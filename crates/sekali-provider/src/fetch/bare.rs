@@ -146,9 +146,9 @@ impl ObjectFetch<'_> {
 
         let outcome = self.write_rows(read).await?;
         if may_skip_reversal {
-            let problem = "its payment is older than retention.keys, \
-                so its refund or chargeback may have run before; \
-                only rows were written, so check it by hand";
+            let problem = "its payment is older than retention.keys, so Sekali cannot tell whether \
+                           this refund or chargeback was applied before; only rows were written, \
+                           so check the other effects by hand";
             return Ok(FetchResult::Refused(problem.to_owned()));
         }
         Ok(match outcome {

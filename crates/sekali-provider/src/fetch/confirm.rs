@@ -31,7 +31,8 @@ impl ObjectFetch<'_> {
                 return Ok(outcomes);
             }
             ObjectAnswer::Unknown => FetchResult::Unconfirmed(
-                "the API does not know it; it may be forged, or api.url may be that of another mode"
+                "the API does not know this transaction; the notification may be forged, or \
+                 api.url may be for the wrong mode (test or live)"
                     .to_owned(),
             ),
             ObjectAnswer::Refused(status, error) => not_read(status, &error),
@@ -65,7 +66,7 @@ impl ObjectFetch<'_> {
             .find(|field| !is_same(both.map(|item| item.at(field))))
         {
             return Ok(FetchResult::Refused(format!(
-                "the API has another {field}, so it may be forged"
+                "the API has another {field} than this notification, so it may be forged"
             )));
         }
 
@@ -87,13 +88,14 @@ impl ObjectFetch<'_> {
 
         if !has_passed(rules, both) {
             return Ok(FetchResult::Unconfirmed(format!(
-                "the API has the state {}, which does not confirm it; it may be forged",
+                "the API has the state {}, which does not confirm this notification; it may be \
+                 forged",
                 current.event_type
             )));
         }
         if !is_usable || time_order.is_gt() {
-            let problem = "it is unusable, or its time is later than that of the API's newer state, \
-                so it may be forged";
+            let problem = "the notification is unusable, or is dated later than a newer state that \
+                           the API has, so it may be forged";
             return Ok(FetchResult::Refused(problem.to_owned()));
         }
 

@@ -58,7 +58,7 @@ impl ObjectFetch<'_> {
         });
         if is_wrong_path {
             return Ok(Some(FetchResult::Refused(format!(
-                "it names a path that is not that of its {}, so nothing was fetched",
+                "the API path in this event is not the path of its {}, so nothing was fetched",
                 object.name
             ))));
         }
@@ -106,7 +106,8 @@ impl ObjectFetch<'_> {
                 FetchResult::Ignored("its object has been deleted since".to_owned())
             }
             ObjectAnswer::Unknown => FetchResult::Unconfirmed(
-                "the API does not know its object; api.key may be of another mode or account"
+                "the API does not know its object; api.key may belong to another account or mode \
+                 (test or live)"
                     .to_owned(),
             ),
             ObjectAnswer::Refused(status, error) => not_read(status, &error),

@@ -121,7 +121,9 @@ impl Run<'_> {
             return Ok(());
         }
         Err(refusal(format!(
-            "the provider knows none of {unknown} objects that source {} has, so api.key may be of another account or mode, or api.url wrong; if both are right, add --trust-key",
+            "the provider knows none of {unknown} objects that source {} has. api.key may belong \
+             to another account or mode (test or live), or api.url may be wrong; if both are \
+             right, add --trust-key",
             self.source.id
         )))
     }

@@ -109,16 +109,14 @@ impl Run<'_> {
         {
             match planned {
                 Ok(Some(object)) if self.needs_tenant && object.event.scope.is_empty() => {
-                    self.found(
-                        Difference::of(DifferenceKind::Failed, &read).because(
-                            "the source has several tenants; name this one's with --tenant",
-                        ),
-                    );
+                    self.found(Difference::of(DifferenceKind::Failed, &read).because(
+                        "the source has several tenants; name this object's tenant with --tenant",
+                    ));
                 }
                 Ok(Some(object)) => objects.push(object),
                 Ok(None) => self.state.report.skip(
                     &read.kind.object.name,
-                    "the provider has no event for its state",
+                    "the provider has no event type for the object's current state",
                 ),
                 Err(problem) => {
                     self.found(Difference::of(DifferenceKind::Failed, &read).because(problem))
@@ -140,7 +138,7 @@ impl Run<'_> {
         objects.retain(|object| {
             let name = &object.read.kind.object.name;
             if erasures.next().flatten().is_some() {
-                report.skip(name, "it or its customer was erased");
+                report.skip(name, "the object or its customer was erased");
                 return false;
             }
             match (object.passes.is_empty(), &object.for_handlers) {

@@ -131,7 +131,8 @@ impl Run<'_> {
                 .is_none_or(|at| at < self.state.report.began_at - LISTED_WITHIN_MS);
             if object.has_whole_list() && is_old && !read.is_deleted() {
                 let why = format!(
-                    "the provider's list of {} objects lacks some that exist, so it may have ended early",
+                    "the provider's list of {} objects lacks some that exist, so the list may be \
+                     incomplete",
                     object.name
                 );
                 self.state.report.incomplete.get_or_insert(why);

@@ -145,7 +145,7 @@ impl Run<'_> {
                     return Ok(Some((place, json)));
                 }
                 let failed = Difference::new(DifferenceKind::Failed, "file", &place);
-                self.found(failed.because("it is no JSON object"));
+                self.found(failed.because("it is not a JSON object"));
             }
 
             let Some(line) = file.lines.recv().await else {
@@ -247,7 +247,7 @@ impl<'f> FileKinds<'f> {
         });
         let Some((at, id)) = splits.find(|(_, rest)| line.find(rest).is_some()) else {
             return Ok(Err(format!(
-                "it has no id; a webhook has that at {}",
+                "it has no id; in a webhook, the id is at {}",
                 self.id_paths
                     .first()
                     .map_or("map.entity_id", String::as_str)
@@ -306,7 +306,7 @@ impl<'f> FileKinds<'f> {
             (None, [only]) => only,
             (None, all) => {
                 return Err(refusal(format!(
-                    "name the object that the file has: {}",
+                    "after the source, name the kind of object that the file contains: {}",
                     kinds::names(all.to_vec())
                 )));
             }
@@ -314,7 +314,8 @@ impl<'f> FileKinds<'f> {
         let id = kind.object.id_member();
         if line.member(id).is_none() {
             return Ok(Err(format!(
-                "it has no {id}; a line is the object alone, without the envelope of a webhook"
+                "it has no {id}; each line must be the object alone, without the envelope of a \
+                 webhook"
             )));
         }
         Ok(Ok(kind.clone()))
@@ -379,7 +380,8 @@ impl<'f> FileKinds<'f> {
         let named =
             BTreeSet::from_iter(writers().flat_map(|effect| effect.type_patterns()).cloned());
         Err(format!(
-            "after the source, name the event type that every object of the file gets; the effects take {}",
+            "after the source, name the event type that every object of the file gets; the effects \
+             handle {}",
             Vec::from_iter(named).join(", ")
         ))
     }

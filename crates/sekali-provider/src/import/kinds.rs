@@ -106,12 +106,13 @@ pub(super) fn nothing_to_import(source: &Arc<Source>) -> String {
     let hint = if source.effects.iter().any(Effect::is_for_app) {
         "; for handlers, add --handlers"
     } else if source.forward().is_some() {
-        ", and a forward takes no imports"
+        ", and imported objects are never forwarded"
     } else {
         ""
     };
     format!(
-        "no upsert or update of source {} takes one of its objects ({}){hint}",
+        "no upsert or update of source {} handles any kind of object that can be imported \
+         ({}){hint}",
         source.id,
         names(all(source))
     )
@@ -150,7 +151,9 @@ pub(super) fn to_read(
     if let Some(kind) = kinds.iter().find(|kind| !is_findable(kind)) {
         let (name, id) = (&kind.object.name, kind.object.id_member());
         return Err(format!(
-            "the provider has no list of {name} objects, and no upsert or update writes their {id}; select the ids in import.unfinished.query, and add --unfinished"
+            "the provider has no list of {name} objects, and no upsert or update writes their {id} \
+             to a table, so Sekali does not know which ones to request; select the ids in \
+             import.unfinished.query, and add --unfinished"
         ));
     }
     let mut ordered = Vec::new();
@@ -235,7 +238,7 @@ pub(super) fn of_unfinished(
     match kind.object.one {
         Some(_) => Ok(kind),
         None => Err(format!(
-            "the provider cannot be asked for one {}",
+            "the provider's API has no request for a single {}",
             kind.object.name
         )),
     }

@@ -74,7 +74,8 @@ impl Run<'_> {
         let name = &list.kind.object.name;
         if pages.iter().any(|page| page.is_refused) {
             self.state.report.incomplete = Some(format!(
-                "the key may not list the {name} objects of a tenant; --tenant reads only the others"
+                "the key may not list the {name} objects of a tenant; use --tenant to import the \
+                 other tenants"
             ));
         }
         let count = pages.len().try_into().unwrap_or(u32::MAX);

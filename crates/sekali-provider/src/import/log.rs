@@ -98,10 +98,9 @@ impl Run<'_> {
             _ if !self.leaves_something_out() => {
                 "the provider's log of events, because this source only writes rows".to_owned()
             }
-            (None, _) => {
-                "lost events that no object shows, because Sekali knows no log of this provider"
-                    .to_owned()
-            }
+            (None, _) => "lost events that left no trace in an object, because Sekali knows no \
+                          event log for this provider"
+                .to_owned(),
             (Some(_), None) => {
                 "lost events, because this source has not received any webhook".to_owned()
             }
@@ -154,7 +153,7 @@ impl Run<'_> {
         );
         evidence.gaps.extend(
             log.unknown
-                .map(|why| format!("all of the provider's log, because {why}")),
+                .map(|why| format!("the provider's complete log, because {why}")),
         );
         self.log = evidence;
 
@@ -206,7 +205,8 @@ impl Run<'_> {
         }
         if !missing.of_new_types.is_empty() {
             report.missing_advice.push(format!(
-                "{} in the provider's log never arrived, before any webhook of the same type; {}",
+                "{} in the provider's log never arrived, and this source had not received their \
+                 types before; {}",
                 counted(missing.open().count() - expected, "event"),
                 missing.advice_for_new_types()
             ));
@@ -239,7 +239,7 @@ impl Run<'_> {
             Vec::from_iter(awaited).join(" and no ")
         );
         if !object.lost.ignored.is_empty() {
-            problem += ", although an event was stored and ran nothing";
+            problem += "; an event was stored, but it ran nothing";
         }
         Difference::new(DifferenceKind::Unhandled, kind, entity_id).because(problem)
     }

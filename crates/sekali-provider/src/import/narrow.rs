@@ -19,8 +19,8 @@ use super::writers::{Writers, value_of};
 use super::{Difference, DifferenceKind, ImportOptions, Report};
 use crate::api::envelope::StateTime;
 
-const BY_RIVAL: &str = "the row shows another object, which may have changed later";
-const SHOWS_ANOTHER: &str = "several objects name the row, and it shows another one";
+const BY_RIVAL: &str = "the row has the value of another object, which may have changed later";
+const SHOWS_ANOTHER: &str = "several objects write this row, and it has the values of another one";
 
 /// Fails if a name is that of no column which an import writes.
 pub(super) fn check_columns<'e>(
@@ -128,7 +128,8 @@ impl<'n> Narrower<'n> {
             RowFinding::ShowsAnotherObject => self.skip(&row.table, SHOWS_ANOTHER),
             RowFinding::KeptByStates => self.skip(
                 &row.table,
-                "the row shows another payment attempt or a value of your application, which `states` keeps",
+                "the row shows another payment attempt, or a value that your application wrote, \
+                 and `states` keeps it",
             ),
             RowFinding::CustomerDeleted => self.skip(
                 &self.object.read.kind.object.name.clone(),
@@ -350,7 +351,9 @@ impl<'n> Narrower<'n> {
 
             if let Some(other) = left_out_writers.find(may_be_later) {
                 let name = other.name();
-                let why = format!("{name} writes it too, and this import does not run that");
+                let why = format!(
+                    "{name} also writes this column, and this import does not run that effect"
+                );
                 contested.insert(column.clone(), why);
             } else if shows_other_object && !is_certain {
                 contested.insert(column.clone(), BY_RIVAL.to_owned());

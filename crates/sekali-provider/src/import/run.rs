@@ -229,8 +229,11 @@ impl<'r> Run<'r> {
         while let Some(step) = self.next_step(&steps) {
             if self.is_at_limit() {
                 self.state.report.continues = true;
-                self.state.report.incomplete =
-                    Some("the run has reached its limit; the same command continues it".to_owned());
+                self.state.report.incomplete = Some(
+                    "the run has reached its limit of pages or time; repeat the command to \
+                     continue"
+                        .to_owned(),
+                );
                 return Ok(());
             }
             match step {
@@ -294,7 +297,7 @@ impl<'r> Run<'r> {
         let mut kinds = report.objects.keys();
         let has_objects = kinds.any(|name| !self.kinds_without_rows.contains(name));
         if has_objects && report.compared + report.for_handlers == 0 {
-            let why = "no object was compared with a row";
+            let why = "none of the provider's objects was compared with a row of your tables";
             report.incomplete.get_or_insert_with(|| why.to_owned());
         }
     }
@@ -381,7 +384,7 @@ impl<'r> Run<'r> {
             if !self.tenants.contains(&String::new()) {
                 self.state.report.skip(
                     "the accounts",
-                    "the key's own has sent no event; --tenant \"\" reads it",
+                    "the API key's own account has sent no event; add --tenant \"\" to import it",
                 );
             }
         } else if !api.has_tenants() {

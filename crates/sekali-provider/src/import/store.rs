@@ -301,7 +301,9 @@ impl Transaction for GiveUp {
         const END: &str = "update webhook_inbox set processing_status = 'dead_letter' \
             where seq = ? and processing_status in ('received', 'failed', 'dead_letter')";
         if conn.execute(END, &[self.0.into()]).await.step(Self::STEP)? == 1 {
-            let note = "the import has reported this, and its next run tries again".to_owned();
+            let note =
+                "the import has reported this failure, and the next import tries the object again"
+                    .to_owned();
             DismissEvent { seq: self.0, note }.run(conn).await?;
         }
         Ok(())

@@ -446,7 +446,8 @@ impl ReconcileRun<'_> {
             let received =
                 Vec::from_iter(self.evidence.versions.iter().map(String::as_str)).join(", ");
             self.report.other_version = Some(format!(
-                "the log has events in the API version {}, but this source receives {}; those that lack a field which an effect reads are not filled",
+                "the log has events in the API version {}, but this source receives {}; such an \
+                 event is not filled if it lacks a field that an effect reads",
                 version.escape_debug(),
                 received.escape_debug()
             ));
@@ -547,7 +548,8 @@ impl ReconcileRun<'_> {
         report.continues = continues;
         report.unknown = if continues {
             Some(
-                "the run reached its limit of pages or time, and the next one continues it"
+                "the run reached its limit of pages or time; the next run continues where it \
+                 stopped"
                     .to_owned(),
             )
         } else if let Some(tenant) = self.refused.first() {
@@ -562,8 +564,10 @@ impl ReconcileRun<'_> {
                 counted(count, "event")
             ))
         } else {
-            (self.seen.is_empty() && !self.evidence.is_confirmed)
-                .then(|| "the log is empty, so nothing shows that it is this endpoint's".to_owned())
+            (self.seen.is_empty() && !self.evidence.is_confirmed).then(|| {
+                "the log is empty, so Sekali cannot confirm that it belongs to this endpoint"
+                    .to_owned()
+            })
         };
         report
     }

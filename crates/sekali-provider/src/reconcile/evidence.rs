@@ -167,7 +167,8 @@ impl AccountEvidence {
             && self.tenants.is_disjoint(&self.listed_tenants)
         {
             return Some(
-                "lists the events of another account than this source has received; check api.key"
+                "lists the events of another account than the one whose webhooks this source has \
+                 received; check api.key"
                     .to_owned(),
             );
         }
@@ -181,9 +182,8 @@ impl AccountEvidence {
             ""
         };
         Some(format!(
-            "lists nothing that this source received in the window ({}{more}), \
-             so its log may be another endpoint's, switched off or behind; \
-             check api.key and api.settings",
+            "lists nothing that this source received in the window ({}{more}). Its log may belong \
+             to another endpoint, be switched off, or lag behind; check api.key and api.settings",
             counted(self.awaited, "event")
         ))
     }

@@ -47,7 +47,7 @@ impl Reconciler {
         if !settings.tenants.is_empty() && api.tenant_header.is_none() {
             return Err(config.error(
                 "reconcile.tenants",
-                "this provider has one log for all tenants; remove the key",
+                "this provider has one log for all tenants; remove this setting",
             ));
         }
         if settings

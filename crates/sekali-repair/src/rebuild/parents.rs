@@ -205,7 +205,7 @@ impl RowWriter<'_> {
         Err(match loader.peek(conn, &id).await?.origins.presence {
             Some(last) if self.job.includes(&last) => RowWriteFailure::Orphan,
             Some(_) => RowWriteFailure::Refused(format!(
-                "the {row} was deleted after that time, so its key is unknown"
+                "the {row} was deleted after that time (--until), so its key is unknown"
             )),
             None => RowWriteFailure::Refused(format!("there is no {row}")),
         })

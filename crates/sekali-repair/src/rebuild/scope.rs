@@ -46,7 +46,8 @@ impl RebuildScope {
             (Self::Order, _) => store.write(CheckGrants).await,
             (Self::Rows | Self::Columns(_), Some(effect)) => {
                 let problem = format!(
-                    "{} depends on when events arrived, so its table cannot be rebuilt",
+                    "{} depends on when events arrived, because it has order = \"none\", so its \
+                     table cannot be rebuilt",
                     effect.name()
                 );
                 Err(Error::config("table", problem))
@@ -100,8 +101,9 @@ fn check_columns(names: &[String], table: &WrittenTable, state_columns: &[String
         None => Ok(()),
         Some(name) => {
             let problem = format!(
-                "{name:?} cannot be filled, because no effect maps it, or it is a key, an insert_only column or the state of a state \
-                 machine; these can: {}",
+                "{name:?} cannot be filled, because no effect maps it, or it is a key, an \
+                 insert_only column or the state of a state machine; these columns can be filled: \
+                 {}",
                 Vec::from_iter(known).join(", ")
             );
             Err(Error::config("columns", problem))

@@ -50,9 +50,10 @@ pub struct UnknownRows {
 
 impl UnknownRows {
     /// What an operator can do about them.
-    pub const ADVICE: &str = "With delete_unknown = true in the list's effect, the next complete \
-        list of each parent deletes them, and `sekali rebuild TABLE` does so at once. Do not set \
-        delete_unknown if your application created these rows on purpose";
+    pub const ADVICE: &str = "If you set delete_unknown = true in the list's effect, these rows \
+                              are deleted when their parent's next complete list arrives, or at \
+                              once by `sekali rebuild TABLE`. Do not set it if your application \
+                              created the rows";
 
     /// Returns the warning for a sample.
     pub fn warning(&self) -> Warning {

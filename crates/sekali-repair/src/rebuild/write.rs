@@ -278,7 +278,7 @@ impl<'r> RowWriter<'r> {
                     .is_some()
             {
                 return Err(RowWriteFailure::Refused(
-                    "it was created during the rebuild; run that again".into(),
+                    "it was created during the rebuild; run the rebuild again".into(),
                 ));
             }
         }

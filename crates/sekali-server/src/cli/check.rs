@@ -30,7 +30,8 @@ pub(super) mod tenants;
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// Fail on warnings that `check.accept` does not list. Alone, it ignores the kinds that newer releases add, so it is safe before `serve`
+    /// Fail on warnings that `check.accept` does not list. Without a value, it ignores kinds of
+    /// warnings that newer releases add, so an upgrade cannot make it fail before `serve`
     #[arg(long, value_name = "KINDS", num_args = 0..=1, require_equals = true, default_missing_value = "frozen")]
     strict: Option<StrictLevel>,
     /// List what this edition would change for the file, and the keys that keep today's behaviour
@@ -237,7 +238,8 @@ impl CheckReport {
             self.shown
                 .iter()
                 .all(|warning| warning.code != WarningCode::Guess),
-            "--strict allows no guesses; check each line that begins with `{GUESS_MARK}`, and then delete it"
+            "--strict allows no guesses; check the setting at each line that begins with \
+             `{GUESS_MARK}`, and then delete that line"
         );
 
         let codes: BTreeSet<String> = self

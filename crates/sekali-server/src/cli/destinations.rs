@@ -37,10 +37,11 @@ pub(crate) enum DestinationsCommand {
     Resume(ResumeArgs),
     /// Send a test message of type sekali.test to a destination
     Test(TestDestinationArgs),
-    /// Take a problem of an application's handlers out of the verdict, because it is intended
+    /// Stop `status` from reporting a problem with an application's handlers, if it is intended
     ///
-    /// This is for a handler that you removed, one that may write beside its transaction, and a source that has handlers but
-    /// is not configured here. `sekali status` prints the command.
+    /// Use it for a handler that you removed, for a handler that is allowed to write outside its
+    /// transaction, or for a source that has handlers but is not in this config file.
+    /// `sekali status` prints the exact command.
     Dismiss(DismissDestinationArgs),
 }
 

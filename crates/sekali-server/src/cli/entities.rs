@@ -39,7 +39,7 @@ pub(crate) enum EntitiesCommand {
     Gaps(GapsArgs),
     /// Reset an entity's position, so that a sender restored from backup can restart at a lower version
     Reset(ResetArgs),
-    /// List the entities and customers whose events hold a text, such as a person's email address
+    /// List the entities and customers whose events contain a text, such as an email address
     Search(search::SearchArgs),
     /// Erase entities, a customer or a tenant from all of Sekali's tables
     Erase(erase::EraseEntityArgs),

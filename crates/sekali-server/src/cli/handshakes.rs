@@ -66,8 +66,9 @@ impl HandshakesArgs {
         secrets.dedup();
         if self.reveal && secrets.len() > 1 {
             output::note(
-                "there is more than one secret: anyone can send one, so use the one that \
-                the provider shows, or the one that came from the provider's address when you requested it",
+                "there is more than one secret, and anyone can send a handshake. Use the secret \
+                 that the provider shows you, or the one that arrived from the provider's address \
+                 at the time when you requested it",
             );
         }
         Ok(DONE)

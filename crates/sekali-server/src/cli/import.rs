@@ -27,7 +27,8 @@ pub(crate) struct ImportArgs {
     config: ConfigArgs,
     /// Source id
     source: String,
-    /// Kinds of objects, such as customer; for a file, also an event type [default: import.objects, or all that an effect writes]
+    /// Kinds of objects to import, such as customer. With --file, this may be an event type
+    /// [default: import.objects, or every kind that an effect writes]
     #[arg(value_name = "OBJECT")]
     objects: Vec<String>,
     /// Write the rows that are missing or differ
@@ -42,7 +43,8 @@ pub(crate) struct ImportArgs {
     /// Ask only for the ids that import.unfinished.query selects
     #[arg(long, conflicts_with = "objects")]
     unfinished: bool,
-    /// Compare and repair only these, as COLUMN or TABLE.COLUMN; a new row gets all [default: import.columns]
+    /// Compare and repair only these columns, as COLUMN or TABLE.COLUMN. New rows still get every
+    /// column [default: import.columns]
     #[arg(
         long,
         value_name = "NAMES",
@@ -50,28 +52,30 @@ pub(crate) struct ImportArgs {
         conflicts_with = "missing_only"
     )]
     columns: Vec<String>,
-    /// Leave the rows that exist alone [default: import.missing_only]
+    /// Only create missing rows, and do not change existing ones [default: import.missing_only]
     #[arg(long)]
     missing_only: bool,
-    /// Also create rows that Sekali once wrote and your application has deleted
+    /// Also recreate rows that Sekali wrote earlier and your application has deleted since
     #[arg(long)]
     include_deleted: bool,
-    /// Also give every object to your application's `latest` handlers
+    /// Also send every object to your application's `latest` handlers
     #[arg(long)]
     handlers: bool,
-    /// Read only this connected account; "" is the key's own [default: all that are known]
+    /// Import only this connected account; "" is the API key's own account [default: all known
+    /// accounts]
     #[arg(long, value_name = "ID")]
     tenant: Vec<String>,
-    /// Go on although the provider knows none of the objects that the source has
+    /// Skip the check for a wrong API key, which stops the import if the provider knows none of a
+    /// sample of this source's objects
     #[arg(long)]
     trust_key: bool,
-    /// Stop after this many pages; the same command then continues
+    /// Stop after this many pages. Repeat the command to continue
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_pages: Option<u32>,
-    /// Stop after this time, such as 10m; the same command then continues
+    /// Stop after this time, such as 10m. Repeat the command to continue
     #[arg(long, value_name = "DURATION", value_parser = str::parse::<Span>)]
     max_time: Option<Span>,
-    /// Show every difference, and not only the first of each kind and table
+    /// Show every difference, and not only the first few of each kind in each table
     #[arg(long)]
     all: bool,
     /// Print JSON
@@ -83,7 +87,8 @@ impl ImportArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         ensure!(
             self.as_of <= Some(Clock::System.now_ms()),
-            "--as-of must be in the past, or the file would beat events that are still to come"
+            "--as-of must be a time in the past; otherwise the file would count as newer than \
+             events that have not happened yet"
         );
         let config = self.config.load_for_source(Some(&self.source))?;
         let sources = config.sources()?;
@@ -158,7 +163,11 @@ impl LatestHandlers {
             {
                 let client = config.app_client(application, sources)?;
                 let handlers = client.probe_import().await.map_err(|problem| {
-                    anyhow!("{}: {problem}; nothing was imported, since the application must be running, with a library newer than 0.1.2", client.application.id)
+                    anyhow!(
+                        "{}: {problem}; nothing was imported. --handlers needs the application to \
+                         be running, with a library newer than 0.1.2",
+                        client.application.id
+                    )
                 })?;
                 let latest = handlers.into_iter().filter(|handler| {
                     handler.kind == HandlerKind::Latest && handler.source == source
@@ -172,8 +181,8 @@ impl LatestHandlers {
             .is_some_and(|own| own.forward().is_some());
         ensure!(
             !(found.types.is_empty() && is_forwarded),
-            "source {source} reaches its application through a forward, and a forward takes no imports; \
-             only a `message` effect gives objects to `latest` handlers"
+            "source {source} calls its application through a forward, and imported objects are \
+             never forwarded; to send them to `latest` handlers, use a `message` effect"
         );
         ensure!(
             !found.types.is_empty(),

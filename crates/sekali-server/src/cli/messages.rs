@@ -137,7 +137,8 @@ impl ListMessagesArgs {
         let others = waiting - messages.len() as i64;
         if !self.dead && others > 0 {
             output::note(&format!(
-                "{others} more are in flight, wait for their first attempt, or are beyond --limit"
+                "{others} more are not listed: they are being sent, wait for their first attempt, \
+                 or are beyond --limit"
             ));
         }
         Ok(DONE)

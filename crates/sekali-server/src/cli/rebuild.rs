@@ -37,7 +37,7 @@ pub(crate) struct RebuildArgs {
     config: ConfigArgs,
     /// Table to rebuild, which `upsert`, `update` and `delete` effects maintain
     table: String,
-    /// Fill only these columns, such as a,b, and create and delete no row
+    /// Fill only these columns, such as a,b. No row is created or deleted
     #[arg(
         long,
         value_name = "NAMES",
@@ -45,7 +45,8 @@ pub(crate) struct RebuildArgs {
         conflicts_with = "into"
     )]
     columns: Vec<String>,
-    /// Recompute only the stored order, as after a rename, and write no row of the table
+    /// Only recompute Sekali's record of which event wrote each column, and change no row of the
+    /// table. Use it after you rename the table, a key or a column
     #[arg(long, conflicts_with_all = ["columns", "into", "dry_run", "ask", "max_changes"])]
     order_only: bool,
     /// Print what would change, and ask before changing it. It needs a terminal
@@ -121,7 +122,8 @@ impl RebuildArgs {
             let left = self.check_swap(&store, into).await?;
             if left.is_empty() && matches!(store.database(), Database::MySql(_)) {
                 output::note(
-                    "note: found no trigger that would stay with the old table, but a role sees triggers only with the TRIGGER privilege",
+                    "note: found no trigger that would stay with the old table, but triggers are \
+                     only visible if the database role has the TRIGGER privilege",
                 );
             }
         }
@@ -134,7 +136,8 @@ impl RebuildArgs {
         ));
         if self.order_only {
             self.say(&format!(
-                "no row was written; `sekali rebuild {into} --dry-run` shows whether a late event has changed one meanwhile"
+                "no row was written; run `sekali rebuild {into} --dry-run` to see whether a late \
+                 event changed a row while the order was missing"
             ));
         }
         self.report_gaps(&rebuild, rebuilt)?;
@@ -239,8 +242,9 @@ impl RebuildArgs {
     fn report_gaps(&self, rebuild: &Rebuild, rebuilt: Rebuilt) -> anyhow::Result<()> {
         for effect in rebuild.effects_of_unknown_rows() {
             output::note(&format!(
-                "{effect} does not say which row it writes, so what it writes stays as it is in every row that has no newer event; give \
-                 it table and key to rebuild the others"
+                "{effect} does not say which row it writes, so the columns that it writes are not \
+                 rebuilt, except in rows that have a newer event; add `table` and `key` to that \
+                 effect to rebuild the other rows too"
             ));
         }
         if let incomplete @ 1.. = rebuilt.incomplete {
@@ -280,7 +284,8 @@ impl RebuildArgs {
         fail_if_refused(&rebuild.report())?;
         if let (copied @ 1.., None) = (rebuild.copied_rows(), &self.until) {
             output::note(&format!(
-                "{copied} rows that no stored event writes were copied from {}; if you changed the key, use an empty table and --events-only",
+                "{copied} rows that no stored event writes were copied from {}; if you changed the \
+                 effect's key, rebuild into an empty table with --events-only",
                 self.table
             ));
         }
@@ -302,7 +307,9 @@ impl RebuildArgs {
 
         ensure!(
             !self.swap || self.events_only || rebuild.opaque_events() == opaque_events,
-            "statements or handlers wrote to {} meanwhile, and {into} lacks that; repeat the command with worker.count = 0, or rebuild in place",
+            "SQL effects or handlers wrote to {} during the rebuild, and {into} lacks those \
+             changes; repeat the command while the server has worker.count = 0, or rebuild in \
+             place",
             self.table
         );
         Ok(all)
@@ -318,8 +325,10 @@ impl RebuildArgs {
         let left = store.write(check).await?;
         ensure!(
             left.is_empty() || self.leave_behind,
-            "nothing is swapped, because these would stay with the old table: {}. Rebuild in place with `sekali rebuild {table}`, \
-             or add --leave-behind and create them again afterwards. Grants and row-level security are best given to {fresh} first",
+            "nothing is swapped, because these would stay with the old table: {}. Rebuild in place \
+             with `sekali rebuild {table}`, or add --leave-behind and create them again \
+             afterwards. If you do that, give {fresh} its grants and row-level security before the \
+             swap",
             left.join(", ")
         );
         Ok(left)
@@ -384,7 +393,8 @@ impl RebuildArgs {
         ));
         ensure!(
             self.events_only || swapped.opaque_events() == filled.opaque_events(),
-            "statements or handlers ran during the swap, so {old} may have changes that {table} lacks; compare the two before you drop it"
+            "SQL effects or handlers ran during the swap, so {old} may have changes that {table} \
+             lacks; compare the two tables before you drop the old one"
         );
         Ok(())
     }

@@ -48,13 +48,15 @@ pub(crate) struct ReconcileArgs {
     /// Also fill events of another API version that lack a field which an effect reads
     #[arg(long, requires = "fill")]
     include_other_version: bool,
-    /// Stop after this many pages of the log; the same command then continues [default: reconcile.max_pages]
+    /// Stop after this many pages of the log. Repeat the command to continue [default:
+    /// reconcile.max_pages]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_pages: Option<u32>,
     /// Stop after this time, such as 10m [default: reconcile.max_time]
     #[arg(long, value_name = "DURATION", value_parser = str::parse::<Span>)]
     max_time: Option<Span>,
-    /// Run all effects for events without an id, not only upserts and deletes; they may then run twice
+    /// Run all effects, not only upserts and deletes, for events that have no id in the log. Such
+    /// an event may be stored already, so its effects may run twice
     #[arg(long, requires = "fill")]
     all_effects: bool,
     /// Print JSON
@@ -162,7 +164,9 @@ impl ReconcileArgs {
                 .any(|event| !event.has_id && event.obstacle.is_none())
         {
             output::note(
-                "some events have no id and may be stored already, so they run only upserts and deletes; --all-effects runs the others",
+                "some events have no id in the provider's log, so they may be stored already. To \
+                 be safe, they run only upserts and deletes; add --all-effects to run their other \
+                 effects too",
             );
         }
         let is_unfilled_new_type = |event: &&MissingEvent| {
@@ -173,8 +177,9 @@ impl ReconcileArgs {
             BTreeSet::from_iter(new_types.filter_map(|event| event.event_type.as_deref()));
         if !new_types.is_empty() {
             output::note(&format!(
-                "no webhook of these types had arrived by then, so another endpoint may have handled them: {}; \
-                 --fill stores them too, unless you have dismissed them or --type names others",
+                "when these events happened, this source had never received their types, so \
+                 another endpoint may have handled them: {}; --fill stores them too, unless you \
+                 have dismissed them or --type excludes them",
                 Vec::from_iter(new_types).join(", ")
             ));
         }
@@ -213,19 +218,25 @@ fn state(event: &MissingEvent) -> (&'static str, &'static str) {
         (None, None) => ("missing", "add --fill to store it"),
         (None, Some(Obstacle::Older)) => (
             "older",
-            "it was first sent before this source's start, its key may be pruned, or you have dismissed its loss, so it may have been applied already; if not, add --fill --include-older",
+            "it may have been applied already, because it was sent before this source's start, is \
+             too old for Sekali to remember its id, or you have dismissed its loss; if it was \
+             never applied, add --fill --include-older",
         ),
         (None, Some(Obstacle::Redacted)) => (
             "redacted",
-            "the provider removed a value that an effect reads; to store it like that, add --fill --include-redacted",
+            "the provider removed a value that an effect reads; to store the event without that \
+             value, add --fill --include-redacted",
         ),
         (None, Some(Obstacle::Overtaken)) => (
             "overtaken",
-            "it has no time and would overwrite a later event; to allow that, add --fill --include-overtaken",
+            "the event has no time to order it by, so it would overwrite the values of a later \
+             event; to allow that, add --fill --include-overtaken",
         ),
         (None, Some(Obstacle::OtherVersion)) => (
             "other version",
-            "it lacks a field that an effect reads; resend it at the provider, give the effect the field's other path, or add --fill --include-other-version",
+            "the event is in another API version, and lacks a field that an effect reads; resend \
+             it at the provider, add the field's path in that version to the effect, or add --fill \
+             --include-other-version",
         ),
         (None, Some(_)) => (
             "no payload",

@@ -18,9 +18,10 @@ use super::audit;
 pub(crate) enum RefusalsCommand {
     /// List the newest refused deliveries, and the requests that were kept
     List(ListArgs),
-    /// Store the events of kept requests that verify with the current settings
+    /// Verify kept requests again, such as after you corrected the secret, and store their events
     Admit(AdmitArgs),
-    /// Take a source's lost deliveries out of the verdict, after you have resent them or given up on them
+    /// Stop `status` from reporting a source's lost deliveries, after you have had them resent or
+    /// given up on them
     Settle(SettleArgs),
 }
 
@@ -38,10 +39,10 @@ impl RefusalsCommand {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Only those of this source
+    /// Only deliveries and requests of this source
     #[arg(long)]
     source: Option<String>,
-    /// Maximum number of each
+    /// Maximum number of deliveries, and of kept requests
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     limit: i64,
     /// Only deliveries with a lower number (for paging)

@@ -31,7 +31,7 @@ pub(crate) struct ReloadArgs {
     /// How long to wait for the nodes' answers
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     timeout: Span,
-    /// If the file does not fit the database yet, keep waiting until it does
+    /// If the file needs a table or column that the database lacks, keep waiting until it exists
     #[arg(long)]
     until_fits: bool,
     /// Print JSON

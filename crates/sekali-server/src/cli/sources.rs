@@ -15,9 +15,9 @@ use super::audit;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SourcesCommand {
-    /// List how many events of each type came, and what they did
+    /// List how many events of each type arrived, and what their results were
     Types(TypesArgs),
-    /// Take a problem of ignored events, of mapped fields or of a lost order out of the verdict, if it is intended
+    /// Stop `status` from reporting a source's problem, such as ignored events, if it is intended
     Dismiss(DismissSourceArgs),
 }
 

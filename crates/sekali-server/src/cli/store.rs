@@ -16,7 +16,8 @@ use super::audit;
 pub(crate) struct MigrateArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Declare that no node of an earlier version runs any more, which store.compression, fetch and `import --yes` wait for
+    /// Confirm that no node of an earlier version is still running. After an upgrade,
+    /// store.compression, fetch and `import --yes` wait for this
     #[arg(long)]
     finish: bool,
     /// Move Sekali's tables from this PostgreSQL schema to store.schema, or without that key to the default schema. Stop the nodes first
@@ -86,8 +87,9 @@ impl PruneArgs {
         let pruned = run::prune_all(&store, &config, Cursor::default()).await?.0;
         if pruned.keys > 0 && !store.write(sekali_repair::prune::MayRecordPruning).await? {
             output::note(
-                "warning: this database role may not record which keys it prunes, so `sekali reconcile` could apply their events again if you \
-                 raise retention.keys; run this release's grants",
+                "warning: this database role may not record which event ids it prunes. If you \
+                 later raise retention.keys, `sekali reconcile` could apply those events again; \
+                 run this release's grants, which are in docs/run/database-roles.md",
             );
         }
 

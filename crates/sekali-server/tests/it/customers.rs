@@ -274,7 +274,7 @@ fn a_customer_is_found_in_variants_and_marked_without_events(store: &TestStore) 
     assert_eq!(tables_with(store, "cus_ann"), [""; 0]);
     assert_has(
         &start.fails(&erase("cus_cid")),
-        "a variant of it names this one",
+        "one of its variants names this customer",
     );
 
     assert_has(
@@ -357,6 +357,6 @@ fn an_erasure_counts_the_entities_whose_events_are_pruned(store: &TestStore) {
     ]);
     assert_has(
         &String::from_utf8_lossy(&erased.stderr),
-        "note: 1 entity id outlived",
+        "note: Sekali still stores 1 entity id whose events were pruned",
     );
 }

@@ -382,7 +382,7 @@ fn a_list_keeps_its_keys_until_the_hidden_entity_is_erased() {
     apply(&server, &store, &event(JANE, 100, "Jane"));
     assert_has(
         &server.start.succeeds(&["events", "erase", "#1", "--yes"]),
-        "except where it keeps your rows in order",
+        "except in the records that keep your rows in order",
     );
     assert_eq!(tables_with(&store, "jane@"), ["webhook_origins.origins"]);
     server
@@ -452,7 +452,10 @@ fn an_event_that_arrives_during_an_erasure_is_reported() {
          begin update webhook_inbox set entity_id = '{JANE}' where seq = 2; end"
     ));
     let erase = ["entities", "erase", "people", JANE, "--yes"];
-    assert_has(&server.start.fails(&erase), "their entities' ids: #2");
+    assert_has(
+        &server.start.fails(&erase),
+        "unfinished or have just arrived: #2",
+    );
     server.start.succeeds(&erase);
     assert_eq!(
         server.count("select count(*) from webhook_payloads", &[]),

@@ -140,7 +140,7 @@ impl<'s> Signer<'s> {
                 .sign_request(request, now_ms - verifier.window().past_ms - EXPIRED_FOR_MS)
                 .ok()
                 .filter(is_refused)
-                .ok_or("the scheme signs no time"),
+                .ok_or("the signature does not cover a timestamp"),
         }
     }
 }

@@ -20,9 +20,12 @@ use crate::trial::shortened;
 
 /// The least time for which the first result has to last. It lets `now()` differ in the second round, at a resolution of seconds.
 const FIRST_QUIET: Duration = Duration::from_secs(1);
-const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds and storms, whatever the reset does; try its orders with `sekali test`";
+const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds \
+                                and storms, even after the reset; use `sekali test` to try that \
+                                effect with the events in different orders";
 const RESETS_ENTITIES: &str = "because of follow_states, the storm resets its events' entities in Sekali's store before each round";
-const MAY_OVERLAP: &str = "a calm round went on before Sekali had finished an event, so events may have overlapped; raise --within";
+const MAY_OVERLAP: &str = "a calm round sent the next event before Sekali had finished the \
+                           previous one, so events may have overlapped; raise --within";
 
 pub(super) enum Calm {
     Applied(Baseline),
@@ -133,9 +136,11 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
     let learnt = one.learn(other, &mut varying);
     if let Err(what) = learnt.and_then(|()| first.before.learn(&second.before, &mut varying)) {
         bail!(
-            "two calm rounds differ in {what}, so nothing can be compared. The first went from [{}] to [{}], and the second from [{}] to [{}]. \
-             If the endpoint generates that value, leave it out of the check. Otherwise the reset must restore all that the check reads, and all \
-             that the endpoint remembers besides event ids",
+            "two calm rounds differ in {what}, although each sent the same events one at a time, \
+             so there is no right result to compare with. The first went from [{}] to [{}], and \
+             the second from [{}] to [{}]. If the endpoint generates that value, leave it out of \
+             the check. Otherwise the reset must restore everything that the check reads, and \
+             everything that the endpoint remembers besides event ids",
             first.before.describe(),
             one.describe(),
             second.before.describe(),
@@ -147,7 +152,9 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
     let after = other.without(&varying);
     ensure!(
         second.has_changed(&varying) && !after.has_only_varying(),
-        "all that the events change in the check differs between two calm rounds: [{}] and [{}]; select a value that the events give",
+        "every value that the events change in the check differs between two calm rounds with the \
+         same events: [{}] and [{}]; make the check select a value that comes from the events, \
+         such as a status",
         one.describe(),
         other.describe()
     );
@@ -318,6 +325,7 @@ fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
         _ => "see its log",
     };
     bail!(
-        "the endpoint answers {status} to {name}, although it was sent calmly; {hint}. Its answer: {body}"
+        "the endpoint answers {status} to {name}, although it was a valid request sent on its own; \
+         {hint}. Its answer: {body}"
     )
 }

@@ -80,7 +80,9 @@ pub(super) fn report(
         if turn.has_lost_both_purchases() {
             let start = baseline.before.describe();
             report.cases.push(TrialCase {
-                details: vec![format!("the check ends as it began: {start}")],
+                details: vec![format!(
+                    "the check has the same result as before the events: {start}"
+                )],
                 remedy: Some(remedy),
                 ..TrialCase::new("ending", CaseResult::Fault, finding)
             });
@@ -91,7 +93,8 @@ pub(super) fn report(
         }
     } else if let Some(event) = find_unhandled_ending(&endings, baseline, player) {
         report.prominent_notes.push(format!(
-            "ending: {}, but no handler takes {}, although one took an earlier event of its entity",
+            "ending: {}, but no handler handles {}, although an earlier event of the same entity \
+             was handled",
             story.outcome, player.names[event]
         ));
     }
@@ -244,9 +247,9 @@ impl<'b> Turn<'b> {
                 spelled(Some(value)),
             ),
             Doubt::NoChange if differs_in_more_than_times(self.decided(), &self.baseline.after) => {
-                format!("{deciding} does not show in the check, and a later event does")
+                format!("{deciding} does not change the check's result, but a later event does")
             }
-            Doubt::NoChange => format!("{deciding} does not show in the check"),
+            Doubt::NoChange => format!("{deciding} does not change the check's result"),
         }
     }
 }

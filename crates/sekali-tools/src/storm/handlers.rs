@@ -165,7 +165,7 @@ impl HandlerJudge {
                     findings.prominent_notes.push(note);
                 }
                 CallOutcome::Mended => {
-                    let note = format!("{NAME}: {error}; a retry mended that");
+                    let note = format!("{NAME}: {error}; a retry succeeded");
                     findings.notes.push(note);
                 }
                 _ => faults.push((outcome, error)),
@@ -254,11 +254,13 @@ fn fault_of(mut faults: Vec<(CallOutcome, String)>) -> Option<TrialCase> {
 
     let remedy = match outcome {
         CallOutcome::Overtaken => format!(
-            "fix this first. Its retry was skipped as late, but only because a newer event came; {WHOLE_STATE}"
+            "fix this error first. The handler never succeeded: its retry was skipped as late, \
+             only because a newer event had arrived; {WHOLE_STATE}"
         ),
         CallOutcome::Rejected => format!(
-            "the calm rounds accepted this event, so whether it becomes a dead letter depends on how the events arrive. Raise `Wait` for \
-             a row that another event creates; {WHOLE_STATE}"
+            "the handlers accepted this event when the events were sent one at a time, so whether \
+             it becomes a dead letter depends on how the events arrive. Raise `Wait` for a row \
+             that another event creates; {WHOLE_STATE}"
         ),
         _ => "fix this first; `sekali status` shows what Sekali still retries".to_owned(),
     };

@@ -8,9 +8,11 @@ use super::round::{AttackFault, Baseline, Player, RoundResult};
 const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events with one key run one after another";
 const OVERLAP: &str = "raise `Wait` while a row that another event creates is missing, or give the handlers `lock`, with a key such as the \
      customer's id";
-pub(super) const STRICT: &str = "set the option `strict` of Handlers, which puts the statements of the application's client into the transaction \
-     or refuses them. If it is set, look for a second client, a commit, or a table without transactions. Wrap a write that is meant to stay in \
-     `outside`";
+pub(super) const STRICT: &str = "set the option `strict` of Handlers, so that statements of the \
+                                 application's own database client join the transaction or are \
+                                 refused. If it is already set, look for a second client, a \
+                                 commit, or a table without transactions. If a write is meant to \
+                                 survive a rollback, wrap it in `outside`";
 
 /// The rule that a `latest` handler must follow.
 pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one event, because that event may be the only one \
@@ -96,9 +98,11 @@ fn for_order(
     let mut advice = Vec::new();
     if round.has_late_handler {
         advice.push(format!(
-            "{WHOLE_STATE}. Here an event was skipped as late. Handle all of the entity's types with one `latest` function, which writes the row \
-             from the event's object: create it if it is missing, and cover every status, also a refund. Skip an event that says nothing about \
-             the state with `when`, not with a return. What every event must do belongs in `each`"
+            "{WHOLE_STATE}. Here an event was skipped as late. Handle all of the entity's event \
+             types with one `latest` function, which writes the row from the event's object. It \
+             must create the row if it is missing, and cover every status, including a refund. To \
+             skip an event that says nothing about the state, use `when`, not an early return. \
+             Work that must run for every event belongs in `each`"
         ));
     } else if swaps_within_entity {
         advice.push(format!(
@@ -113,13 +117,15 @@ fn for_order(
     }
     if round.has_late_handler && player.follows_states() {
         advice.push(
-            "with follow_states, `latest` skips the payment attempts that do not decide their order, so a row for each attempt needs `each`"
+            "with follow_states, `latest` skips the payment attempts that do not decide their \
+             order's status, so use `each` to keep a row for each attempt"
                 .to_owned(),
         );
     }
     if advice.is_empty() {
         return format!(
-            "the swapped events have no handler, so other events have overlapped; {OVERLAP}"
+            "the swapped events have no handler, so the likely cause is that other events ran at \
+             the same time; {OVERLAP}"
         );
     }
     advice.join(". Also, ")
@@ -163,7 +169,8 @@ fn for_endpoint(kind: Kind, round: &RoundResult) -> &'static str {
             "insert the event's id into a column with a unique index, in the transaction that applies the event"
         }
         Kind::Twins => {
-            "a check followed by an insert lets both twins through; insert the id first, and let a unique index refuse the second"
+            "if the endpoint looks the id up and then inserts it, two concurrent copies both get \
+             through; insert the id first, and let a unique index refuse the second"
         }
         Kind::Order => {
             "store the event's time or version with the row, and skip older events. If a row that the event needs is missing, answer with an \

@@ -162,7 +162,7 @@ fn targets(
                 (handlers, to.edit)
             }
         };
-        let handlers = handlers.context("it is no application")?;
+        let handlers = handlers.context("the destination is not an application with handlers")?;
         anyhow::Ok((app.clone(), Target { handlers, edit }))
     };
     let apps = BTreeSet::from_iter(baseline.routes.iter().map(|route| &route.app));

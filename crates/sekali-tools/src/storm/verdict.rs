@@ -41,10 +41,15 @@ pub(super) fn unchanged(played: &RoundResult, within: &str) -> TrialCase {
         format!("acknowledged, but never applied: the check did not change within {within}");
     let sent = played.requests.iter().map(|request| request.name.clone());
     TrialCase {
-        details: vec![format!("sent: {}", shortened(sent.collect()).join(", ")), format!("it stayed at: {}", played.found.describe())],
+        details: vec![
+            format!("sent: {}", shortened(sent.collect()).join(", ")),
+            format!("it stayed at: {}", played.found.describe()),
+        ],
         remedy: Some(
-            "if the endpoint is right, send types that it handles, compare the events' ids with those in the reset and the check (see --set), or raise \
-             --within".to_owned(),
+            "if the endpoint works, check that it handles these event types, and that the reset \
+             and the check use the same ids as the events (see --set). If it is only slow, raise \
+             --within"
+                .to_owned(),
         ),
         facts: facts("calm", played),
         ..TrialCase::new("calm", CaseResult::Fault, verdict)
@@ -56,10 +61,15 @@ pub(super) fn late(played: &RoundResult, names: Vec<String>) -> TrialCase {
     let verdict =
         "events were skipped as late, because newer ones had been handled before this round";
     TrialCase {
-        details: vec![format!("skipped: {}", shortened(names).join(", ")), format!("found:   {}", played.found.describe())],
+        details: vec![
+            format!("skipped: {}", shortened(names).join(", ")),
+            format!("found:   {}", played.found.describe()),
+        ],
         remedy: Some(
-            "give the events other entity ids with --set, or start with an empty store and an empty table sekali_positions. With --as-written, \
-             the reset must empty them".to_owned(),
+            "give the events other entity ids with --set, or start with an empty database for \
+             Sekali and an empty table sekali_positions. With --as-written, the reset must empty \
+             both"
+                .to_owned(),
         ),
         facts: facts("calm", played),
         ..TrialCase::new("calm", CaseResult::Fault, verdict)
@@ -312,7 +322,7 @@ fn circumstance(case: &StormCase, played: &RoundResult) -> String {
             "each connection cut within its body, and the event retried".to_owned()
         }
         DeliveryPattern::Attack(attack) => format!(
-            "the real events came after requests with their ids, {}",
+            "the real events were sent after invalid requests with the same ids, which were {}",
             attack.description()
         ),
     }

@@ -206,7 +206,7 @@ pub(super) fn passed(subject: &TestSubject, found: &SearchResult) -> Option<Tria
         TrialCase::new(
             "ending",
             CaseResult::Ok,
-            "no row differs from a final event that its effect takes",
+            "the rows match each final event that an effect handles",
         )
     })
 }
@@ -217,13 +217,15 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
         let event = &subject.events[wrong.event];
         let effect = wrong.effects[0];
         let remedy = if !event.is_taken_by(effect) {
-            "the condition keeps the final event out; remove it, or add an effect for the other states"
+            "the effect's condition excludes the final event; remove the condition, or add an \
+             effect for the other states"
         } else if subject.source.effects[effect].states().is_some() {
-            "compare states with those that `sekali init` writes"
+            "compare the effect's `states` with those that `sekali init` writes"
         } else if is_payment(subject, event) {
-            "add states, as `sekali init` writes them"
+            "add `states` to the effect, as `sekali init` writes them"
         } else {
-            "another event counts as newer; check the effect's when and key, the source's map, and whether it needs states"
+            "another event counts as newer than the final event; check the effect's `when` and \
+             `key`, the source's `map`, and whether the effect needs `states`"
         };
 
         let lines = wrong
@@ -244,7 +246,8 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
         TrialCase {
             details,
             remedy: Some(format!(
-                "{remedy}. If you mean these rows, keep them with --expect FILE --update"
+                "{remedy}. If these rows are what you intend, save them with --expect FILE \
+                 --update"
             )),
             facts: [("differences".to_owned(), json!(wrong.differences))]
                 .into_iter()
@@ -300,12 +303,13 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
         if !stale.is_empty() {
             let tables = Vec::from_iter(stale).join(" and ");
             notes.push(format!(
-                "no effect takes the final event {name} into {tables}, where an earlier state stays"
+                "no effect writes the final event {name} to {tables}, so an earlier state stays \
+                 there"
             ));
         } else if handling_effects.peek().is_none() {
             // Only the last event is noted, because a story also has entities without a table. The plain notes list their events.
             if number == subject.events.len() && subject.source.forward().is_none() {
-                notes.push(format!("no effect takes the final event {name}"));
+                notes.push(format!("no effect handles the final event {name}"));
             }
         } else if last.ending == Some(FinalState::Gone)
             && handling_effects.all(|effect| is_blind_to_deletion(subject, effect, last))

@@ -80,9 +80,9 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
     // Even if the given order changes no row, another order may.
     if found.has_effect || differing > 0 {
         let verdict = match (ran, differing) {
-            (1, _) => "one event has one order".to_owned(),
+            (1, _) => "there is only one event, so there is only one order".to_owned(),
             (_, 0) => format!("all {ran} end with the same rows"),
-            _ => "they differ only where duplicates do".to_owned(),
+            _ => "they differ only in the ways reported for duplicates".to_owned(),
         };
         add("orders", pairs(false), verdict);
     }
@@ -140,9 +140,11 @@ fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
             " that is compared"
         };
         let remedy = if subject.events.iter().any(|event| event.is_kept_out) {
-            "the source's environment keeps events out; test with environment = \"any\", or change their mark with --set"
+            "the source's environment setting makes it ignore these events; test with environment \
+             = \"any\", or use --set to change the field that marks them as test or live"
         } else {
-            "compare the events' types with the effects' when, and create the rows that they update with --before"
+            "check that the effects' `when` matches the events' types, and create the rows that \
+             they update with --before"
         };
         faults.push(TrialCase {
             remedy: Some(remedy.to_owned()),
@@ -394,7 +396,7 @@ fn remedy(
                 "{name} needs a unique value that another row still has; in edition = 2, an upsert waits for it"
             )
         } else {
-            format!("{name} is lost in one of the orders; mend that first")
+            format!("{name} is lost in one of the orders; fix that first")
         };
     }
 
@@ -471,11 +473,13 @@ fn of_events(subject: &TestSubject, pair: &DifferingOrders, is_indirect: bool) -
     if is_indirect {
         "a trigger runs only for the events that are applied, and a late event is skipped; if the table is a log, leave it out with --ignore"
     } else if events.iter().any(|event| !event.position.is_placed()) {
-        "an event has neither a version nor a time, so its arrival decides; set map.version or map.occurred_at if it has one"
+        "an event has neither a version nor a time, so the order of arrival decides; if the \
+         payload has either, set map.version or map.occurred_at"
     } else if events.iter().enumerate().any(are_tied) {
         "two events of one entity have the same version or time; order their types with rank, or write tie = \"id\" and equal_version = \"tie_break\""
     } else {
-        "give all effects that write this row the same key; the page Guarantees lists the other cases in which the order of arrival matters"
+        "give all effects that write this row the same key; docs/understand/guarantees.md lists \
+         the other cases in which the order of arrival matters"
     }
 }
 
@@ -532,7 +536,7 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
             with(&|delivery| has_status(delivery, Status::IgnoredTransition)),
         ),
         list(
-            "applied only after waiting in vain for earlier versions",
+            "applied only after the wait for earlier versions timed out",
             has_reason(Reason::GapTimedOut),
         ),
         list(
@@ -548,11 +552,13 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
             varying(true),
         ),
         list(
-            "too large or unreadable, so a trigger could write them unnoticed",
+            "these tables are too large or unreadable, so the test would not notice if a trigger \
+             changed them",
             found.unchecked.clone(),
         ),
         found.do_messages_differ.then(|| {
-            "which messages are sent depends on the order; those of the given order follow"
+            "which messages are sent depends on the order; the messages below are for the order \
+             that you gave"
                 .to_owned()
         }),
     ];

@@ -40,7 +40,9 @@ pub(super) fn skipped(test: &TestArgs, subject: &TestSubject) -> Option<TrialCas
         details: vec![
             "to run them, start your application and `sekali serve`, and then:".to_owned(),
             storm.finish(),
-            "URL is the application's test database. STATEMENTS put its rows back, and QUERY selects what the handlers write".to_owned(),
+            "URL is the application's test database. STATEMENTS reset its rows, and QUERY selects \
+             what the handlers write"
+                .to_owned(),
         ],
         ..TrialCase::new("handlers", CaseResult::Skipped, verdict)
     })

@@ -292,7 +292,8 @@ impl<'s> OrderSearch<'s> {
             let tables = BTreeSet::from_iter(places.map(|(table, _)| table));
             ensure!(
                 tables.is_empty(),
-                "two runs of the same order leave different rows in {}, so orders cannot be compared; remove what is random, or use --ignore",
+                "two runs of the same order leave different rows in {}, so orders cannot be \
+                 compared; remove the random values, or leave them out with --ignore",
                 Vec::from_iter(tables).join(", ")
             );
         }

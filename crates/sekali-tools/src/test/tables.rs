@@ -153,7 +153,8 @@ async fn written<'t>(
             );
         } else if is_meant && !table.can_be_restored {
             bail!(
-                "the role does not own the sequence of {name}, so it could not put that back; connect as the table's owner"
+                "the role does not own the sequence of {name}, so it could not restore the \
+                 sequence after the test; connect as the table's owner"
             );
         }
     }

@@ -80,7 +80,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         if let Some(types) = never(&types) {
             report
                 .notes
-                .push(format!("{name}: when matched no event with {types}"));
+                .push(format!("{name}: `when` matched no event with {types}"));
         }
         if let Some(paths) = never(&paths) {
             report.notes.push(format!("{name}: never found {paths}"));
@@ -95,7 +95,8 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         }
         if found.has_effect && found.idle_effects.contains(&index) {
             let text = format!(
-                "{name} ran, but changed no row; if it needs one of yours, create that with --before"
+                "{name} ran, but changed no row; if it needs a row that your application creates, \
+                 create that with --before"
             );
             report.prominent_notes.push(text);
         }
@@ -109,7 +110,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         && !names.is_empty()
     {
         report.prominent_notes.push(format!(
-            "environment = \"{environment}\" kept out {}",
+            "environment = \"{environment}\" made the source ignore {}",
             shortened(names).join(", ")
         ));
     }
@@ -143,7 +144,8 @@ fn report_unknown(unknown: UnknownName, report: &mut TrialReport) {
     let code = unknown.warning.code;
     if unknown.is_fatal {
         let remedy = format!(
-            "correct it; if the provider has added it since, write accept = [\"{code}\"] under [check]"
+            "correct the name; if the provider has added it since this release, write accept = \
+             [\"{code}\"] under [check]"
         );
         report.cases.push(TrialCase {
             remedy: Some(remedy),

@@ -21,7 +21,8 @@ use super::shell_quote;
 pub(in crate::cli) fn sources_if_valid(config: &Config) -> anyhow::Result<Sources> {
     config.sources_without_secrets().or_else(|error| {
         output::note(&format!(
-            "note: no body is read for its customer or entity, because of this error: {error:#}"
+            "note: customers and entities cannot be read from the stored bodies, because the \
+             configuration has an error: {error:#}"
         ));
         Ok(Sources::new(Vec::new())?)
     })
@@ -97,7 +98,8 @@ impl LinkedEvents {
         }
 
         output::line(
-            "events that name no customer remain, although they refer to these ids; if they are the same person's, erase them too:",
+            "these events refer to the customer's objects, but are not erased because they name no \
+             customer; if they belong to the same person, erase them too:",
         );
         for (command, seqs) in self.0.iter().take(MAX_LISTED) {
             output::line(&format!("  {}: {command}", listed(seqs)));

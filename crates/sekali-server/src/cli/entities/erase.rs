@@ -28,8 +28,10 @@ use super::{quoted_list, shell_quote};
 use crate::cli::audit;
 
 /// An erasure keeps out only the events that happened before it. The deletion events are newer, and may have the whole object.
-const DELETE_AT_PROVIDER_FIRST: &str = "note: if you also delete this data at the provider, do that first. The provider's deletion events \
-    may contain it, and would be stored. If they come after this erasure, erase again";
+const DELETE_AT_PROVIDER_FIRST: &str = "note: if you also delete this data at the provider, do \
+                                        that first. The provider's deletion events may contain the \
+                                        same data, and Sekali would store them. If they arrive \
+                                        after this erasure, erase again";
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").args(["ids", "customer", "tenant", "matching"]).required(true).multiple(true))]
@@ -46,7 +48,7 @@ pub(crate) struct EraseEntityArgs {
     /// Entity ids
     #[arg(value_name = "ID", conflicts_with_all = ["customer", "tenant", "matching"])]
     ids: Vec<String>,
-    /// Erase all entities and events of this customer, and those that arrive late
+    /// Erase all entities and events of this customer, including events that arrive late
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "matching")]
     customer: Option<String>,
     /// The entities' type, if an id is ambiguous
@@ -58,10 +60,12 @@ pub(crate) struct EraseEntityArgs {
     /// Erase all events and entities of this tenant. With --customer, erase only that customer of it
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), conflicts_with = "matching")]
     tenant: Option<String>,
-    /// Erase everything that holds this whole address, id or text. `@example.com` matches a domain
+    /// Erase everything that contains this whole address, id or text. `@example.com` matches a
+    /// domain
     #[arg(long, value_name = "TEXT", value_parser = parse_text)]
     matching: Option<String>,
-    /// Also erase what holds the text only as part of a longer address or id, such as joann@… for ann@…
+    /// Also erase matches in which the text is only part of a longer address or id, such as
+    /// joann@… for ann@…
     #[arg(long, requires = "matching", conflicts_with_all = ["source", "ids", "customer", "tenant"])]
     partial: bool,
     /// Also erase unfinished events, dead letters and unsent messages. They will never run
@@ -154,14 +158,15 @@ impl EraseEntityArgs {
             self.print_plan(&plan);
             print_matches("matched", &planned);
             print_matches(
-                "not erased without --partial, since the text is only part of a longer address or id",
+                "not erased without --partial, because the text matches only part of a longer \
+                 address or id",
                 &spared,
             );
             print_shared(&selection, &plan);
             remains.print();
             if !damaged.is_empty() {
                 output::line(&format!(
-                    "not searched, since their bodies are damaged: {}",
+                    "these events were not searched, because their stored bodies are damaged: {}",
                     listed(&damaged)
                 ));
             }
@@ -239,10 +244,13 @@ impl EraseEntityArgs {
     ) -> anyhow::Result<()> {
         if self.yes {
             self.erase(store, sources, selection).await?;
-            output::note("note: the customer is marked, so that late events are erased on arrival");
+            output::note(
+                "note: the customer is marked as erased, so that late events are erased on arrival",
+            );
         } else {
             output::note(
-                "note: --yes marks the customer, so that late events are erased on arrival",
+                "note: --yes marks the customer as erased, so that late events are erased on \
+                 arrival",
             );
         }
         Ok(())
@@ -374,7 +382,8 @@ impl EraseEntityArgs {
             "repeat the command when they are finished, or with --force"
         };
         output::note(&format!(
-            "error: these events are unfinished or have just arrived, and remain with their entities' ids: {}; {advice}",
+            "error: these events and their entities' ids were not erased, because the events are \
+             unfinished or have just arrived: {}; {advice}",
             listed(&erased.skipped)
         ));
         FAILED

@@ -65,7 +65,9 @@ impl RemainingData {
             &self.others,
         );
         print_customers(
-            "this leaves no event of these customers, but a late one about a new entity would be stored; the command below each prevents that",
+            "this erases every stored event of these customers, but a late event about a new \
+             entity of theirs would still be stored; to prevent that, run the command below each \
+             customer",
             &self.unmarked,
         );
         self.linked.print();
@@ -82,12 +84,16 @@ pub(super) fn print_shared(selection: &ErasureSelection, plan: &ErasurePlan) {
     }
     for seq in selection.shared_variants.iter().take(MAX_LISTED) {
         output::line(&format!(
-            "#{seq} stays, because it is another customer's, but a variant of it names this one; to erase both: sekali events erase '#{seq}'"
+            "#{seq} stays, because it belongs to another customer, although one of its variants \
+             names this customer; to erase the event with its variants: sekali events erase \
+             '#{seq}'"
         ));
     }
     for id in plan.shared_requests.iter().take(MAX_LISTED) {
         output::line(&format!(
-            "kept request {id} stays, because it also has other events; `sekali refusals admit {id}` stores those, and --matching deletes all"
+            "kept request {id} stays, because it also contains other events; `sekali refusals \
+             admit {id}` stores those events, and an erasure with --matching deletes the whole \
+             request"
         ));
     }
 }
@@ -111,14 +117,17 @@ pub(super) async fn note_what_is_left(store: &Store, customer: &CustomerKey) -> 
 
     if let count @ 1.. = store.read(CountUnreadable(customer.clone())).await? {
         output::note(&format!(
-            "note: the customer of {} is unknown, because no id was stored and the body was pruned; only ids and results remain of those",
+            "note: the customer of {} is unknown, because no customer id was stored and the body \
+             was pruned; only the ids and results of those events remain",
             counted(count, "older event")
         ));
     }
 
     if let count @ 1.. = store.read(CountForgotten(customer.clone())).await? {
         output::note(&format!(
-            "note: {} outlived their pruned events, and may be this customer's; look up such ids in your own tables, and erase them as entities",
+            "note: Sekali still stores {} whose events were pruned, so it cannot tell whether they \
+             belong to this customer; look up the customer's ids in your own tables, and erase \
+             them with `sekali entities erase`",
             counted(count, "entity id")
         ));
     }
@@ -129,8 +138,9 @@ pub(super) async fn note_what_is_left(store: &Store, customer: &CustomerKey) -> 
 pub(in crate::cli) fn note_customer_ids_left(seqs: &[i64]) {
     if !seqs.is_empty() {
         output::note(&format!(
-            "note: the customer id of {} remains, because the database role lacks this release's grants; \
-             run them, then `sekali events erase` for each, or `sekali entities erase` with --customer",
+            "note: the customer id of {} remains, because the database role lacks this release's \
+             grants; run the grants in docs/run/database-roles.md, and then `sekali events erase` \
+             for each event, or `sekali entities erase` with --customer",
             listed(seqs)
         ));
     }

@@ -64,7 +64,8 @@ impl SearchArgs {
         } else {
             self.print(&found);
             print_customers(
-                "the events that hold it, by customer; the command below them also erases that customer's other events",
+                "the events that contain the text, by customer; the command below each customer \
+                 also erases that customer's other events",
                 &customers,
             );
         }
@@ -111,7 +112,8 @@ impl SearchArgs {
             .into_iter()
             .partition(|search_match| search_match.hits.is_partial());
         print_matches(
-            "only part of a longer address or id, so erased only with --partial",
+            "these match only part of a longer address or id, so they are erased only with \
+             --partial",
             &partial,
         );
 

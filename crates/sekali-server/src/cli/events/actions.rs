@@ -45,7 +45,8 @@ pub(crate) struct RedriveArgs {
     /// Only count the events that would be retried
     #[arg(long)]
     dry_run: bool,
-    /// Retry the dead letters that were unusable when they arrived. They are read again under the current configuration
+    /// Retry the dead letters that were unusable when they arrived, for example because they lacked
+    /// an entity id. They are read again under the current configuration
     #[arg(long, conflicts_with_all = ["ids", "kinds"])]
     unusable: bool,
     /// Retry all dead letters. At a terminal, this is required if there are no ids and no filter
@@ -198,7 +199,8 @@ impl RedriveArgs {
         }
         if refused > 0 {
             output::note(&format!(
-                "{} cannot be retried this way; `sekali events redrive ID` says why, or reads an unusable event again",
+                "{} cannot be retried in bulk; run `sekali events redrive ID` for each, which \
+                 either says why or reads an unusable event again",
                 counted(refused, "matching event")
             ));
         }
@@ -349,8 +351,9 @@ impl EraseEventsArgs {
                 output::line("it was its entity's last event, so the entity's id is hidden too")
             }
             Some(HideResult::ExceptInOrder) => output::line(
-                "it was its entity's last event, so the entity's id is hidden too, except where it keeps your rows in order; \
-                 `sekali entities erase` with the id removes that as well",
+                "it was its entity's last event, so the entity's id is hidden too, except in the \
+                 records that keep your rows in order; to remove it there as well, run `sekali \
+                 entities erase` with that id",
             ),
             None => output::note(
                 "note: its entity's id remains, because the database role lacks this release's grants",

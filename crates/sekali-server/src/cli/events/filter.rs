@@ -12,7 +12,8 @@ pub(super) struct FilterArgs {
     /// Only events of this source
     #[arg(long)]
     pub(super) source: Option<String>,
-    /// Only events with this stored status, which leaves out handlers and messages: received, processed, failed, dead_letter, …
+    /// Only events with this stored status: received, processed, failed, dead_letter, … The status
+    /// does not say whether the event's handlers and messages succeeded
     #[arg(long, value_parser = parse_status)]
     pub(super) status: Option<Status>,
     /// Only events with this reason code: constraint, older_version, …

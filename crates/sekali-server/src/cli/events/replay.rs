@@ -38,20 +38,22 @@ pub(crate) struct ReplayArgs {
     /// Deliver the events to this destination again instead of applying them
     #[arg(long, value_name = "DESTINATION")]
     to: Option<String>,
-    /// Run only this handler of an application, for the events that its other handlers have had. With `--to forward`, it
-    /// reaches the forwards of sources
+    /// Run only this handler of an application, for events that the application received without
+    /// running that handler. If the application is called by a source's forward, use
+    /// `--to forward`
     #[arg(long, value_name = "NAME", requires = "to", conflicts_with_all = ["event", "force"])]
     handler: Option<String>,
-    /// An earlier name of that handler. Events that it has had count as done
+    /// An earlier name of the --handler. Events that were handled under that name are skipped
     #[arg(long, value_name = "OLD_NAME", requires = "handler")]
     renamed_from: Vec<String>,
-    /// A handler that is gone, and whose work that handler does not repeat
+    /// Confirm that this handler was removed, and that --handler is not just its new name
     #[arg(long, value_name = "OLD_NAME", requires = "handler")]
     removed: Vec<String>,
     /// Run the handler. Without this, the command shows for how many events it would run
     #[arg(long, requires = "handler", conflicts_with = "dry_run")]
     yes: bool,
-    /// Also apply finished and overtaken events. Effects that are not idempotent, such as counters, are repeated
+    /// Also apply events that are finished, or that a later event has overtaken. Effects that are
+    /// not idempotent, such as counters, are repeated
     #[arg(long, conflicts_with = "to")]
     force: bool,
     /// Reason to record with the replay
@@ -171,7 +173,8 @@ async fn ignored_live_events(
 
     if live.len() < seqs.len() {
         output::note(&format!(
-            "note: this replays only live events that a source set to test has ignored, and leaves out {}",
+            "note: this replays only the live events that were ignored because their source was \
+             set to test, and leaves out {}",
             counted(seqs.len() - live.len(), "other ignored event")
         ));
     }
@@ -185,7 +188,8 @@ fn warn_if_still_test(config: &Config, filter: &EventFilter) {
     };
     if sources.get(id).and_then(|source| source.only_environment()) == Some(Environment::Test) {
         output::note(&format!(
-            "warning: source {id} still has environment = \"test\" here; if the server has too, it ignores these events again"
+            "warning: source {id} still has environment = \"test\" in this configuration; if the \
+             server has the same setting, it ignores these events again"
         ));
     }
 }

@@ -111,7 +111,10 @@ impl WaitProgress {
                 output::note(text);
             }
         } else if self.moved_at.elapsed() >= PATIENCE {
-            self.explain("nothing moves: no server may be running, or events wait for a retry; see `sekali status`. Still waiting");
+            self.explain(
+                "the replay makes no progress: no server may be running, or events wait for a \
+                 retry; see `sekali status`. Still waiting",
+            );
         }
     }
 

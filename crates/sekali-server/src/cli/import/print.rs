@@ -53,10 +53,9 @@ impl<'a> Printer<'a> {
                     false,
                 );
             }
-            Progress::WaitingForOtherRun => {
-                "waiting for another import of this source, or up to 15 s for one that was stopped"
-                    .to_owned()
-            }
+            Progress::WaitingForOtherRun => "waiting for another import of this source to finish; \
+                                             if that import was stopped, this takes up to 15 s"
+                .to_owned(),
             Progress::Provider(progress) => {
                 return self.spinner.show(progress.to_string(), progress.is_wait());
             }
@@ -112,7 +111,7 @@ impl<'a> Printer<'a> {
             return output::json(&all);
         }
         if !args.all && shown.counts.values().any(|count| *count > MAX_SHOWN) {
-            output::line("… and more; --all shows every one");
+            output::line("… and more; --all shows every difference");
         }
         print_counts(report);
         for note in notes(args, report) {
@@ -199,11 +198,11 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
 
     for (what, names) in [
         (
-            "left out, since no imported object runs them",
+            "effects that were left out, because an import does not run them",
             &report.left_out,
         ),
         (
-            "not compared, for lack of a comparable value",
+            "not compared, because the provider's object has no comparable value",
             &report.not_compared,
         ),
     ] {
@@ -218,7 +217,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
     notes.extend(report.missing_advice.iter().cloned());
     if report.was_continued {
         notes.push(format!(
-            "this has continued the run of {}, and includes its counts",
+            "this run continued the unfinished import of {}, and the counts include that import",
             time(report.began_at / 1000 * 1000)
         ));
     }
@@ -261,10 +260,10 @@ fn not_checked(args: &ImportArgs, report: &Report, source: &Source, scope: &Scop
         ("tenants", &scope.tenants),
     ];
     for (what, names) in only.into_iter().filter(|(_, names)| !names.is_empty()) {
-        all.push(format!("other {what} than {}", names.join(", ")));
+        all.push(format!("{what} other than {}", names.join(", ")));
     }
     if scope.missing_only {
-        all.push("the rows that exist, because only missing ones were asked for".to_owned());
+        all.push("existing rows, because the import was limited to missing rows".to_owned());
     }
     if args.unfinished {
         all.push(
@@ -273,17 +272,20 @@ fn not_checked(args: &ImportArgs, report: &Report, source: &Source, scope: &Scop
         );
     }
     if args.file.is_some() {
-        all.push("the objects that the file lacks, and the provider's log".to_owned());
+        all.push("objects that are not in the file, and the provider's event log".to_owned());
     }
 
     if source.effects.iter().any(Effect::is_for_app) && !args.handlers {
         all.push(
-            "what your handlers write; with --handlers --yes, the `latest` ones get every object"
+            "what your handlers write; add --handlers --yes to send every object to your `latest` \
+             handlers"
                 .to_owned(),
         );
     }
     if source.forward().is_some() {
-        all.push("what your application writes, because a forward takes no imports".to_owned());
+        all.push(
+            "what your application writes, because imported objects are never forwarded".to_owned(),
+        );
     }
     all
 }
@@ -292,36 +294,46 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
     Some(match kind {
         DifferenceKind::Missing | DifferenceKind::Differs | DifferenceKind::Surplus => return None,
         DifferenceKind::AttemptMissing => {
-            "the row shows another attempt to pay; once this one is written, states takes it into account"
+            "the provider has a payment attempt that Sekali has not recorded, and the row shows a \
+             different attempt; --yes records it, so that `states` takes it into account"
         }
         DifferenceKind::Undecided => {
-            "objects do not say which came last, so the value stays; `sekali reconcile` finds a lost event, and --columns leaves the column out"
+            "Sekali cannot tell which value is the newest, so it leaves the column unchanged; run \
+             `sekali reconcile` to look for a lost event, or leave the column out with --columns"
         }
         DifferenceKind::EventMissing => {
-            "once it is written, the server runs all of its effects, as for the webhook"
+            "the provider has a state for which no webhook arrived; --yes stores the event, and \
+             the server then runs all of its effects, as it would for the webhook"
         }
         DifferenceKind::Unhandled => {
-            "its event seems lost, so its ledger entries and handlers may not have run, even if its row is right; \
-             `sekali status` has the remedy"
+            "the object changed at the provider, but no event was applied for that change. Its \
+             ledger entries and handlers may not have run, even if its row is right; `sekali \
+             status` says what to do"
         }
         DifferenceKind::DeletedHere => {
-            "Sekali once wrote the row; --yes --include-deleted creates it again"
+            "Sekali wrote this row earlier, and it has been deleted since; add --yes \
+             --include-deleted to create it again"
         }
         DifferenceKind::NotAtProvider => {
-            "the row stays, since a key of another account gets the same answer; if the object is gone, remove it yourself"
+            "the provider does not know this row's object. The row is kept, because an API key of \
+             another account would get the same answer; if the object is really gone, delete the \
+             row yourself"
         }
         DifferenceKind::NeedsRow => {
             "create or import the missing row, and run this again. If an `update` effect waits for rows that will never exist, \
              such as those of customers without an account, add no_row = \"skip\" to that effect"
         }
         DifferenceKind::PaidOnlyHere => {
-            "the row shows a payment that the object does not, and states protects it; check it by hand"
+            "the row shows a payment, but the provider's object does not. The effect's `states` \
+             keeps the row from being overwritten, so check the payment by hand"
         }
         DifferenceKind::Newer if args.file.is_some() => {
-            "an event counts as newer than the file; if it is not, add --as-of"
+            "a stored event counts as newer than the file, so the row keeps that event's values; \
+             if the file is newer, give the time of its export with --as-of"
         }
         DifferenceKind::Newer => {
-            "an event is newer than the answer of the API; run this again in a moment"
+            "an event is newer than the API's answer, so the row keeps that event's values; run \
+             the import again in a moment"
         }
         DifferenceKind::Failed => "correct the cause, and run this again",
     })

@@ -54,7 +54,8 @@ impl<'a> RebuildSummary<'a> {
         add(&mut lines, "deleted", &report.deleted);
         add(
             &mut lines,
-            "left their list, and stay until their parent's next list or a full rebuild",
+            "removed from their parent's list, but kept until the parent's next list arrives or a \
+             full rebuild runs",
             &report.left_over,
         );
         add(
@@ -65,7 +66,8 @@ impl<'a> RebuildSummary<'a> {
         for unknown in self.unknown_rows.iter().flatten() {
             add(
                 &mut lines,
-                "known to no list, so neither a list nor a rebuild deletes them",
+                "in no list that Sekali has received, so neither a new list nor a rebuild deletes \
+                 them",
                 &unknown.rows,
             );
             lines.push(format!("  {}", UnknownRows::ADVICE));

@@ -99,7 +99,7 @@ fn columns_fills_only_those_and_every_rebuild_says_what_it_changed(store: &TestS
     let shop = with_new_column(store);
     assert_has(
         &shop.fails("rebuild sales --columns fee,id"),
-        "these can: fee, status",
+        "these columns can be filled: fee, status",
     );
     let preview = shop.json("rebuild sales --columns fee --dry-run");
     assert_eq!(

@@ -135,7 +135,7 @@ fn a_pattern_needs_the_types_that_end_its_object() {
         (
             "/data/0/enabled_events",
             types("updated"),
-            "subscribe to customer.subscription.deleted, so it never hears",
+            "subscribe to customer.subscription.deleted, so Sekali never learns",
         ),
     ];
     assert_findings(

@@ -140,7 +140,7 @@ fn a_new_handler_runs_alone_and_once(store: &TestStore) {
     shop.replay("points --force", 2, &["--force"]);
     let plan = [
         "events that lack points: 3",
-        "1 left out: they have no receipt",
+        "1 left out: the application has no receipt",
         "1 left out: the handler has already handled them",
         "1 left out: the handler's `when` is false",
         "1 left out: their bodies were erased",

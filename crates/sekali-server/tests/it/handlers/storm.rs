@@ -108,7 +108,7 @@ fn a_failing_after_behind_a_forward_stops_the_storm() {
     let setup = Setup::start(&store);
     let _broken = setup.app.set("broken-after");
     let failed = setup.storm("sync");
-    failed.expect(2, &["to evt_1 (pay), although it was sent calmly"]);
+    failed.expect(2, &["to evt_1 (pay), although it was a valid request"]);
 }
 
 #[test]

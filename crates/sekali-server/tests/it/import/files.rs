@@ -67,7 +67,7 @@ fn only_the_user_may_choose_a_type_that_claims_a_state() {
         .file("all.jsonl", r#"{"id": 1, "name": "A"}"#);
     assert_has(
         &fail(&start, "import shop --file all.jsonl"),
-        "the effects take payment.succeeded",
+        "the effects handle payment.succeeded",
     );
     assert_has(
         &run(&start, "import shop payment.succeeded --file all.jsonl"),
@@ -124,7 +124,7 @@ fn a_file_is_older_than_every_event_unless_it_is_dated() {
     assert_eq!(names(), "Name 1\nName 2");
     assert_has(
         &shop.refusal("--file all.jsonl --as-of 2200-01-01T00:00:00Z"),
-        "must be in the past",
+        "must be a time in the past",
     );
 }
 

@@ -140,7 +140,7 @@ fn rows_and_handlers_end_right_in_python(store: &TestStore) {
             .address()
             .clone_into(&mut business.lock().unwrap().address);
     }
-    shop.import("--yes", &["has continued the run"]);
+    shop.import("--yes", &["continued the unfinished import"]);
     shop.stripe.intercept(|_| None);
     for event in business.lock().unwrap().delayed.iter().rev() {
         assert!(send(event, shop.server.address()));

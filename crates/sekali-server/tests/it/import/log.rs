@@ -219,11 +219,11 @@ fn a_forward_takes_no_imports() {
     );
     super::run(&start, "migrate");
     let printed = super::run(&start, "import shop");
-    assert_has(&printed, "a forward takes no imports");
+    assert_has(&printed, "imported objects are never forwarded");
     assert!(!printed.contains("--handlers"), "{printed}");
     assert_has(
         &super::fail(&start, "import shop --handlers"),
-        "a forward takes no imports",
+        "imported objects are never forwarded",
     );
 }
 

@@ -76,7 +76,7 @@ fn an_event_of_the_wrong_environment_has_not_run(store: &TestStore) {
     shop.edit_config("environment = 'test'", "environment = 'live'");
     shop.server.reload();
 
-    shop.import("--yes", &["although an event was stored and ran nothing"]);
+    shop.import("--yes", &["an event was stored, but it ran nothing"]);
     assert_has(&shop.status(), "events replay EVENT --force");
     shop.succeeds("events replay --type invoice.paid --force --because test --wait");
     assert_eq!(shop.count("ledger"), 1);

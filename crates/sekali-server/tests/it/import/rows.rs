@@ -28,7 +28,7 @@ fn empty_tables_end_without_differences(store: &TestStore) {
         &[
             "subscriptions sub_3: missing",
             "12 requests",
-            "runs them: ledger",
+            "does not run them: ledger",
             "24 differences: add --yes to write 24",
         ],
     );
@@ -94,7 +94,7 @@ fn a_row_of_several_objects_shows_the_newest(store: &TestStore) {
     shop.stripe.account().add(json!({ "object": "subscription", "id": "sub_again", "created": LONG_AGO + 1, "customer": "cus_3", "status": "active" }));
     shop.import(
         "--yes",
-        &["skipped 1 of customers: several objects name the row"],
+        &["skipped 1 of customers: several objects write this row"],
     );
     assert_eq!(shop.count("customers where plan = 'active'"), 3);
     shop.assert_nothing_to_write();

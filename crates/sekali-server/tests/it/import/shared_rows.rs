@@ -64,7 +64,7 @@ fn a_row_with_two_keys_shows_the_latest_state(store: &TestStore) {
     // Each page is a run of its own, also in the second round.
     while shop
         .succeeds("import shop --yes --max-pages 1")
-        .contains("the same command continues")
+        .contains("repeat the command to continue")
     {}
     assert_eq!(
         store.query("select plan from users order by id"),
@@ -138,7 +138,7 @@ fn a_payment_does_not_undo_its_refund() {
         statements = [\"update invoices set status = 'refunded'\"]\n";
     for (refunded, verdict) in [
         (&*by_row, "no differences"),
-        (by_sql, "refund writes it too"),
+        (by_sql, "refund also writes this column"),
     ] {
         let store = TestStore::sqlite();
         let shop = StripeShop::start(&store, 0, &[&paid, refunded]);

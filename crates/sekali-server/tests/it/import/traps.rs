@@ -44,7 +44,10 @@ fn another_account_or_mode() {
         let foreign = json!({ "object": "customer", "id": "cus_foreign", "name": "Foreign", "livemode": false });
         Some(reply(if request.route == "GET /v1/customers" { 200 } else { 404 }, &json!({ "data": [foreign], "has_more": false })))
     });
-    assert_has(&shop.refusal("--yes"), "may be of another account or mode");
+    assert_has(
+        &shop.refusal("--yes"),
+        "may belong to another account or mode",
+    );
     assert_has(
         &shop.refusal("--yes --trust-key"),
         "of the test mode, but source shop has live events",
@@ -73,9 +76,12 @@ fn a_list_that_ends_early() {
         })
     };
     second_page(200, json!({ "data": [], "has_more": false }));
-    shop.import("--yes", &["it may have ended early"]);
+    shop.import("--yes", &["the list may be incomplete"]);
     second_page(200, json!({ "data": [], "has_more": true }));
-    assert_has(&shop.refusal("--yes"), "named no way to the next one");
+    assert_has(
+        &shop.refusal("--yes"),
+        "did not say how to request the next page",
+    );
     second_page(200, json!({ "error": "oops" }));
     assert_has(&shop.refusal("--yes"), "without a list");
     second_page(404, json!({}));
@@ -102,12 +108,12 @@ fn a_limit_on_pages() {
     store.run("update customers set name = 'Wrong' where id = 'cus_6'");
     shop.import(
         "--max-pages 2",
-        &["4 customers", "the same command continues it"],
+        &["4 customers", "repeat the command to continue"],
     );
     shop.import(
         "--max-pages 2",
         &[
-            "has continued the run",
+            "continued the unfinished import",
             "6 customers",
             "1 difference: add --yes to write 1\n",
         ],

@@ -17,7 +17,7 @@ fn a_wrong_ending_fails_until_an_expected_file_has_it(store: &TestStore) {
         &[
             "orders:\n  id = \"order-1\", status = \"expire\"\n",
             "status is \"expire\" after the story, and \"settlement\" in its final event",
-            "remedy: add states",
+            "remedy: add `states`",
         ],
     );
     setup
@@ -44,8 +44,8 @@ fn a_table_of_settled_payments_may_ignore_refunds() {
         setup.test("--scenario refund").expect(
             0,
             &[
-                "NOTE  no effect takes the final event",
-                "(refund) into orders",
+                "NOTE  no effect writes the final event",
+                "(refund) to orders",
             ],
         );
     }
@@ -109,7 +109,7 @@ fn events_of_the_other_environment_are_named() {
     setup.test("1.json").expect(
         1,
         &[
-            "environment = \"live\" kept out evt_1",
+            "environment = \"live\" made the source ignore evt_1",
             "remedy: the source's environment",
         ],
     );

@@ -96,7 +96,7 @@ const IN_BILLING: [Mistake; 27] = [
     ["when = ['customer.created', 'customer.updated']", "", "[mixed_objects]"],
     ["event:entity_id", "/id", "[event_id_as_key]"],
     [", minor_units = '/data/object/currency'", "", "[wrong_units]"],
-    [SUBSCRIPTIONS, "table = 'subscriptions'\ncondition = '.data.object.status == \"active\"'", "the condition keeps the final event out"],
+    [SUBSCRIPTIONS, "table = 'subscriptions'\ncondition = '.data.object.status == \"active\"'", "the effect's condition excludes the final event"],
     [CREDITS, "when = ['invoice.paid']\ncondition = '.data.status == \"paid\"'", "reads the condition"],
     [SUBSCRIPTIONS, "table = 'subscriptions'\norder = 'none'", "FAULT orders"],
     ["'/data/object/customer'", "'/data/object/id'", "waits for ever for a row"],
@@ -210,7 +210,7 @@ fn a_type_that_the_provider_has_added_since_can_be_used() {
     );
     setup
         .test("--scenario customer")
-        .expect(0, &["when matched no event with customer.merged"]);
+        .expect(0, &["`when` matched no event with customer.merged"]);
     // Xendit's list of types is not known to be complete.
     setup.configure("xendit", effect);
     setup.run("check --strict=all").expect(0, &[]);

@@ -181,6 +181,6 @@ fn a_role_that_could_not_put_a_sequence_back_is_refused_on_postgres() {
     let test = || Ended::of(&bench.start, &["test", "events.jsonl", "--database", &url]);
     test().expect(2, &["the role does not own the sequence of users"]);
     store.run(&format!("alter table users owner to {role}"));
-    test().expect(0, &["a trigger could write them unnoticed: plans"]);
+    test().expect(0, &["if a trigger changed them: plans"]);
     store.run(&format!("drop owned by {role}; drop role {role}"));
 }

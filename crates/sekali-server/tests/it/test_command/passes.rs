@@ -247,7 +247,7 @@ fn waits_end_without_waiting_and_rows_that_come_and_go_count() {
         0,
         &[
             "the result is no rows",
-            "waiting in vain for earlier versions: e1 (put), e3 (drop)",
+            "the wait for earlier versions timed out: e1 (put), e3 (drop)",
         ],
     );
 }

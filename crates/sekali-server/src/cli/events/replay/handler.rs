@@ -157,8 +157,10 @@ fn print_plan(plan: &ReplayPlan, handler: &str) {
     }
     if plan.with_pruned_history > 0 {
         output::note(&format!(
-            "warning: the history of {} was pruned. If you replayed them with --force while the application had a library of 0.1.2, \
-             {handler} may have run already and would run again. Leave them out with --since",
+            "warning: the history of {} was pruned, so Sekali cannot tell whether they were \
+             replayed. If you replayed them with --force while the application used version 0.1.2 \
+             of the library, {handler} may have run already and would run again. Leave them out \
+             with --since",
             counted(plan.with_pruned_history, "event")
         ));
     }
@@ -182,11 +184,13 @@ fn explain(why: LeftOut) -> &'static str {
         }
         LeftOut::Skipped => "the handler's `when` is false",
         LeftOut::NoReceipt => {
-            "they have no receipt; a replay without --handler runs all of their handlers"
+            "the application has no receipt for them; a replay without --handler runs all of their \
+             handlers"
         }
         LeftOut::NoNames => "their receipts name no handler, so it is unknown what has run",
         LeftOut::NotMatched => {
-            "a process without the handler has answered; repeat the command after the deploy"
+            "a process of the application that lacks the handler has answered; repeat the command \
+             after the deploy"
         }
         LeftOut::Unsendable(ResendObstacle::NotRouted) => {
             "the configuration does not send them to this application"
@@ -211,8 +215,9 @@ fn check_gone(plan: &ReplayPlan, handler: &str) -> Result<(), Error> {
     let question = |(name, count): (&String, &usize)| {
         let (events, word) = (counted(count, "event"), shell_word(name));
         format!(
-            "{name} has handled {events} among these, and is gone. If {handler} is its new name, add `--renamed-from {word}`. \
-             If it did other work, add `--removed {word}`"
+            "{name} has handled {events} among these, and is gone from the application. If \
+             {handler} is its new name, add `--renamed-from {word}`. If it did other work, add \
+             `--removed {word}`"
         )
     };
     let questions: Vec<_> = plan.gone.iter().map(question).collect();

@@ -182,7 +182,7 @@ fn each_fault_of_handlers_gets_its_own_remedy() {
         (
             &["keep_status a 1 active", "keep_status a 2"],
             "order",
-            &["FAULT order", "with `when`, not with a return"],
+            &["FAULT order", "use `when`, not an early return"],
         ),
         (
             &["open_account a 1", "pay_if_open b 2"],

@@ -129,7 +129,11 @@ fn a_function_for_each_type_is_found() {
     let story = "stripe subscription --only order";
     at_once(3, |index| match index {
         0 => {
-            let advice = ["FAULT order", WHOLE_STATE, "create it if it is missing"];
+            let advice = [
+                "FAULT order",
+                WHOLE_STATE,
+                "create the row if it is missing",
+            ];
             storm("function_for_each_type", PURCHASES, story).expect(1, &advice);
         }
         1 => {
@@ -159,7 +163,7 @@ fn a_handler_without_a_branch_for_refunds_is_found() {
             "it should end: the order is refunded",
             "FAULT order",
             WHOLE_STATE,
-            "also a refund",
+            "including a refund",
         ],
     );
     assert!(!wrong.text.contains("Also"), "{}", wrong.text);
@@ -194,7 +198,7 @@ fn a_failure_that_a_newer_event_hides_is_a_fault(store: &TestStore) {
     let port = Port::start("fails_unless_cancelled", store);
     let fault = "FAULT handlers    evt_subscription2 (customer.subscription.created): keep failed: KeyError";
     port.storm(PLAN, "stripe subscription --only duplicates-1")
-        .expect(1, &[fault, "Its retry was skipped as late"]);
+        .expect(1, &[fault, "its retry was skipped as late"]);
 
     // The storm gets a forward's failure as its answer, and so cannot finish the calm round.
     port.storm(PLAN, "forwarded subscription --only duplicates-1")
@@ -239,7 +243,7 @@ fn a_final_event_without_a_handler_gets_a_note() {
         0,
         &[
             "no handler matched, for evt_subscription1 (customer.created), ",
-            "NOTE  ending: the subscription is cancelled, but no handler takes evt_subscription6 ",
+            "NOTE  ending: the subscription is cancelled, but no handler handles evt_subscription6 ",
         ],
     );
 }
@@ -303,12 +307,12 @@ fn an_order_that_is_paid_and_ends_as_expired_gets_a_note() {
             r#"the events leave plan = "expire""#,
             "it should end: the order is paid",
             "NOTE  ending: the order is paid, but ",
-            "(settlement) does not show in the check, and a later event does",
+            "(settlement) does not change the check's result, but a later event does",
             "follow_states = true",
         ],
     );
     let page = port.sekali.start.read("storm.html");
-    assert!(page.contains("it should end") && page.contains("does not show"));
+    assert!(page.contains("it should end") && page.contains("does not change"));
 }
 
 #[test]
