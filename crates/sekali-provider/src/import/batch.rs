@@ -116,7 +116,7 @@ impl Run<'_> {
                 Ok(Some(object)) => objects.push(object),
                 Ok(None) => self.state.report.skip(
                     &read.kind.object.name,
-                    "the provider has no event type for the object's current state",
+                    "the provider has no event for its state",
                 ),
                 Err(problem) => {
                     self.found(Difference::of(DifferenceKind::Failed, &read).because(problem))
@@ -138,7 +138,7 @@ impl Run<'_> {
         objects.retain(|object| {
             let name = &object.read.kind.object.name;
             if erasures.next().flatten().is_some() {
-                report.skip(name, "the object or its customer was erased");
+                report.skip(name, "it or its customer was erased");
                 return false;
             }
             match (object.passes.is_empty(), &object.for_handlers) {

@@ -20,7 +20,7 @@ use super::{Difference, DifferenceKind, ImportOptions, Report};
 use crate::api::envelope::StateTime;
 
 const BY_RIVAL: &str = "the row has the value of another object, which may have changed later";
-const SHOWS_ANOTHER: &str = "several objects write this row, and it has the values of another one";
+const SHOWS_ANOTHER: &str = "several objects name the row, and it shows another one";
 
 /// Fails if a name is that of no column which an import writes.
 pub(super) fn check_columns<'e>(
@@ -128,8 +128,7 @@ impl<'n> Narrower<'n> {
             RowFinding::ShowsAnotherObject => self.skip(&row.table, SHOWS_ANOTHER),
             RowFinding::KeptByStates => self.skip(
                 &row.table,
-                "the row shows another payment attempt, or a value that your application wrote, \
-                 and `states` keeps it",
+                "the row shows another payment attempt, or a value of your application, which `states` keeps",
             ),
             RowFinding::CustomerDeleted => self.skip(
                 &self.object.read.kind.object.name.clone(),

@@ -384,7 +384,7 @@ impl<'r> Run<'r> {
             if !self.tenants.contains(&String::new()) {
                 self.state.report.skip(
                     "the accounts",
-                    "the API key's own account has sent no event; add --tenant \"\" to import it",
+                    "the key's own has sent no event; --tenant \"\" reads it",
                 );
             }
         } else if !api.has_tenants() {

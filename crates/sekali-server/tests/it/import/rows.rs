@@ -94,7 +94,7 @@ fn a_row_of_several_objects_shows_the_newest(store: &TestStore) {
     shop.stripe.account().add(json!({ "object": "subscription", "id": "sub_again", "created": LONG_AGO + 1, "customer": "cus_3", "status": "active" }));
     shop.import(
         "--yes",
-        &["skipped 1 of customers: several objects write this row"],
+        &["skipped 1 of customers: several objects name the row"],
     );
     assert_eq!(shop.count("customers where plan = 'active'"), 3);
     shop.assert_nothing_to_write();

@@ -105,7 +105,7 @@ fn an_erased_customer_does_not_return() {
     shop.import(
         "--yes --include-deleted",
         &[
-            "skipped 1 of customer: the object or its customer was erased",
+            "skipped 1 of customer: it or its customer was erased",
             "skipped 1 of invoice",
         ],
     );
