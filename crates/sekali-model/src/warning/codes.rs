@@ -178,7 +178,7 @@ warnings! {
         strict: Always, found_by: Settings, shown_by: [Check],
         meaning: "A source does not set `revision`, so it uses revision 1 of its preset. The \
             preset has a newer revision with corrections.",
-        remedy: "[Switch to the newer revision](../run/upgrade.md#switch-a-source-to-revision-2), \
+        remedy: "[Switch to the newer revision](../run/upgrade/0.1.1.md#switch-a-source-to-revision-2), \
             or write `revision = 1` to stay on the old one.",
     }
     /// An effect that must not run twice has a type whose deliveries can be replayed.
@@ -391,7 +391,7 @@ warnings! {
     /// A setting waits until no node of an earlier version runs, or a change of the tables was postponed.
     UnfinishedUpgrade {
         strict: FromEdition2, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "A step of an [upgrade](../run/upgrade.md#012) is still open. Either \
+        meaning: "A step of an [upgrade](../run/upgrade/0.1.2.md) is still open. Either \
             `store.compression` has no effect yet, because nodes of an older version may still be \
             running. Or a long PostgreSQL vacuum prevented Sekali from raising the \
             [`fillfactor`](databases.md#versions-and-settings) of its tables.",
