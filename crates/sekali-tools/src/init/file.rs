@@ -43,11 +43,6 @@ impl GeneratedConfig {
 
 /// Generates a config file from the options. `setup` is the name of the SQL file for the schema.
 pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
-    let mut store = format!(
-        "\n[store]\nurl = {}\ncompression = \"zstd\"\n",
-        quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
-    );
-
     let (preset, sample) = init.payload()?;
     let finder = Finder {
         init,
@@ -62,13 +57,12 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     if let Some((cost, remedy)) = database.serverless_warning() {
         sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
     }
-    store += &super::store_schema::line(&database).await;
+    let mut store = store_table(init, &database).await;
 
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => {
-            return Ok(GeneratedConfig::template(&format!(
-                "{EDITION}{store}{FOOTER}"
-            )));
+            let config = format!("{EDITION}{store}{}", footer(None));
+            return Ok(GeneratedConfig::template(&config));
         }
         (None, None, Some(_)) => None,
         _ => Some(InitPlan::new(finder, &database).await?),
@@ -105,13 +99,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         (None, None) => EXAMPLE.to_owned(),
     };
     config += &store;
-    config += FOOTER;
-    if let Some(Preset { name, .. }) = preset {
-        let _ = writeln!(
-            config,
-            "# `sekali providers {name}` shows what the preset sets, and which fields are personal."
-        );
-    }
+    config += &footer(preset);
 
     let summary = match (init.app, &plan) {
         (Some(_), _) => app::add_effect(&mut config, 0, app::DESTINATION)?,
@@ -163,12 +151,31 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
 
 const EDITION: &str = "edition = 2\n";
 
-const FOOTER: &str =
-    "\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n";
-
 const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
     # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
     # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
+
+async fn store_table(init: &Init, database: &Config) -> String {
+    format!(
+        "\n[store]\nurl = {}\ncompression = \"zstd\"\n{}",
+        quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db")),
+        super::store_schema::line(database).await
+    )
+}
+
+/// Returns the comment that says where to learn more.
+fn footer(preset: Option<&Preset>) -> String {
+    let mut text =
+        "\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n"
+            .to_owned();
+    if let Some(Preset { name, .. }) = preset {
+        let _ = writeln!(
+            text,
+            "# `sekali providers {name}` shows what the preset sets, and which fields are personal."
+        );
+    }
+    text
+}
 
 fn custom_source(id: &str, secret: &str) -> String {
     format!(

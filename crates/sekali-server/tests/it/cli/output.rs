@@ -84,7 +84,7 @@ fn the_list_of_events_has_the_columns_of_the_console_at_a_terminal() {
     let server = server_with_event(&"0123456789".repeat(12));
     for (columns, limit) in [(60, 60), (80, 80), (250, 100)] {
         let ran = super::at_terminal_of(&server, "events list", columns);
-        ran.assert(0, "0123456789");
+        ran.assert(0, "  012345");
         let lines = Vec::from_iter(ran.out.lines().map(str::trim_end));
         let is_narrow = |line: &&str| line.chars().count() <= limit;
         assert!(lines[..3].iter().all(is_narrow), "{}", ran.out);

@@ -92,7 +92,7 @@ fn the_first_file_starts_with_the_source_its_secret_and_its_effects() {
 
     // What it leaves out can be copied from the preset's description.
     let described = start.succeeds(&["providers", "stripe"]);
-    assert_has(&described, "event id: `/id, hash:body`");
+    assert_has(&described, "event id: `/id`, `hash:body`");
     let private = described
         .split('`')
         .find(|code| code.starts_with("private = "))
