@@ -43,7 +43,7 @@ impl ProvidersArgs {
             let all: Vec<Value> = presets.into_iter().map(to_json).collect();
             output::json(&Value::from(all))?;
         } else if self.name.is_some() {
-            let describe = if self.markdown { page } else { section };
+            let describe = if self.markdown { page } else { description };
             output::lines(describe(presets[0]).trim_end());
         } else if self.markdown {
             output::lines(index().trim_end());
@@ -183,9 +183,11 @@ fn tie_breakers(preset: &Preset) -> String {
         ));
     }
     match &preset.map.sequence {
-        Some(Sequence::Rises(paths)) => rules.push(format!("`{}` rises", list_of(&paths.0))),
+        Some(Sequence::Rises(paths)) => {
+            rules.push(format!("the higher value of `{}`", list_of(&paths.0)))
+        }
         Some(Sequence::Follows(change)) => {
-            rules.push(format!("`{}` says what was there before", change.previous))
+            rules.push(format!("the earlier values in `{}`", change.previous))
         }
         None => {}
     }
@@ -213,10 +215,13 @@ fn customer(preset: &Preset) -> String {
         parts.push(format!("{} in {}", code(&id), code(&types)));
     }
     if !customers.prefix.is_empty() {
-        parts.push(format!("{} is no part of an id", code(&customers.prefix)));
+        parts.push(format!("the prefix {} is removed", code(&customers.prefix)));
     }
     if !customers.guests.is_empty() {
-        parts.push(format!("{} is a guest", code(&customers.guests.join(", "))));
+        parts.push(format!(
+            "{} is a guest, and not a customer",
+            code(&customers.guests.join(", "))
+        ));
     }
     parts.join("; ")
 }
@@ -281,13 +286,17 @@ fn index() -> String {
 
 /// Generates a provider's own page.
 fn page(preset: &Preset) -> String {
-    section(preset).replacen("\n## ", "# ", 1) + "\n[All providers](../providers.md)\n"
+    description(preset) + "\n[All providers](../providers.md)\n"
 }
 
 fn tables(preset: &Preset) -> Vec<ProviderLine> {
     let checked = match Vec::from_iter(scenarios::checked_objects(preset)).join(", ") {
-        objects if objects.is_empty() => "signature and envelope, but no table".to_owned(),
-        objects => format!("signature and envelope, and the tables of {objects}"),
+        objects if objects.is_empty() => {
+            "the signature, event id and event type, but no table mapping".to_owned()
+        }
+        objects => {
+            format!("the signature, event id and event type, and the table mappings for {objects}")
+        }
     };
 
     let payloads = preset.payloads();
@@ -302,16 +311,19 @@ fn tables(preset: &Preset) -> Vec<ProviderLine> {
     complete.extend(with_members.map(|(name, _)| format!("fields of {name}")));
 
     let mut lines = vec![
-        ("checked".to_owned(), checked),
-        ("complete lists".to_owned(), complete.join(", ")),
+        ("tests cover".to_owned(), checked),
+        (
+            "misspellings are detected in".to_owned(),
+            complete.join(", "),
+        ),
     ];
     for (name, object) in payloads.objects {
-        lines.push((format!("limits of `{name}`"), object.limits.join("; ")));
+        lines.push((format!("limits of `{name}`"), sublist(&object.limits)));
     }
     for scenario in scenarios::of(preset) {
         let origin = scenario
             .shaped_after
-            .map(|origin| format!(" (shaped after {origin})"));
+            .map(|origin| format!(" (modelled on {origin})"));
         lines.push((
             format!("scenario `{}`", scenario.name),
             scenario.about + &origin.unwrap_or_default(),
@@ -320,27 +332,42 @@ fn tables(preset: &Preset) -> Vec<ProviderLine> {
     lines
 }
 
-/// Generates the Markdown section for one provider. Omits empty values.
-fn section(preset: &Preset) -> String {
+/// Describes one provider in Markdown. Omits empty values, and sections without any.
+fn description(preset: &Preset) -> String {
+    let Preset { name, title, .. } = preset;
     let mut text = format!(
-        "\n## {}\n\n{}. The signature covers {}.\n\n",
-        preset.name,
-        preset.title,
+        "# {name}\n\n\
+         This preset receives the webhooks of {title}. The signature covers {}. \
+         To write a config file for it, run `sekali init --preset {name}`.\n",
         preset.covers.word()
     );
-    let lines = verification(preset)
-        .into_iter()
-        .chain(mapping(preset))
-        .chain(delivery(preset))
-        .chain(preset.rules().api.iter().flat_map(reconciling))
-        .chain(reading(&objects_of(preset)))
-        .chain(tables(preset));
-    for (name, value) in lines {
-        if !value.is_empty() && value != "`-`" {
-            let _ = writeln!(text, "- {name}: {value}");
+
+    let mut api = Vec::from_iter(preset.rules().api.iter().flat_map(reconciling));
+    api.extend(reading(&objects_of(preset)));
+    let sections = [
+        ("Signature", verification(preset)),
+        ("Events", mapping(preset).to_vec()),
+        ("Delivery", delivery(preset).to_vec()),
+        ("The provider's API", api),
+        ("Tables and sample events", tables(preset)),
+        ("Where these facts come from", evidence(preset).to_vec()),
+    ];
+    for (heading, mut lines) in sections {
+        lines.retain(|(_, value)| !value.is_empty() && value != "`-`");
+        if !lines.is_empty() {
+            let _ = write!(text, "\n## {heading}\n\n");
+        }
+        for (label, value) in lines {
+            let gap = if value.starts_with('\n') { "" } else { " " };
+            let _ = writeln!(text, "- {label}:{gap}{value}");
         }
     }
     text
+}
+
+/// Returns a value that has each of these sentences on a line of its own.
+fn sublist(sentences: &[String]) -> String {
+    String::from_iter(sentences.iter().map(|sentence| format!("\n  - {sentence}")))
 }
 
 /// A label and its value, which make one item of a provider's page.
@@ -365,9 +392,12 @@ fn verification(preset: &Preset) -> Vec<ProviderLine> {
             "not covered by the signature".to_owned(),
             preset.uncovered.join("; "),
         ),
-        ("tolerance".to_owned(), seconds(preset.tolerance)),
         (
-            "handshakes".to_owned(),
+            "maximum age of the signed timestamp".to_owned(),
+            seconds(preset.tolerance),
+        ),
+        (
+            "requests that verify your URL, which Sekali answers".to_owned(),
             handshakes.collect::<Vec<_>>().join(", "),
         ),
     ]);
@@ -395,11 +425,14 @@ fn mapping(preset: &Preset) -> [ProviderLine; 15] {
             "event type".to_owned(),
             code(&paths(&preset.map.event_type)),
         ),
-        ("entity".to_owned(), code(&paths(&preset.map.entity_id))),
-        ("customer".to_owned(), customer(preset)),
-        ("order".to_owned(), code(&order(preset))),
+        ("entity id".to_owned(), code(&paths(&preset.map.entity_id))),
+        ("customer id".to_owned(), customer(preset)),
         (
-            "appended to some or all ids".to_owned(),
+            "an entity's events are ordered by".to_owned(),
+            code(&order(preset)),
+        ),
+        (
+            "also part of the event id, for some or all event types".to_owned(),
             preset
                 .rules()
                 .rules
@@ -428,46 +461,62 @@ fn mapping(preset: &Preset) -> [ProviderLine; 15] {
                 .unwrap_or_default(),
         ),
         (
-            "states known for".to_owned(),
+            "objects whose payment states Sekali knows".to_owned(),
             objects_with_states(preset).join(", "),
         ),
         ("time resolution".to_owned(), preset.clock.word().to_owned()),
-        ("at equal times".to_owned(), tie_breakers(preset)),
-        ("batch".to_owned(), patterns.collect::<Vec<_>>().join(", ")),
         (
-            "may differ between deliveries of one event".to_owned(),
+            "if two events have the same time, their order is decided by".to_owned(),
+            tie_breakers(preset),
+        ),
+        (
+            "where one request has several events".to_owned(),
+            patterns.collect::<Vec<_>>().join(", "),
+        ),
+        (
+            "fields that may differ between deliveries of one event".to_owned(),
             volatile.collect::<Vec<_>>().join(", "),
         ),
     ]
 }
 
-fn delivery(preset: &Preset) -> [ProviderLine; 8] {
+fn delivery(preset: &Preset) -> [ProviderLine; 7] {
     let retries = &preset.retries;
-    let repeated = format!(
-        "{}; window {}; signed time: {}",
-        retries.schedule,
-        retries.window,
-        retries.timestamp.word()
-    );
     [
         (
-            "success".to_owned(),
+            "Sekali answers a new event with",
             preset.answer.status.unwrap_or(202).to_string(),
         ),
-        ("answer within".to_owned(), seconds(preset.answer.deadline)),
-        ("retries".to_owned(), repeated),
-        ("limits".to_owned(), preset.limits.join("; ")),
         (
-            "personal fields (to hide them in the console and in exports, copy this into `[admin]`)".to_owned(),
+            "the provider waits for that answer for",
+            seconds(preset.answer.deadline),
+        ),
+        ("retries", retries.schedule.clone()),
+        ("how long the provider retries", retries.window.clone()),
+        (
+            "the timestamp in a retry's signature",
+            retries.timestamp.word().to_owned(),
+        ),
+        ("limits", sublist(&preset.limits)),
+        (
+            "to hide personal fields in the console and in exports, copy this into `[admin]`",
             private_setting(preset),
         ),
-        ("confirmed by".to_owned(), preset.confirmed.join("; ")),
-        (
-            "times and types confirmed by".to_owned(),
-            preset.clock_confirmed.join("; "),
-        ),
-        ("unconfirmed".to_owned(), preset.unconfirmed.join("; ")),
     ]
+    .map(|(label, value)| (label.to_owned(), value))
+}
+
+fn evidence(preset: &Preset) -> [ProviderLine; 4] {
+    [
+        ("the signature", preset.confirmed.join("; ")),
+        ("times and event types", preset.clock_confirmed.join("; ")),
+        ("the API", objects_of(preset).confirmed.join("; ")),
+        (
+            "unconfirmed, and only from general knowledge",
+            sublist(&preset.unconfirmed),
+        ),
+    ]
+    .map(|(label, value)| (label.to_owned(), value))
 }
 
 /// Returns the setting that hides a preset's personal fields, or an empty text if it has none.
@@ -482,24 +531,30 @@ fn private_setting(preset: &Preset) -> String {
 
 fn reconciling(api: &Api) -> Vec<ProviderLine> {
     let resends = if api.resend.is_some() {
-        ", and can resend"
+        ", and the provider can resend them"
     } else {
         ""
     };
     let days = api.keeps.0.as_secs() / 86_400;
     let mut lines = vec![
         (
-            "reconcile".to_owned(),
-            format!("`{}` lists {days} days{resends}", api.url),
+            "`sekali reconcile` reads".to_owned(),
+            format!(
+                "the events of the last {days} days from `{}`{resends}",
+                api.url
+            ),
         ),
-        ("`api.key`".to_owned(), api.permission.clone()),
+        (
+            "`api.key` for `reconcile`".to_owned(),
+            api.permission.clone(),
+        ),
     ];
     lines.extend(
         api.settings
             .iter()
             .map(|(name, about)| (format!("`api.settings.{name}`"), about.clone())),
     );
-    lines.push(("limits of reconciling".to_owned(), api.limits.join("; ")));
+    lines.push(("limits of `reconcile`".to_owned(), sublist(&api.limits)));
     lines
 }
 
@@ -516,26 +571,38 @@ fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
         Vec::from_iter(objects.map(|object| format!("`{}`", object.name))).join(", ")
     };
     let fetch = match api.fetch {
-        Some(FetchRules::Thin(_)) => "gives thin events their objects",
-        Some(FetchRules::Bare(_)) => "makes events of the object that a notice names",
+        Some(FetchRules::Thin(_)) => "reads the object of each thin event from the API",
+        Some(FetchRules::Bare(_)) => {
+            "reads the object whose id a notification has, and stores its changes as events"
+        }
         Some(FetchRules::Confirm(_)) => "holds each notification until the API confirms it",
         None => "",
     };
 
     let lines = [
-        ("import lists", names(true)),
-        ("import asks by id", names(false)),
+        (
+            "`sekali import` lists all objects of these kinds",
+            names(true),
+        ),
+        (
+            "`sekali import` requests these objects one by one, by their ids",
+            names(false),
+        ),
         ("`fetch = true`", fetch.to_owned()),
         (
-            "endpoint",
+            "the webhook endpoint's settings",
             api.endpoint
                 .iter()
-                .map(|endpoint| format!("`doctor` checks it; change it in {}", endpoint.place))
+                .map(|endpoint| {
+                    format!(
+                        "`sekali doctor` checks them, and you change them in {}",
+                        endpoint.place
+                    )
+                })
                 .collect(),
         ),
-        ("key for reading", api.permission.clone()),
-        ("limits of reading", api.limits.join("; ")),
-        ("reading confirmed by", api.confirmed.join("; ")),
+        ("`api.key` for `import` and `fetch`", api.permission.clone()),
+        ("limits of `import` and `fetch`", sublist(&api.limits)),
     ];
     lines
         .into_iter()
