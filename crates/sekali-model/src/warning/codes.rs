@@ -176,8 +176,9 @@ warnings! {
     /// A source names no revision, and its preset has a newer one.
     OldRevision {
         strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "A source does not set `revision`, so it uses revision 1 of its preset. The \
-            preset has a newer revision with corrections.",
+        meaning: "A source does not set `revision`, and the file does not have `edition = 2`. \
+            So the source uses revision 1 of its preset, although a newer revision has \
+            corrections.",
         remedy: "[Switch to the newer revision](../run/upgrade/0.1.1.md#switch-a-source-to-revision-2), \
             or write `revision = 1` to stay on the old one.",
     }
