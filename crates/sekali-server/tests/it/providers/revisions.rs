@@ -104,7 +104,7 @@ fn check_recommends_the_revision_and_says_what_changes() {
     let with = |revision| fixture.start(&fixture.source("jira", revision), &[]);
     assert_has(
         &with(None).succeeds(&["check"]),
-        "revision = 2 of its preset is recommended: comments are entities",
+        "revision = 2 of its preset is recommended: comments are separate entities",
     );
     with(Some(1)).succeeds(&["check", "--strict"]);
     with(Some(2)).succeeds(&["check", "--strict"]);
