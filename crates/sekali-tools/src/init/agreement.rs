@@ -86,7 +86,7 @@ impl Matcher<'_> {
             None if by_name.is_ok() || check.ranked.is_empty() => by_name,
             None => {
                 let question = Question::new(
-                    "is not written, because no field agrees with its rows beyond doubt",
+                    "is not written, because no field clearly matches the values in your rows",
                 );
                 Err(Unwritten::Asked(question.offering(check.answers())))
             }
@@ -262,7 +262,8 @@ impl ColumnCheck<'_> {
 
         // A constant column proves nothing. Example: the application's own `locked` is false in every row, and so is GitHub's.
         if self.found.unusual == 0 && !matcher.is_named_after_provider(named) {
-            let doubt = "has one value or none in all rows that were compared, so they do not show who writes it";
+            let doubt = "has one value or none in all rows that were compared, so init cannot \
+                tell whether the provider or your application sets it";
             mapped.question.get_or_insert(Question::new(doubt));
         }
 
@@ -287,7 +288,7 @@ impl ColumnCheck<'_> {
         if !is_nested || twins.is_empty() {
             return Ok(mapped);
         }
-        Question::new("agrees with several fields of its name")
+        Question::new("matches the values of several fields that have its name")
             .offering([mapped].into_iter().chain(twins))
             .with_likeliest()
     }

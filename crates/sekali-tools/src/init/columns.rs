@@ -370,7 +370,8 @@ impl Matcher<'_> {
                     })
                 } else {
                     Err(Unwritten::asked(
-                        "is not written, because the table that it refers to waits for this one",
+                        "is not written, because it refers to a table whose events already wait \
+                         for this table's rows",
                     ))
                 })
             }

@@ -193,11 +193,13 @@ impl Evidence {
         );
         if findings.usable < ENOUGH_ROWS {
             self.note += &format!(
-                "; with fewer than {ENOUGH_ROWS} usable ones, anything that a name does not confirm is a question"
+                "; with fewer than {ENOUGH_ROWS} usable ones, init asks you to confirm each \
+                 column that matches a field by its values but not by its name"
             );
         } else if !findings.is_conclusive() {
             self.note += &format!(
-                "; {} look stale, so anything that a name does not confirm is a question",
+                "; {} look stale, so init asks you to confirm each column that matches a field \
+                 by its values but not by its name",
                 findings.stale
             );
         }

@@ -109,7 +109,8 @@ impl Finder<'_> {
         }
         for object in &mut objects {
             let text = format!(
-                "it gets a row for each {}, which the sample shows, although its name suggests something else",
+                "the table gets a row for each {}, as in the sample, although the table's name \
+                 suggests another object",
                 object.name
             );
             object.guesses.push(text);
@@ -118,7 +119,8 @@ impl Finder<'_> {
             Ok(mut object) => {
                 if meant.description.is_some() && meant.name == name {
                     let text = format!(
-                        "the sample is not in the form in which the preset knows a {name}, so none of its facts were used"
+                        "the sample does not look like the preset's {name}, so init used only \
+                         the sample and not the preset's description"
                     );
                     object.guesses.push(text);
                 }
@@ -237,7 +239,8 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         ""
     };
     object.types_guess = Some(format!(
-        "when = {} comes from the sample. It must take every type that changes a row and has these fields, and no other{deletions}",
+        "when = {} comes from the sample. It must match every event type that changes a row and \
+         has these fields, and no other type{deletions}",
         list(&object.changed)
     ));
     if object.at.starts_with("/body/") && sample.value("/headers").is_some() {

@@ -242,7 +242,9 @@ impl Matcher<'_> {
                 .field_at(&best.path)
                 .is_some_and(|field| self.is_named_for(column, field));
             let asked = key_question(
-                "is the key by its rows, but not by its name".to_owned(),
+                "is the key, because its values match the provider's ids, although its name does \
+                 not suggest that"
+                    .to_owned(),
                 [mapped.clone()],
             );
             *key = vec![if is_named { mapped } else { asked? }];

@@ -126,7 +126,8 @@ impl Matcher<'_> {
             && (!self.is_unique(key) || self.is_counted(key))
         {
             return Some(format!(
-                "is the key, but the table has the unique index ({}); if that names a row, map its columns in key",
+                "is the key, but the table has the unique index ({}); if that index identifies a \
+                 row, map its columns in the effect's key",
                 index.columns.join(", ")
             ));
         }

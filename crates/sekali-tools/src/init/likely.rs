@@ -187,7 +187,7 @@ impl Matcher<'_> {
         let needs_more = self.catalogue.reference(self.table, column).is_some()
             || matches!(column.column_type, ColumnType::Enum(_));
         let doubt = if disagrees {
-            "agrees with no field in its rows"
+            "has values that match no field"
         } else {
             "has no field of its name"
         };

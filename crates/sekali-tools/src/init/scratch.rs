@@ -87,9 +87,11 @@ impl InitPlan {
             .preset
             .and_then(|preset| scenarios::for_object(preset, &self.object.name)))
         .context(if finder.sample.is_some() {
-            "no scenario has these events, and those of the sample are not shown"
+            "Sekali has no built-in example of these events, and does not show results for your \
+             sample"
         } else {
-            "no scenario has these events; --sample event.json tries one of yours"
+            "Sekali has no built-in example of these events; try one of yours with --sample \
+             event.json"
         })?;
         let mut samples = scenario.samples()?;
         let mut origin = format!("the scenario {} ({})", scenario.name, scenario.about);

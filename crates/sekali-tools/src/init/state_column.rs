@@ -143,9 +143,12 @@ impl Matcher<'_> {
         }
 
         let answers = namesakes.into_iter().map(|field| self.plain(column, field));
-        Question::new("gets its state from what the event reports, although a field has that name")
-            .offering([mapped].into_iter().chain(answers))
-            .with_likeliest()
+        Question::new(
+            "gets the state that Sekali derives from the event, although the payload \
+             also has a field with this column's name",
+        )
+        .offering([mapped].into_iter().chain(answers))
+        .with_likeliest()
     }
 
     /// Maps the state to a column that is not named as its field is.

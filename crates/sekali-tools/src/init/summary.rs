@@ -76,7 +76,7 @@ impl InitPlan {
             if let Some(current) = &mapped.current {
                 let _ = writeln!(
                     text,
-                    "edits and refunds do not change {}; {current} follows them",
+                    "edits and refunds do not change {}; the value after them is in {current}",
                     mapped.column
                 );
             }
@@ -101,12 +101,14 @@ impl InitPlan {
         let object = &self.object;
         let mut text = String::new();
         if map.is_update && object.is_payment() {
-            text += "your application creates the rows, so the amount stays yours, and is not compared with the payment\n";
+            text += "your application creates the rows, so Sekali does not write the amount, and \
+                does not compare it with the payment\n";
         }
         if let Some(attempt) = states::attempt(object, &map.key) {
             let _ = writeln!(
                 text,
-                "a row can have several payment attempts ({attempt}), and shows the best: paid, refunded, pending, failed"
+                "a row can have several payment attempts ({attempt}), and shows the best one: \
+                 paid, then refunded, then pending, then failed"
             );
         }
 
