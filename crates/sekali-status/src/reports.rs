@@ -45,7 +45,7 @@ pub use history::{
 };
 pub(crate) use history::{ReadOrigins, events_by_seq};
 pub use latency::{AnswerLatency, ReadLatency};
-pub use missing::{Completeness, read_completeness};
+pub use missing::{Completeness, NO_WEBHOOK_YET, read_completeness};
 pub use null_columns::{event_warnings, null_columns};
 pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
 pub use rejected::{FindRejected, ListRejected, RejectedRow};

@@ -12,6 +12,7 @@ use sekali_model::text::counted;
 use sekali_status::findings::missing::MissingType;
 use sekali_status::findings::unhandled::{ReadSettledByHand, UnhandledObject};
 use sekali_status::outages::SettleCompared;
+use sekali_status::reports::NO_WEBHOOK_YET;
 use tokio::time::Instant;
 
 use super::checkpoint::{ReadLimits, ReconcileCheckpoint};
@@ -539,7 +540,7 @@ impl ReconcileRun<'_> {
                 .iter()
                 .any(|event| event.obstacle == Some(Obstacle::Older))
         {
-            report.gap = Some("the provider lists events, but this source has received none; check its webhook, or set reconcile.start".into());
+            report.gap = Some(NO_WEBHOOK_YET.into());
         }
 
         report.listed =

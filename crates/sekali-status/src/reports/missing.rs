@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction, from_row};
+use sekali_db::{Conn, Store, Transaction, Value, from_row};
+use sekali_engine::store::markers::IS_WEBHOOK;
 use serde::Serialize;
+
+/// The problem of a comparison that ran before the source's first webhook. It is stored and recognised again, so it must not change.
+pub const NO_WEBHOOK_YET: &str = "the provider lists events, but this source has received none; \
+    check its webhook, or set reconcile.start";
 
 /// The result of comparing a source with its provider's log.
 #[derive(Clone, Debug, Serialize)]
@@ -51,11 +56,31 @@ impl Transaction for ReadCompleteness {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        conn.query(ALL, &[], |row| {
+        let all = conn.query(ALL, &[], |row| {
             let state = from_row!(row => Completeness { compared_at, problem, missing });
             Ok((row.get("source")?, state))
-        })
-        .await
-        .step(Self::STEP)
+        });
+        let mut all: Self::Output = all.await.step(Self::STEP)?;
+
+        // This problem ends with the first webhook, and not only with the next comparison.
+        //
+        // Example: Sekali starts at 9:00 beside the old handler, and takes over at 9:02. Its next comparison is at 9:15. Until
+        // then, the operator who has just switched would read that no webhook has arrived.
+        for (source, state) in &mut all {
+            if state.problem.as_deref() == Some(NO_WEBHOOK_YET) && has_webhook(conn, source).await?
+            {
+                state.problem = None;
+            }
+        }
+        Ok(all)
     }
+}
+
+async fn has_webhook(conn: &mut Conn<'_>, source: &str) -> Result<bool> {
+    // Newest first, because the oldest rows may be millions of imported keys.
+    let sql = format!(
+        "select seq from webhook_inbox where source = ? and {IS_WEBHOOK} order by seq desc limit 1"
+    );
+    let newest = conn.query_value::<i64>(&sql, &[Value::Text(source)]).await;
+    Ok(newest.step(ReadCompleteness::STEP)?.is_some())
 }
