@@ -286,7 +286,8 @@ impl TestDestinationArgs {
                     output::note(&format!("note: {}", chain(&error)));
                 }
             }
-            _ => audit::note_missing("the database could not be opened"),
+            Ok(Err(error)) => audit::note_missing(&format!("{error:#}")),
+            Err(_) => audit::note_missing("the database did not answer in time"),
         }
         Ok(if delivery.taken { DONE } else { FAILED })
     }

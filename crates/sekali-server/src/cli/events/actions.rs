@@ -304,6 +304,10 @@ impl DismissEventsArgs {
             _ if history.event.status != Status::DeadLetter.code() => {
                 "; `sekali events replay` with --to can still send it"
             }
+            // It became a dead letter at admission, so it has no fields to apply.
+            _ if history.event.attempts == 0 => {
+                "; it was unusable when it arrived, so no replay can apply it"
+            }
             _ => "; `sekali events replay --force` can still apply it",
         };
         output::line(&format!("dismissed {}{way_back}", history.event.event_id));

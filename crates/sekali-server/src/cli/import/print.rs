@@ -321,7 +321,8 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
         }
         DifferenceKind::NeedsRow => {
             "create or import the missing row, and run this again. If an `update` effect waits for rows that will never exist, \
-             such as those of customers without an account, add no_row = \"skip\" to that effect"
+             such as those of customers without an account, add no_row = \"skip\" to that effect. If a lookup waits \
+             for such a row, exclude the object with a `condition` in its effect"
         }
         DifferenceKind::PaidOnlyHere => {
             "the row shows a payment, but the provider's object does not. The effect's `states` \
