@@ -152,7 +152,7 @@ fn page<'v>(mut items: impl Iterator<Item = &'v Value>, len: usize) -> Value {
 }
 
 impl Account {
-    pub(super) fn add(&mut self, mut object: Value) {
+    pub(crate) fn add(&mut self, mut object: Value) {
         object["livemode"] = json!(true);
         let [kind, id] = ["object", "id"].map(|name| object[name].as_str().unwrap().to_owned());
         let list = self.lists.entry(kind.clone()).or_default();

@@ -148,9 +148,12 @@ impl Business {
         self.command(env!("CARGO_BIN_EXE_sekali"), line)
     }
 
+    fn status(&self) -> String {
+        String::from_utf8(self.sekali("status").output().unwrap().stdout).unwrap()
+    }
+
     fn assert_all_is_well(&self) {
-        let status = self.sekali("status").output().unwrap().stdout;
-        let status = String::from_utf8(status).unwrap();
+        let status = self.status();
         assert_has(&status, "All is well");
         assert_has(&status, "are checked");
     }
@@ -163,7 +166,7 @@ fn redirect_to(url: &str) -> String {
 
 /// 300 customers with a subscription each. The old view has missed three events.
 const STRIPE_ROWS: &str = "
-insert into billing_account select n, n || '@example.com', 'cus_' || n, 0 from generate_series(1, 300) n;
+insert into billing_account select n, n || '@example.com', 'cus_' || n, n % 11 = 0, 0 from generate_series(1, 300) n;
 insert into billing_subscription (account_id, stripe_id, status, price)
     select n, 'sub_' || n, case when n = 2 then 'past_due' when n % 3 = 0 and n <> 3 then 'canceled' else 'active' end, 'price_' || n % 4
     from generate_series(1, 300) n where n <> 7";
@@ -177,7 +180,13 @@ fn the_guide_takes_a_stripe_business_live() {
     for number in 1..=300 {
         let item = json!({ "price": { "id": format!("price_{}", number % 4) } });
         stripe.account().object(&format!("sub_{number}"))["items"] = json!({ "data": [item] });
+        stripe.account().object(&format!("cus_{number}"))["delinquent"] = json!(number % 11 == 0);
     }
+    let without_account =
+        json!({ "object": "customer", "id": "cus_guest", "created": 1, "delinquent": false });
+    stripe.account().add(without_account);
+    // The log already has an event when Sekali starts.
+    stripe.change("customer.updated", "cus_1", &json!({ "name": "New" }), 600);
 
     let mut business = Business::new(&[
         ("STRIPE_API_KEY", import::KEY),
@@ -209,9 +218,14 @@ fn the_guide_takes_a_stripe_business_live() {
             let url = block.replace("shop.example.com/stripe/webhook", "example.com/hooks/shop");
             let preset = "preset = \"stripe\"\n";
             business.edit_config(|config| config.replace(preset, &format!("{preset}{url}")));
+        } else if block.starts_with("[[source.effect]]") {
+            business.page.append("sekali.toml", block);
         } else if block.starts_with("python manage.py migrate") {
             application = Some(business.deploy());
         } else if block.contains("sekali serve") {
+            eventually("the log was read", || {
+                business.status().contains("has received none")
+            });
             // The old view adds the credits, but Stripe does not get its answer.
             to_retry.push(pay("in_1"));
             business.send_to_old_view(&to_retry[0]);
@@ -219,6 +233,10 @@ fn the_guide_takes_a_stripe_business_live() {
             to_retry.push(pay("in_3"));
         } else if block.contains("proxy_pass") {
             to_retry.push(pay("in_5"));
+            for customer in ["cus_2", "cus_guest"] {
+                let change = json!({ "delinquent": true });
+                to_retry.push(stripe.change("customer.updated", customer, &change, 0));
+            }
             to_retry.iter().chain(&to_retry).for_each(deliver);
             business.wait_for_handlers(2);
         } else if block.ends_with("no differences\n") {
@@ -230,6 +248,8 @@ fn the_guide_takes_a_stripe_business_live() {
 
     let credited = "select string_agg(id || ':' || credits, ' ' order by id) from billing_account where credits > 0";
     assert_eq!(business.sql(credited), "1:100 3:100 5:100");
+    let delinquent = "select delinquent from billing_account where id = 2";
+    assert_eq!(business.sql(delinquent), "t");
     let emails = business.read("django.log");
     assert_eq!(emails.matches("You got 100 credits.").count(), 2);
 }
