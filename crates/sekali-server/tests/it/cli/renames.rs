@@ -210,7 +210,10 @@ fn a_list_with_a_renamed_parent_gets_its_rows_back(store: &TestStore) {
     shop.assert_lost("items", "its lists and the column basket");
     // This list comes before the repair, and cannot know of `y`.
     shop.send("c2", 20, items(&["x"]));
-    assert_has(&shop.repair("items"), "a full rebuild: 1\n    sku = \"y\"");
+    assert_has(
+        &shop.repair("items"),
+        "a full rebuild runs: 1\n    sku = \"y\"",
+    );
     shop.send("c1", 30, items(&["b"]));
     shop.send("c2", 30, items(&["x"]));
     assert_eq!(skus(), "b\nx");

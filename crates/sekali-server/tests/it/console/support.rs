@@ -380,7 +380,7 @@ fn a_private_field_is_hidden_in_previous_attributes_and_warned_of_in_an_id() {
     let start = crate::support::Start::new(&config(", entity_id = '{/id}:{/data/object/email}'"));
     assert_has(&start.succeeds(&["check", "--strict"]), "[private_in_id]");
     assert_has(
-        &start.succeeds(&["init", "-", "--preset", "stripe"]),
+        &start.succeeds(&["providers", "stripe"]),
         "\"/data/object/email\"",
     );
 }

@@ -60,7 +60,10 @@ fn laravels_orders_get_their_customers_and_items(store: &TestStore) {
     let (config, printed) = init(store, "shopify", &["orders", "customers", "order_items"]);
     assert_has(&printed, "looked up in customers.shopify_id");
     assert_has(&printed, "already writes order_items");
-    assert_has(&printed, "the value after them is in item:/current_quantity");
+    assert_has(
+        &printed,
+        "the value after them is in item:/current_quantity",
+    );
     let server = serve(store, "shopify", &config);
     let event = |topic: &str, second: u8, body: &Value| {
         let headers = [
