@@ -19,7 +19,8 @@ pub const NEEDS_ROW: &str = "needs a row";
 
 /// What to do about objects that will never get the row which their effect waits for.
 pub const NO_ROW_ADVICE: &str = "If an `update` effect waits for rows that will never exist, \
-    such as those of customers without an account, add no_row = \"skip\" to that effect";
+    such as those of customers without an account, add no_row = \"skip\" to that effect. \
+    If a lookup waits for such a row, leave the object out with a `condition` in its effect";
 
 /// A job that calls the API of a source's provider. Each has a row in `webhook_reconciliations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_model::text::{counted, time};
 use sekali_provider::import::{Difference, DifferenceKind, Progress, Report, Scope};
+use sekali_status::findings::NO_ROW_ADVICE;
 use sekali_terminal::output;
 use sekali_terminal::output::Spinner;
 use serde_json::json;
@@ -186,9 +187,12 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
     let kinds = BTreeSet::from_iter(report.all_counts().map(|(_, kind, _)| kind));
     let mut notes = Vec::from_iter(
         kinds
-            .into_iter()
-            .filter_map(|kind| Some(format!("{kind}: {}", advice(kind, args)?))),
+            .iter()
+            .filter_map(|kind| Some(format!("{kind}: {}", advice(*kind, args)?))),
     );
+    if kinds.contains(&DifferenceKind::NeedsRow) {
+        notes.push(NO_ROW_ADVICE.to_owned());
+    }
     notes.extend(
         report
             .skipped
@@ -319,11 +323,7 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
              another account would get the same answer; if the object is really gone, delete the \
              row yourself"
         }
-        DifferenceKind::NeedsRow => {
-            "create or import the missing row, and run this again. If an `update` effect waits for rows that will never exist, \
-             such as those of customers without an account, add no_row = \"skip\" to that effect. If a lookup waits \
-             for such a row, exclude the object with a `condition` in its effect"
-        }
+        DifferenceKind::NeedsRow => "create or import the missing row, and run this again",
         DifferenceKind::PaidOnlyHere => {
             "the row shows a payment, but the provider's object does not. The effect's `states` \
              keeps the row from being overwritten, so check the payment by hand"
