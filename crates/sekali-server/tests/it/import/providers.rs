@@ -156,7 +156,7 @@ fn xendit_is_asked_for_the_invoices_of_an_order() {
 fn a_user_describes_an_api_as_the_manual_shows() {
     let page = manual("reference/import");
     let (_, described) = section(&page, "Describe an API")
-        .split_once("[source.api.read]")
+        .split_once("\n[source.api.read]")
         .unwrap();
     let (described, _) = described.split_once("```").unwrap();
     let keys = format!(

@@ -23,7 +23,6 @@ pub(super) fn init(
     let printed = start.succeeds(&line.split(' ').collect::<Vec<_>>());
     start.confirm_guesses("new.toml");
     let config = start.read("new.toml");
-    assert_has(&config, "event_id");
     assert_has(&config, "keep_rejected = 5");
     let schema = if config.contains("setup = ") {
         start.read("new.sql")

@@ -14,12 +14,19 @@ fn written(options: impl Fn(&Preset) -> String) -> (Start, Vec<String>) {
         let line = format!("init {name}.toml --preset {name} {}", options(preset));
         start.succeeds(&Vec::from_iter(line.split(' ')));
         start.confirm_guesses(&format!("{name}.toml"));
-        let file = start.read(&format!("{name}.toml"));
+        let file = without_store(&start.read(&format!("{name}.toml")));
         sources.push(file[file.find("[[source]]").unwrap()..].to_owned());
         let variable = format!("{}_WEBHOOK_SECRET", name.to_uppercase().replace('-', "_"));
         start = start.env(&variable, &secret(preset));
     }
     (start, sources)
+}
+
+/// Removes `[store]` from a file that `init` wrote, so that several such files can be joined.
+pub(super) fn without_store(file: &str) -> String {
+    let (head, store) = file.split_once("\n[store]").unwrap();
+    let (_, tail) = store.split_once("\n\n").unwrap();
+    format!("{head}{tail}")
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn no_field_is_lost_without_a_reason() {
                 "--table",
                 name,
             ]);
-            let written = folder.read(&file);
+            let written = super::init::without_store(&folder.read(&file));
             assert!(written.starts_with("edition = 2\n"));
             let amounts = create_table(name, &described[name], &minor_units)
                 .matches("decimal(12,2)")

@@ -131,7 +131,8 @@ fn init(start: &Start, preset: &Preset) -> (String, String) {
     let said = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success(), "{name}: {said}");
     // Some vectors are test events.
-    let written = start.read(&file).replace("environment = \"live\"", "");
+    let written =
+        super::init::without_store(&start.read(&file)).replace("environment = \"live\"", "");
     let (_, source) = written.split_once("\n[[source]]\n").unwrap();
     let source = format!("\n[[source]]\n{source}");
     let settings = settings(preset).into_iter();

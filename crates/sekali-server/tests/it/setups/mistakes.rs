@@ -108,7 +108,7 @@ const IN_BILLING: [Mistake; 27] = [
 /// Each of these may be meant, so it is a prominent note, and fails nothing.
 #[rustfmt::skip]
 const NOTED_IN_BILLING: [Mistake; 3] = [
-    [", 'customer.subscription.deleted'", "", "(customer.subscription.deleted) into subscriptions"],
+    [", 'customer.subscription.deleted'", "", "(customer.subscription.deleted) to subscriptions"],
     [CREDITS, "when = ['invoice.paid']\ncondition = '.data.object.status == \"succeeded\"'", "its condition was never true"],
     ["customer = :customer']\n    no_row = 'wait'", "status = :customer']\nno_row = 'skip'", "ran, but changed no row"],
 ];

@@ -250,10 +250,11 @@ fn the_effect_for_paypals_refunds_works_once_it_is_uncommented() {
         "uncomment the file's effect for refunds",
     );
     let file = setup.folder.read("sekali.toml");
-    let (head, effect) = file.split_once("counts as a full one.").unwrap();
+    let (head, rest) = file.split_once("counts as a full one.").unwrap();
+    let (effect, store) = rest.split_once("[store]").unwrap();
     setup.write(
         "sekali.toml",
-        &format!("{head}{}", effect.replace("\n# ", "\n")),
+        &format!("{head}{}[store]{store}", effect.replace("\n# ", "\n")),
     );
 
     let event = |id: u8, kind: &str, resource: &str| {
