@@ -214,6 +214,15 @@ def write_imported_rows(release: Release) -> None:
     release.run("import", "club", "member", "--file", "members.jsonl", "--as-of", at(5), "--columns", "plan", "--yes")
 
 
+def write_tenants_event(release: Release) -> None:
+    """Sends an event whose replay key belongs to its tenant."""
+    body = '{"type":"sale"}'
+    signature = hmac.new(SECRETS["ORDERS_SECRET"].encode(), body.encode(), "sha256").hexdigest()
+    headers = {"X-Webhook-Id": "sale-1", "X-Body-Signature": signature}
+    request(release.port, "POST", "/hooks/platform/shop-1", body, headers)
+    release.wait_for("platform", 1)
+
+
 def write_unfinished_rows(release: Release) -> None:
     release.send("books", "waiting", id="waiting", type="book", entity="b-1", author="a-2", pages=1)
     release.wait_for("books", 1, "--reason", "waiting_for_row")
@@ -235,6 +244,7 @@ def write_rows(release: Release) -> None:
         write_finished_rows(release)
         write_order_of_rows(release)
         write_imported_rows(release)
+        write_tenants_event(release)
         write_unfinished_rows(release)
     with release.serving(workers=0):
         for number in (3, 4):

@@ -627,6 +627,9 @@ mod tests {
         assert_every_key_is_read(include_str!(
             "../../../fixtures/released/0.1.3/every-key.toml"
         ));
+        assert_every_key_is_read(include_str!(
+            "../../../fixtures/released/0.1.4/every-key.toml"
+        ));
     }
 
     fn assert_every_key_is_read(template: &str) {

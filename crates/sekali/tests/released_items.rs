@@ -17,3 +17,7 @@ mod of_0_1_2;
 #[rustfmt::skip]
 #[path = "../../../fixtures/released/0.1.3/items.rs"]
 mod of_0_1_3;
+
+#[rustfmt::skip]
+#[path = "../../../fixtures/released/0.1.4/items.rs"]
+mod of_0_1_4;

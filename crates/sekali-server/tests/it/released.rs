@@ -14,10 +14,11 @@ use crate::support::{
 
 mod beside;
 pub(crate) mod databases;
+mod files;
 mod rows;
 
 /// The folders of `fixtures/released`.
-const RELEASES: [&str; 4] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3"];
+const RELEASES: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/released");
 

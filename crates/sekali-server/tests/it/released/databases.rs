@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sekali_testkit::mysql::Flavor;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -11,7 +12,8 @@ use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
 use crate::handlers::model::{Model, settle};
 use crate::support::{
-    Application, CA, Kind, ORDERS, Server, Start, TestStore, assert_has, hook, on_each_store, order,
+    Application, CA, Kind, ORDERS, ORDERS_SECRET, Server, Start, TestStore, assert_has, hook,
+    on_each_store, order,
 };
 
 on_each_store! {
@@ -19,6 +21,7 @@ on_each_store! {
     a_database_of_0_1_1_keeps_working;
     a_database_of_0_1_2_keeps_working;
     a_database_of_0_1_3_keeps_working;
+    a_database_of_0_1_4_keeps_working;
     a_command_that_migrates_says_so_once;
 }
 
@@ -60,7 +63,28 @@ fn a_database_of_0_1_2_keeps_working(store: &TestStore) {
 
 fn a_database_of_0_1_3_keeps_working(store: &TestStore) {
     let server = assert_every_kind_of_row_continues("0.1.3", store);
-    assert_has(&show(&server, "timed-out").to_string(), "wait_timed_out");
+    assert_details_and_imports_are_read(store, &server);
+}
+
+fn a_database_of_0_1_4_keeps_working(store: &TestStore) {
+    let server = assert_every_kind_of_row_continues("0.1.4", store);
+    assert_details_and_imports_are_read(store, &server);
+
+    // The release stored this body for the first shop, with a replay key of that shop alone.
+    let body = r#"{"type":"sale"}"#;
+    let mac = Hmac::<Sha256>::new_from_slice(ORDERS_SECRET.as_bytes()).unwrap();
+    let signature = hex::encode(mac.chain_update(body).finalize().into_bytes());
+    for shop in ["shop-1", "shop-2"] {
+        let copy = hook("copy", body).header("X-Body-Signature", &signature);
+        copy.to(&format!("platform/{shop}")).send(&server);
+    }
+    let sales = "select scope, event_id from webhook_inbox where source = 'platform' order by 1";
+    assert_eq!(store.query(sales), "shop-1|sale-1\nshop-2|copy");
+}
+
+/// Checks the facts that 0.1.3 was the first to store.
+fn assert_details_and_imports_are_read(store: &TestStore, server: &Server) {
+    assert_has(&show(server, "timed-out").to_string(), "wait_timed_out");
 
     // The import stored that its event may only write the column `plan`.
     let imported = store.query("select event_id from webhook_inbox where origin = 'file'");
