@@ -33,6 +33,7 @@ mod outcomes;
 mod outgoing;
 mod probe;
 mod rate;
+mod rivals;
 mod sends;
 mod side_paths;
 
@@ -41,6 +42,7 @@ use health::DestinationHealth;
 use judge::retired;
 use outcomes::PendingResults;
 use rate::RateLimiter;
+use rivals::postpone_rivals;
 use sends::InFlightSends;
 pub use side_paths::pull::{Pull, PullOptions, PulledMessage};
 
@@ -360,7 +362,9 @@ impl Relay {
         };
         let destination = destination.as_str();
         let blocks_on_dead = self.blocking_destinations.contains(destination);
-        let (chains, postponed) = link_chains(messages, blocks_on_dead);
+        let (messages, mut postponed) = postpone_rivals(messages);
+        let (chains, behind_predecessors) = link_chains(messages, blocks_on_dead);
+        postponed.extend(behind_predecessors);
 
         // The destination is retired, so the messages that could be sent become dead letters.
         let Some(state) = self.destinations.get(destination) else {

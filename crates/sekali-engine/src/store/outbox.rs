@@ -4,7 +4,8 @@
 //! replay creates a new message with a new id. In edition 2, the id of an event's first message is derived from the event,
 //! so the message has the same id if it is sent again after a restore of the database.
 //!
-//! Messages with the same `order_key` are sent one at a time, in the order of their `seq`.
+//! Messages with the same `order_key` are sent one at a time, in the order of their `seq`. An
+//! event's messages to one application are sent one at a time too, but in any order: see `rivals`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use super::leases::{LeasedRows, Leases, is_still_leased, read_leased};
 use super::payloads::StoredBody;
 use super::queue::MESSAGES;
 
+mod rivals;
 mod settle;
 
 pub(crate) use settle::ATTEMPTS;
@@ -119,6 +121,7 @@ impl WrittenMessages<'_> {
             seq,
             id: message.id.clone().unwrap_or_else(|| random_id(seq, nonce)),
             destination: message.destination.to_owned(),
+            inbox_seq: message.inbox_seq,
             order_key: message.order_key,
             topic: message.topic.map(str::to_owned),
             is_stale: message.is_stale,
@@ -143,6 +146,7 @@ impl WrittenMessages<'_> {
             waits_since_ms: None,
             first_wait_ms: None,
             predecessor: None,
+            rivals: Vec::new(),
         })
     }
 }
@@ -314,6 +318,8 @@ pub(crate) struct LeasedMessage {
     /// The message id that the destination sees.
     pub(crate) id: String,
     pub(crate) destination: String,
+    /// The event that the message delivers.
+    pub(crate) inbox_seq: i64,
     pub(crate) order_key: Option<i64>,
     pub(crate) topic: Option<String>,
     pub(crate) is_stale: bool,
@@ -351,6 +357,8 @@ pub(crate) struct LeasedMessage {
     pub(crate) first_wait_ms: Option<i64>,
     /// The nearest earlier message with the same order key that is blocking or sent. If it is blocking, it must finish first.
     pub(crate) predecessor: Option<Predecessor>,
+    /// The `seq` of the event's other messages to the same application that may be in flight.
+    pub(crate) rivals: Vec<i64>,
 }
 
 /// An earlier message with the same order key.
@@ -382,7 +390,7 @@ const ORIGINAL_BODY: &str = "select p.body, p.encoding, p.raw_bytes \
 /// event's body, so they are null for a transformed one. If a handler has asked the message to wait, `waits_since` is the start of
 /// its latest recorded attempt. `first_wait` is read only for a scheduled message, because a message in a chunk has never waited.
 static LEASED: Select = Select::new(
-    "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
+    "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.inbox_seq, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
      i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
      case when o.body is null then p.encoding end as encoding, p.raw_bytes, case when o.body is null then i.payload_hash end as payload_hash, \
@@ -434,6 +442,7 @@ impl Transaction for ReadMessages {
         self.read_original_bodies(conn, &mut messages.leased)
             .await?;
         self.read_predecessors(conn, &mut messages.leased).await?;
+        rivals::read(conn, &mut messages.leased).await?;
         Ok(messages)
     }
 }
@@ -521,6 +530,7 @@ fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessa
         seq,
         id: message_id(row, seq)?,
         destination: row.get("destination")?,
+        inbox_seq: row.get("inbox_seq")?,
         order_key: row.get("order_key")?,
         topic: row.get("topic")?,
         is_stale: row.get("stale")?,
@@ -546,6 +556,7 @@ fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessa
         waits_since_ms: row.get("waits_since")?,
         first_wait_ms: row.get("first_wait")?,
         predecessor: None,
+        rivals: Vec::new(),
     })
 }
 

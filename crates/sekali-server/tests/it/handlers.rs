@@ -8,6 +8,7 @@ mod conformance;
 mod examples;
 mod libraries;
 pub(crate) mod model;
+mod one_at_a_time;
 mod one_handler;
 pub(crate) mod operations;
 pub(crate) mod order;

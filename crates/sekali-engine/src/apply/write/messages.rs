@@ -227,7 +227,7 @@ impl<'e> MessageBuffer<'e> {
 
     /// Returns a destination's messages as the relay would read them, given their [`Self::rows`].
     ///
-    /// Returns `None` if the relay has to read them itself. That is so if a message has to wait for its entity's previous message,
+    /// Returns `None` if the relay has to read them itself. That is so if a message may have to wait for another one,
     /// or is not one of `pending`, like that of a raised event.
     pub(crate) fn for_relay(
         &self,
@@ -247,6 +247,11 @@ impl<'e> MessageBuffer<'e> {
             // `rows` starts with the rows of `pending`.
             let (pending, _) = self.pending.get(index)?;
             let matched = pending.matched;
+            // A replay's message must not meet the event's earlier one in the application.
+            if row.handler_position.is_some() && !is_first_attempt(&matched.event) {
+                return None;
+            }
+
             if let Some(message) = written.leased(index, row, &matched.event, &matched.body) {
                 messages.push(LeasedMessage {
                     occurred_at_ns: matched.occurred_at_ns(),
