@@ -3,5 +3,6 @@
 mod costs;
 mod fillfactor;
 mod logins;
+mod open_transactions;
 mod poolers;
 mod schemas;

@@ -40,9 +40,12 @@ const OLD_TRANSACTION_SECS: u64 = 600;
 const SETTINGS: &str = "show global variables where variable_name in \
     ('innodb_buffer_pool_size', 'innodb_log_file_size', 'innodb_redo_log_capacity')";
 
-/// Sessions of other roles are only seen by members of `pg_monitor`.
+/// Reads the age of the oldest transaction that blocks vacuum. Sessions of other roles are only seen by members of `pg_monitor`.
+///
+/// Between two statements at READ COMMITTED, a transaction has no snapshot (`backend_xmin`). If it
+/// has written, its own id (`backend_xid`) still blocks vacuum.
 const OLDEST: &str = "select cast(extract(epoch from clock_timestamp() - min(xact_start)) as bigint) from pg_stat_activity \
-    where backend_xmin is not null and pid <> pg_backend_pid()";
+    where (backend_xmin is not null or backend_xid is not null) and pid <> pg_backend_pid()";
 
 impl Transaction for ReadDatabaseWarnings {
     type Output = Vec<DatabaseWarning>;
