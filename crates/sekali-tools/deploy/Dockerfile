@@ -9,6 +9,8 @@ COPY --from=base --chown=65532:65532 /data /data
 COPY sekali /sekali
 USER 65532:65532
 WORKDIR /data
+# The image has no /tmp, and only /data can be written.
+ENV TMPDIR=/data
 EXPOSE 8686
 ENTRYPOINT ["/sekali"]
 CMD ["serve"]

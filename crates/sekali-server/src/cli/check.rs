@@ -1,6 +1,7 @@
 //! `sekali check`: validates a configuration, and lists its risks.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -22,6 +23,7 @@ use sekali_node::{run, telemetry};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use super::warnings::search_database;
 
@@ -89,14 +91,14 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
 
     // `check` must change nothing, so a temporary database takes the place of a SQLite file that does not exist yet.
     let database = config.database()?;
-    let scratch =
-        tempfile::tempdir().context("could not create a folder for the temporary database")?;
-    let is_new = matches!(&database, Database::Sqlite(path) if !path.exists());
-    let store = if is_new {
-        config.store.url = Some(format!(
-            "sqlite:{}",
-            scratch.path().join("trial.db").display()
-        ));
+    let scratch = match &database {
+        Database::Sqlite(path) if !path.exists() => Some(scratch_folder(path)?),
+        _ => None,
+    };
+    let is_new = scratch.is_some();
+    let store = if let Some(folder) = &scratch {
+        let trial = folder.path().join("trial.db");
+        config.store.url = Some(format!("sqlite:{}", trial.display()));
         run::migrate_store(&config, false).await?
     } else {
         run::open_store_unmigrated(&config).await?
@@ -161,6 +163,21 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     }
     report.line("the configuration can be used");
     Ok(DONE)
+}
+
+/// Creates a folder for the database that stands in for the SQLite file at `database`.
+///
+/// A container often has no temporary folder. The database's own folder can be written, or `serve`
+/// would not start either.
+fn scratch_folder(database: &Path) -> anyhow::Result<TempDir> {
+    let beside_database = || {
+        let database = std::path::absolute(database)?;
+        tempfile::tempdir_in(database.parent().unwrap_or(&database))
+    };
+    tempfile::tempdir().or_else(|_| beside_database()).context(
+        "could not create a temporary database in TMPDIR or beside the file of store.url; \
+         make one of those folders writable",
+    )
 }
 
 /// The findings of one check. Text is printed at once, and JSON at the end.

@@ -26,6 +26,7 @@ mod fetch;
 mod forwarded;
 mod guide;
 mod handlers;
+mod image;
 mod import;
 mod incidents;
 mod kill;
