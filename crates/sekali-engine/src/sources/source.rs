@@ -512,6 +512,14 @@ impl Source {
             .collect()
     }
 
+    /// Returns whether a type of [`Self::repeating_types`] repeats only in the tenant that its body names.
+    #[doc(hidden)]
+    pub fn repeats_only_in_tenant(&self, event_type: &str) -> bool {
+        self.sender.id_rules.iter().any(|rule| {
+            rule.repeats_in_tenant.is_some() && rule.types.iter().any(|known| known == event_type)
+        })
+    }
+
     /// Returns the application that the source's events are forwarded to.
     pub fn forward(&self) -> Option<&Forward> {
         self.forward.as_ref()

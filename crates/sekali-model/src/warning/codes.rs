@@ -658,6 +658,14 @@ warnings! {
         remedy: "Restrict the key, lookup, statement or query to the event's tenant. You can \
             accept this warning only for one effect at a time, as `unchecked_tenant:EFFECT`.",
     }
+    /// An effect that must not run twice handles a type whose body may repeat within its tenant.
+    RepeatingInTenant {
+        strict: OnlyAll, found_by: Settings, shown_by: [Check],
+        meaning: "An `sql` effect or a message handles Shopify's `app/uninstalled`. A shop that \
+            uninstalls twice can send the same body twice, so Sekali also accepts a \
+            [captured copy](../../SECURITY.md#types-whose-bodies-repeat) for that shop.",
+        remedy: "Make the effect safe to run twice, and accept the warning.",
+    }
 }
 
 impl fmt::Display for WarningCode {

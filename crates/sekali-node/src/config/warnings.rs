@@ -362,7 +362,15 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
                 effect.map_or("the forward", Effect::name),
                 types.join(", ")
             );
-            let warning = Warning::new(WarningCode::RepeatingType, message);
+
+            // Files with an effect for only these types pass `check --strict`, which fails for the other code.
+            let is_in_tenant = |event_type: &&str| source.repeats_only_in_tenant(event_type);
+            let code = if types.iter().all(is_in_tenant) {
+                WarningCode::RepeatingInTenant
+            } else {
+                WarningCode::RepeatingType
+            };
+            let warning = Warning::new(code, message);
             (!types.is_empty()).then(|| warning.about(effect.map_or("forward", Effect::name)))
         })
 }

@@ -209,6 +209,10 @@ pub struct MapRule {
     /// Why different events can have equal bodies. Without `types`, a body may repeat only under the same type, and `has`
     /// must name a signed field.
     pub repeats: Option<Repeats>,
+    /// Where the signed body names its tenant. If this is set, `repeats` applies only to events of
+    /// that tenant, but whatever the type of the earlier event with this body was.
+    #[doc(hidden)]
+    pub repeats_in_tenant: Option<Pointer>,
 }
 
 impl MapRule {

@@ -111,3 +111,45 @@ async fn the_replay_guard_still_refuses_another_topic_or_shop_and_a_classic_body
         assert_eq!(apply(&rig, classic).await, outcome);
     }
 }
+
+/// Returns a classic webhook whose body is the record of the shop `a`.
+fn shop_record(rig: &Rig, id: &str, topic: &str, shop: &str) -> Request {
+    rig.sign(
+        "shop",
+        r#"{"id":7,"myshopify_domain":"a.myshopify.com"}"#.to_owned(),
+    )
+    .with("x-shopify-event-id", id)
+    .with("x-shopify-topic", topic)
+    .with("x-shopify-shop-domain", &format!("{shop}.myshopify.com"))
+    .with("x-shopify-triggered-at", "2026-10-01T00:00:00Z")
+}
+
+#[tokio::test]
+async fn a_shop_can_uninstall_again_but_its_record_uninstalls_no_other() {
+    let rig = Rig::start("[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']").await;
+    for (id, topic, shop, outcome) in [
+        ("e1", "shop/update", "a", Accepted),
+        ("e2", "app/uninstalled", "a", Accepted),
+        ("e3", "app/uninstalled", "a", Accepted),
+        ("e3", "app/uninstalled", "a", Duplicate),
+        ("e4", "app/uninstalled", "b", Replay),
+        ("e5", "shop/redact", "a", Replay),
+    ] {
+        let request = shop_record(&rig, id, topic, shop);
+        assert_eq!(apply(&rig, request).await, outcome, "{id}");
+    }
+
+    // Any other body names no shop.
+    for (id, topic, outcome) in [
+        ("e6", "orders/create", Accepted),
+        ("e7", "app/uninstalled", Replay),
+    ] {
+        let order = rig
+            .sign("shop", r#"{"id":8}"#.to_owned())
+            .with("x-shopify-event-id", id)
+            .with("x-shopify-topic", topic)
+            .with("x-shopify-shop-domain", "a.myshopify.com")
+            .with("x-shopify-triggered-at", "2026-10-01T00:00:00Z");
+        assert_eq!(apply(&rig, order).await, outcome, "{id}");
+    }
+}

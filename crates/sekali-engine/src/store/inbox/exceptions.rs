@@ -12,11 +12,11 @@ use sekali_db::error::Result;
 use sekali_model::event::{Delivery, variant_id};
 use sekali_model::headers;
 use sekali_model::pattern::matches_pattern;
-use sekali_verify::{Decode, MapRule, Repeats, Request, View};
+use sekali_verify::{Decode, Json, MapRule, Repeats, Request, View};
 use sha2::{Digest as _, Sha256};
 
 use super::EventKey;
-use super::known::{ExistingEvent, find_by_replay_key, find_known, is_same_content};
+use super::known::{ExistingEvent, OriginalEvent, find_by_replay_key, find_known, is_same_content};
 
 /// Gives a delivery its former id if an event with the same type and content is stored under that id.
 ///
@@ -141,13 +141,7 @@ pub(super) async fn exempt_from_replay_guard(
         return Ok(None);
     };
 
-    // The same rule must cover both event types. Types are not signed, so a captured update could otherwise be replayed as a
-    // deletion.
-    if !covers_type(rule, &original.event_type, delivery) {
-        return Ok(None);
-    }
-    // The tenant is not signed either. A body from Shopify's Events names one shop's resources, so no other shop repeats it.
-    if rule.delivery_id.is_some() && original.scope != event.scope {
+    if !may_repeat(rule, delivery, &original) {
         return Ok(None);
     }
 
@@ -166,6 +160,30 @@ pub(super) async fn exempt_from_replay_guard(
     let mut exempted = delivery.clone();
     exempted.event.replay_key = new_replay_key;
     Ok(Some(exempted))
+}
+
+/// Returns whether a rule lets a delivery repeat the body of `original`. Neither types nor tenants
+/// are signed, so a captured request could claim any.
+fn may_repeat(rule: &MapRule, delivery: &Delivery, original: &OriginalEvent) -> bool {
+    let event = &delivery.event;
+
+    // Example: Shopify's `app/uninstalled` has the shop's record, as `shop/update` does. It must
+    // pass after either of them. The record names its shop, so it cannot uninstall another one.
+    if let Some(path) = &rule.repeats_in_tenant {
+        let Ok(body) = Json::parse(&event.body) else {
+            return false;
+        };
+        let signed_tenant = body.get(path).ok().flatten().and_then(Json::as_str);
+        return signed_tenant == Some(&event.scope);
+    }
+
+    // A body from Shopify's Events names one shop's resources, so no other shop repeats it.
+    if rule.delivery_id.is_some() && original.scope != event.scope {
+        return false;
+    }
+
+    // The rule must cover both types. A captured update could otherwise be replayed as a deletion.
+    covers_type(rule, &original.event_type, delivery)
 }
 
 /// Returns whether a rule applies to an event type. A rule that lists no types applies to the type of any delivery that has the
