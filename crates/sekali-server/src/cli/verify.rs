@@ -16,8 +16,8 @@ use sekali_status::reports::{FindRejected, ListRejected, RejectedRow};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use sekali_verify::{
-    Diagnosis, KeyDocument, KeyDocuments, Preset, Request, Scheme, Secret, Settings, Suspect,
-    Window, diagnose,
+    Diagnosis, Finding, KeyDocument, KeyDocuments, Preset, Request, RequestField, Scheme, Secret,
+    Settings, Suspect, Window, diagnose,
 };
 use serde_json::json;
 
@@ -94,11 +94,13 @@ impl VerifyArgs {
         }
 
         let mut at_ms = self.at.map(jiff::Timestamp::as_millisecond);
+        let mut refused_as = None;
         let (mut captured, source) = match &self.file {
             Some(file) => (capture::parse(&read(file)?)?, self.source.clone()),
             None => {
                 let row = self.find_rejected().await?;
                 at_ms = at_ms.or(Some(row.at_ms));
+                refused_as = Some(row.reason.clone());
                 let source = self.source.clone().unwrap_or_else(|| row.source.clone());
                 (captured_from_row(row)?, Some(source))
             }
@@ -116,7 +118,13 @@ impl VerifyArgs {
             (None, None) => bail!("pass --source or --preset"),
         };
 
-        let diagnosis = self.diagnose(&captured, &setup, at_ms)?;
+        let mut diagnosis = self.diagnose(&captured, &setup, at_ms)?;
+        if let Some(reason) = refused_as
+            && diagnosis.code != "verified"
+            && has_lost_token(&captured, &setup.schemes)
+        {
+            diagnosis = token_not_kept(&reason);
+        }
         self.print(&diagnosis)?;
         Ok(if diagnosis.code == "verified" {
             DONE
@@ -317,6 +325,38 @@ async fn source_setup(
         public_url,
         server_url: config.public_url()?.map(|url| url.to_string()),
     })
+}
+
+/// Returns whether a kept request had a token, of which only a digest was stored.
+fn has_lost_token(kept: &CapturedRequest, schemes: &[Scheme]) -> bool {
+    const DIGEST: &str = "sha256:";
+    let mut token_schemes = schemes.iter().filter(|scheme| !scheme.signs_text());
+    token_schemes.any(|scheme| match scheme.signature_field() {
+        RequestField::Header(name) => kept
+            .headers
+            .get(name)
+            .is_some_and(|value| value.as_bytes().starts_with(DIGEST.as_bytes())),
+        RequestField::Query(_) | RequestField::Tail(_) => kept.url.contains(DIGEST),
+        // A body that may hold a token is not stored at all.
+        RequestField::Json(_) | RequestField::Form(_) => kept.body.is_empty(),
+        _ => false,
+    })
+}
+
+/// Describes a kept request that cannot be verified again. `reason` is why it was refused.
+fn token_not_kept(reason: &str) -> Diagnosis {
+    Diagnosis {
+        code: "token_not_kept",
+        sentence: "the request cannot be verified again, because Sekali does not store tokens"
+            .to_owned(),
+        findings: vec![Finding {
+            code: "refused",
+            sentence: format!(
+                "it was refused as {reason} when it arrived; compare the source's secret and \
+                 settings with the provider's, and have the provider resend it"
+            ),
+        }],
+    }
 }
 
 fn captured_from_row(row: RejectedRow) -> anyhow::Result<CapturedRequest> {

@@ -1,7 +1,7 @@
 //! `sekali verify`: why does this captured request not verify?
 
 use super::{preset, request, secret, send_as_is, serve, verifier};
-use crate::support::{Start, eventually, now_ms};
+use crate::support::{Connection, Start, assert_has, eventually, now_ms};
 
 fn client() -> Start {
     Start::new("").env("KEY", &secret(preset("github")))
@@ -153,4 +153,31 @@ fn credentials_in_kept_requests_are_digests() {
         kept.contains("sha256=00") && kept.contains("x=plain") && kept.contains("token=sha256:"),
         "{kept}"
     );
+}
+
+#[test]
+fn a_kept_request_with_a_token_is_not_called_wrong() {
+    for (field, target, body) in [
+        ("header = 'X-Token'", "", "{}"),
+        ("query = 'token'", "?token=fake-new-token", "{}"),
+        ("tail = 0", "/fake-new-token", "{}"),
+        ("json = '/token'", "", r#"{"token":"fake-new-token"}"#),
+    ] {
+        let config = format!(
+            "[[source]]\nid = 's'\nsecrets = ['env:TOKEN']\nkeep_rejected = 5\n\
+             scheme = {{ algorithm = 'equals', signature = {{ {field}, encoding = 'text' }} }}"
+        );
+        let server = Start::new(&config).env("TOKEN", "fake-old-token").serve();
+        let headers = [("X-Token", "fake-new-token")];
+        let line = format!("POST /hooks/s{target}");
+        let reply = Connection::open(server.address()).ask(&line, &headers, body);
+        assert_eq!(reply.status, 401);
+        eventually("it is kept", || {
+            server.count("select count(*) from webhook_rejected_requests", &[]) == 1
+        });
+
+        let said = server.start.fails(&["verify", "--rejected"]);
+        assert!(said.starts_with("token_not_kept: "), "{field}: {said}");
+        assert_has(&said, "it was refused as signature_wrong when it arrived");
+    }
 }
