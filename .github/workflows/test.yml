@@ -28,15 +28,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/cache@v4
+      - uses: actions/checkout@v5
+      - uses: actions/cache@v5
         with:
           path: |
             ~/.cargo/registry
             target
           key: test-${{ runner.os }}-${{ matrix.parts }}-${{ hashFiles('Cargo.lock') }}
       - if: matrix.parts == 'mysql'
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
       # It installs the databases and brokers that it tests with.
       - run: sudo --preserve-env=HOME,PATH,CARGO_HOME,RUSTUP_HOME env "PATH=$PATH" .ci/run ${{ matrix.parts }}
 
