@@ -8,6 +8,8 @@ metadata:
   name: sekali
 data:
   sekali.toml: |
+    edition = 2
+
     [server]
     listen = "0.0.0.0:8686"
     internal_listen = "0.0.0.0:8687"
@@ -18,7 +20,7 @@ data:
     [[source]]
     id = "stripe"
     preset = "stripe"
-    revision = 2
+    revision = 4
     secrets = ["env:STRIPE_WEBHOOK_SECRET"]
 ---
 apiVersion: apps/v1
