@@ -176,7 +176,7 @@ impl DiagnosisInput<'_> {
         let headers = self.request.headers;
         let mut missing: Vec<&HeaderName> = Vec::new();
         for scheme in self.suspect.schemes {
-            let time = scheme.time.as_ref().map(|time| &time.spot);
+            let time = scheme.time().map(|time| &time.spot);
             let fields = std::iter::once(&scheme.signature.spot).chain(time);
             missing.extend(fields.filter_map(|field| match field {
                 RequestField::Header(name) if !headers.contains_key(name) => Some(name),

@@ -175,10 +175,30 @@ impl Handshake {
     /// Returns whether answering requires a secret.
     pub fn needs_secret(&self) -> bool {
         let is_mac = |part: &Part| matches!(part, Part::Mac(_));
+        self.self_key.is_some() || self.reply_parts().any(is_mac)
+    }
+
+    fn reply_parts(&self) -> impl Iterator<Item = &Part> {
         let reply = &self.reply;
         let members = reply.json.iter().flat_map(BTreeMap::values);
-        let mut parts = reply.headers.values().chain(&reply.text).chain(members);
-        self.self_key.is_some() || parts.any(is_mac)
+        reply.headers.values().chain(&reply.text).chain(members)
+    }
+
+    /// Returns whether the handshake has a URL that confirms a subscription.
+    #[doc(hidden)]
+    pub fn has_confirmation(&self) -> bool {
+        self.confirm.is_some()
+    }
+
+    /// Returns whether the handshake reads the setting of this name, even if it does not require it.
+    #[doc(hidden)]
+    pub fn reads_setting(&self, name: &str) -> bool {
+        let mut conditions = self.when.iter().chain(&self.require);
+        let confirmation = self.confirm.iter().map(|(field, _)| field);
+        let mut fields = confirmation.chain(&self.self_key).chain(&self.show);
+        conditions.any(|condition| condition.reads_setting(name))
+            || fields.any(|field| field.reads_setting(name))
+            || self.reply_parts().any(|part| part.reads_setting(name))
     }
 
     /// Lists the settings that the handshake requires.

@@ -6,8 +6,6 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
-use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq as _;
 
 use bytes::Bytes;
 
@@ -121,12 +119,11 @@ impl Jwt {
     }
 }
 
-/// Checks the claims of a verified token, except its times.
+/// Checks the claims of a verified token, except its times and the hash of the body.
 pub(crate) fn check_claims(
     claims: &Json<'_>,
     rules: &JwtRules,
     settings: &Settings,
-    body: &[u8],
 ) -> Result<(), SignatureProblem> {
     let wrong = SignatureProblem::WrongSignature;
 
@@ -145,14 +142,6 @@ pub(crate) fn check_claims(
     for (name, text) in &rules.claims {
         let wanted = settings.expand(text).ok_or(wrong)?;
         if member(claims, name) != Some(&wanted) {
-            return Err(wrong);
-        }
-    }
-
-    if let Some(name) = &rules.body_hash {
-        let hash = hex::encode(Sha256::digest(body));
-        let given = member(claims, name).ok_or(wrong)?;
-        if !bool::from(given.as_bytes().ct_eq(hash.as_bytes())) {
             return Err(wrong);
         }
     }
@@ -188,7 +177,8 @@ fn find<'j, 'a>(json: &'j Json<'a>, name: &str) -> Option<&'j Json<'a>> {
     json.get(&pointer).ok()?
 }
 
-fn member<'j>(json: &'j Json<'_>, name: &str) -> Option<&'j str> {
+/// Reads a string or a number from a token's header or claims, or from a key.
+pub(crate) fn member<'j>(json: &'j Json<'_>, name: &str) -> Option<&'j str> {
     let pointer = Pointer::try_from(format!("/{name}")).ok()?;
     scalar(json, &pointer).ok()?
 }

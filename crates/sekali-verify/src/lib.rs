@@ -87,7 +87,7 @@ pub use json::{Ambiguous, Json, JsonError, Pointer, PointerError, Text};
 pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
 #[doc(hidden)]
-pub use preset::AnswerForm;
+pub use preset::{AnswerForm, signs_values};
 pub use preset::{
     AnswerRules, Claim, Customers, EntityNaming, Environment, EnvironmentMark, FieldKind,
     FieldValues, MapRule, Missing, PayloadForm, PayloadObject, PayloadStates, Payloads, Preset,
@@ -99,6 +99,8 @@ pub use rejection::Rejection;
 #[doc(hidden)]
 pub use request::tail_segment;
 pub use request::{Request, payload};
+#[doc(hidden)]
+pub use scheme::IgnoredKey;
 pub use scheme::{
     Algorithm, Condition, Coverage, Encoding, Entries, HeaderList, JwtRules, KeyForm, KeyUrl,
     MessageParameter, MessageRules, OutsideKeys, Part, RequestField, Scheme, Signature, Time,

@@ -19,6 +19,7 @@ use crate::settings::Settings;
 use crate::sign::can_sign;
 use crate::span::Span;
 use crate::timestamp::Window;
+use crate::view::Decode;
 
 mod answers;
 mod entities;
@@ -334,14 +335,51 @@ impl Preset {
 ///
 /// A fallback to the body hash is ignored, because it is used only if there is no id at all.
 pub fn signs_places(schemes: &[Scheme], sources: &[ValueSource]) -> bool {
-    schemes.iter().all(|scheme| signs_in_order(scheme, sources))
+    let signs_all = |scheme| signs_in_order(scheme, sources, |leaf| scheme.signs_place(leaf));
+    schemes.iter().all(signs_all)
+}
+
+/// Like [`signs_places`], but also follows a value into a signed field that holds its document, and
+/// knows the parts of a URL that are signed one by one.
+///
+/// The replay guard keeps using the other function, because a source may demand that guard.
+#[doc(hidden)]
+pub fn signs_values(schemes: &[Scheme], decode: &Decode, sources: &[ValueSource]) -> bool {
+    let signs_all =
+        |scheme| signs_in_order(scheme, sources, |leaf| signs_leaf(scheme, decode, leaf));
+    schemes.iter().all(signs_all)
+}
+
+fn signs_leaf(scheme: &Scheme, decode: &Decode, leaf: &ValueSource) -> bool {
+    match leaf {
+        ValueSource::Query(name) => scheme.signs_query(name),
+        ValueSource::Tail(_) => scheme.signs_path(),
+        ValueSource::Inner(_) => decode.inner.as_ref().is_some_and(|inner| {
+            let wrapper = inner.json.as_str().parse().map(ValueSource::Body);
+            wrapper.is_ok_and(|wrapper| signs_leaf(scheme, decode, &wrapper))
+        }),
+        ValueSource::Body(_)
+        | ValueSource::Above(..)
+        | ValueSource::Key(_)
+        | ValueSource::Xml(_) => {
+            let is_in_signed_field = decode.document.as_ref().is_some_and(|document| {
+                scheme.signs_place(&ValueSource::Form(document.form.clone()))
+            });
+            is_in_signed_field || scheme.is_chain() || scheme.signs_place(leaf)
+        }
+        _ => scheme.signs_place(leaf),
+    }
 }
 
 /// Returns whether one scheme signs every value source that may be read.
 ///
 /// A fallback is read only if the earlier values are missing. A signed header is never missing, so it ends the search. A header
 /// that the scheme requires to be absent is never read, so it is skipped.
-fn signs_in_order(scheme: &Scheme, sources: &[ValueSource]) -> bool {
+fn signs_in_order(
+    scheme: &Scheme,
+    sources: &[ValueSource],
+    signs: impl Fn(&ValueSource) -> bool,
+) -> bool {
     for (index, source) in sources.iter().enumerate() {
         let leaves = ValueSources(vec![source.clone()]);
         let is_signed = |leaf: &ValueSource| match leaf {
@@ -349,7 +387,7 @@ fn signs_in_order(scheme: &Scheme, sources: &[ValueSource]) -> bool {
             ValueSource::HashBody | ValueSource::HashFormWithout(_) => {
                 index > 0 || scheme.covers_whole_body()
             }
-            leaf => scheme.signs_place(leaf),
+            leaf => signs(leaf),
         };
 
         match source {

@@ -3,8 +3,9 @@
 //! A scheme lists the signed parts, the algorithm, and the locations of the signature and the timestamp. This module
 //! parses and validates schemes. It does not compute or compare signatures. `docs/reference/own-provider.md` describes the
 //! format for users.
-
-use std::sync::Arc;
+//!
+//! To add a key, give it a field in `declaration`, and let the way of signing that enforces it take
+//! it in `method`. For every other way, the key is then reported as an [`IgnoredKey`].
 
 use bytes::Bytes;
 use http::HeaderName;
@@ -19,13 +20,18 @@ mod chain;
 mod consistency;
 mod declaration;
 mod fetched_keys;
+mod ignored;
 mod message;
+mod method;
+mod settings;
 
 pub use algorithm::{Algorithm, Coverage, Encoding, KeyForm};
 pub(crate) use chain::{ChainRules, ClaimRule};
 pub(crate) use declaration::{DeclarationError, FieldDeclaration};
 pub use fetched_keys::{JwtRules, KeyUrl, OutsideKeys};
+pub use ignored::IgnoredKey;
 pub use message::{MessageParameter, MessageRules};
+pub(crate) use method::{ElementRules, SigningMethod, TextRules, TokenRules};
 
 use declaration::SchemeDeclaration;
 
@@ -35,42 +41,59 @@ use declaration::SchemeDeclaration;
 pub struct Scheme {
     /// The conditions that a request must meet for this scheme to be tried.
     pub(crate) when: Vec<Condition>,
-    /// The parts of the signed text, in order.
-    pub(crate) signed: Arc<[Part]>,
     pub(crate) algorithm: Algorithm,
     pub(crate) key: KeyForm,
     pub(crate) key_prefix: Option<String>,
     pub(crate) key_prefix_needed: bool,
     pub(crate) signature: Signature,
-    pub(crate) time: Option<Time>,
-    /// Whether the URL is tried both with and without its port.
-    pub(crate) url_ports: bool,
-    /// The field that must have the SHA-256 of the body, in hex.
-    pub(crate) body_hash: Option<RequestField>,
-    /// The elements of a batch, if each has its own signature.
-    pub(crate) each: Option<Pattern>,
-    pub(crate) jwt: Option<JwtRules>,
-    pub(crate) keys: Option<OutsideKeys>,
-    pub(crate) message: Option<MessageRules>,
-    pub(crate) chain: Option<ChainRules>,
+    pub(crate) method: SigningMethod,
+    pub(crate) ignored_keys: Vec<IgnoredKey>,
 }
 
 impl Scheme {
     /// Returns whether the signature covers a timestamp.
     pub fn signs_time(&self) -> bool {
-        self.time.is_some() || self.message.is_some()
+        match &self.method {
+            SigningMethod::Text(text) | SigningMethod::Each(text, _) => text.time.is_some(),
+            SigningMethod::Token(token) => token.time.is_some(),
+            SigningMethod::Message(_) => true,
+            SigningMethod::Chain(_) => false,
+        }
+    }
+
+    /// Returns whether a correctly signed request can be too old. A token may have its own expiry.
+    #[doc(hidden)]
+    pub fn can_expire(&self) -> bool {
+        self.signs_time() || matches!(self.method, SigningMethod::Token(_))
     }
 
     /// Returns how much of the request the signature covers.
     pub fn coverage(&self) -> Coverage {
-        if let Some(rules) = &self.message {
-            return rules.coverage();
+        // A hash counts even if it is unsigned, of which `check` warns. The replay guard needs a
+        // covered body, and without the guard such a scheme would be weaker still.
+        if self.body_hash().is_some() {
+            Coverage::Body
+        } else {
+            self.coverage_without_hash()
         }
-        if self.chain.is_some() {
-            return Coverage::Fields;
-        }
+    }
 
-        let covers = |part: &Part| match part {
+    /// Returns how much of the request the signature covers, whatever `body_hash` says.
+    fn coverage_without_hash(&self) -> Coverage {
+        match &self.method {
+            SigningMethod::Text(text) | SigningMethod::Each(text, _) => {
+                let parts = text.signed.iter().map(|part| self.coverage_of(part));
+                parts.max().unwrap_or_default()
+            }
+            SigningMethod::Token(token) if token.jwt.body_hash.is_some() => Coverage::Body,
+            SigningMethod::Token(_) => Coverage::Nothing,
+            SigningMethod::Message(rules) => rules.coverage(),
+            SigningMethod::Chain(_) => Coverage::Fields,
+        }
+    }
+
+    fn coverage_of(&self, part: &Part) -> Coverage {
+        match part {
             Part::Body
             | Part::FormSorted
             | Part::BodySha256Hex
@@ -91,14 +114,62 @@ impl Scheme {
             | Part::Query(_)
             | Part::QueryLowercase(_) => Coverage::Url,
             _ => Coverage::Nothing,
-        };
+        }
+    }
 
-        let hashes_body = self.body_hash.is_some()
-            || self.jwt.as_ref().is_some_and(|jwt| jwt.body_hash.is_some());
-        if hashes_body {
-            Coverage::Body
-        } else {
-            self.signed.iter().map(covers).max().unwrap_or_default()
+    /// Returns whether only a hash protects the body, and anyone could replace that hash too.
+    #[doc(hidden)]
+    pub fn trusts_unsigned_hash(&self) -> bool {
+        let is_unsigned = match self.body_hash() {
+            Some(RequestField::Header(name)) => !self.signs_header(name),
+            Some(RequestField::Query(name)) => !self.signs_query(name),
+            _ => false,
+        };
+        is_unsigned && self.coverage_without_hash() != Coverage::Body
+    }
+
+    /// Returns whether the signature covers this query parameter, alone or with the whole URL.
+    pub(crate) fn signs_query(&self, name: &str) -> bool {
+        let is_signed = |part: &Part| match part {
+            Part::Query(signed) | Part::QueryLowercase(signed) => signed == name,
+            Part::TargetEncoded => true,
+            _ => false,
+        };
+        self.signs_whole_url() || self.has_url_as_audience() || self.signed().iter().any(is_signed)
+    }
+
+    /// Returns whether the signature covers the URL's path, alone or with the whole URL.
+    pub(crate) fn signs_path(&self) -> bool {
+        let is_signed = |part: &Part| matches!(part, Part::Path | Part::TargetEncoded);
+        self.signs_whole_url()
+            || self.has_url_as_audience()
+            || self.signed().iter().any(is_signed)
+            || self.message().is_some_and(|rules| rules.covers("@path"))
+    }
+
+    fn has_url_as_audience(&self) -> bool {
+        matches!(&self.method, SigningMethod::Token(token) if token.jwt.audience.as_deref() == Some("{url}"))
+    }
+
+    fn signs_whole_url(&self) -> bool {
+        let is_url = |part: &Part| matches!(part, Part::Url | Part::UrlUnescaped | Part::Target);
+        self.signed().iter().any(is_url) || self.message().is_some_and(MessageRules::covers_url)
+    }
+
+    /// Lists the keys of the scheme's declaration that have no effect.
+    #[doc(hidden)]
+    pub fn ignored_keys(&self) -> &[IgnoredKey] {
+        &self.ignored_keys
+    }
+
+    /// Makes a scheme with `each` verify all elements that a source's `batch` reads as events.
+    #[doc(hidden)]
+    pub fn verify_batch(&mut self, batch: &[Pattern], batch_when: &[Condition]) {
+        if let SigningMethod::Each(_, elements) = &mut self.method
+            && batch.iter().any(|pattern| *pattern != elements.pattern)
+        {
+            elements.batch = batch.to_vec();
+            elements.batch_when = batch_when.to_vec();
         }
     }
 
@@ -121,7 +192,7 @@ impl Scheme {
             matches!(part, Part::Header(header) if header == name) || part.lists(name)
         };
         let covers = |rules: &MessageRules| rules.covers(name.as_str());
-        self.signed.iter().any(is_signed) || self.message.as_ref().is_some_and(covers)
+        self.signed().iter().any(is_signed) || self.message().is_some_and(covers)
     }
 
     /// Returns whether the scheme applies only if this header is absent.
@@ -148,7 +219,7 @@ impl Scheme {
     pub fn shape(&self) -> impl PartialEq + '_ {
         let (field, entries) = (&self.signature.spot, &self.signature.entries);
         (
-            (&self.signed, &self.message),
+            (self.signed(), self.message()),
             self.algorithm,
             self.key,
             field,
@@ -159,29 +230,28 @@ impl Scheme {
 
     /// Returns whether the signature covers this value source.
     pub fn signs_place(&self, source: &ValueSource) -> bool {
-        let is_url = |part: &Part| matches!(part, Part::Url | Part::UrlUnescaped | Part::Target);
-        let has_url = self.signed.iter().any(is_url)
-            || self.message.as_ref().is_some_and(MessageRules::covers_url);
+        let signed = self.signed();
+        let has_url = self.signs_whole_url();
         let is_field = |pointer: &Pointer| {
             let needed = Part::Json(pointer.clone());
             let optional = Part::JsonOrEmpty(pointer.clone());
-            self.signed.contains(&needed) || self.signed.contains(&optional)
+            signed.contains(&needed) || signed.contains(&optional)
         };
 
         match source {
             ValueSource::Header(name) | ValueSource::DecodedHeader(name) => self.signs_header(name),
             ValueSource::Query(_) => has_url,
             // The document is the token's claims.
-            ValueSource::Body(_) if self.chain.is_some() => true,
-            ValueSource::Tail(_) => has_url || self.signed.contains(&Part::Path),
-            ValueSource::Nonce => self.message.is_some(),
+            ValueSource::Body(_) if self.is_chain() => true,
+            ValueSource::Tail(_) => has_url || signed.contains(&Part::Path),
+            ValueSource::Nonce => self.message().is_some(),
             ValueSource::Form(name) => {
-                self.covers_whole_body() || self.signed.contains(&Part::Form(name.clone()))
+                self.covers_whole_body() || signed.contains(&Part::Form(name.clone()))
             }
             ValueSource::Body(path) => {
                 let is_line = |pointer: &Pointer| {
                     let name = pointer.tokens().first();
-                    self.signed.iter().any(|part| match (part, name) {
+                    signed.iter().any(|part| match (part, name) {
                         (Part::Lines(keys), Some(name)) => keys.contains(name),
                         _ => false,
                     })
@@ -197,13 +267,13 @@ impl Scheme {
 
     /// Returns whether the scheme needs no secret, because it fetches its keys or gets them with the request.
     pub fn has_outside_keys(&self) -> bool {
-        self.keys.is_some() || self.chain.is_some()
+        self.outside_keys().is_some() || self.is_chain()
     }
 
     /// Returns whether the scheme verifies with a public key, so that only the sender can sign.
     pub fn is_asymmetric(&self) -> bool {
         !self.algorithm.is_symmetric()
-            && !matches!(&self.jwt, Some(jwt) if jwt.algorithms == ["HS256"])
+            && !matches!(&self.method, SigningMethod::Token(token) if token.jwt.algorithms == ["HS256"])
     }
 }
 

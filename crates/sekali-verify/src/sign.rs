@@ -8,12 +8,11 @@ use http::{HeaderMap, Method};
 use ring::digest::{SHA256, digest};
 use thiserror::Error;
 
-use crate::batch::elements;
 use crate::context::{SigningInputs, VerificationContext};
 use crate::documents::NoDocuments;
 use crate::json::Json;
 use crate::request::{LazyRequest, Request};
-use crate::scheme::{Scheme, TimeUnit};
+use crate::scheme::{Scheme, SigningMethod, TimeUnit};
 use crate::signature::encode;
 use crate::verifier::{KeyedScheme, Verifier};
 use crate::verify::Verify as _;
@@ -117,14 +116,11 @@ impl Verifier {
             "id_{}",
             hex::encode(&digest(&SHA256, &request.body).as_ref()[..12])
         );
-        if let Some(rules) = &scheme.message {
+        if let Some(rules) = scheme.message() {
             return message::sign(keyed, rules, &self.settings, request, &id, at_ms);
         }
 
-        let time = scheme
-            .time
-            .as_ref()
-            .map(|time| format_time(time.unit, at_ms));
+        let time = scheme.time().map(|time| format_time(time.unit, at_ms));
         let mut draft = DraftRequest {
             request,
             scheme,
@@ -132,8 +128,8 @@ impl Verifier {
         };
         draft.complete(&id, time.as_deref())?;
 
-        let texts = match (&scheme.each, &scheme.jwt) {
-            (_, Some(rules)) => {
+        let texts = match &scheme.method {
+            SigningMethod::Token(rules) => {
                 let secret = keyed.keys.last()?.1.plain()?;
                 vec![token::sign(
                     rules,
@@ -143,9 +139,9 @@ impl Verifier {
                     at_ms,
                 )?]
             }
-            (Some(pattern), None) => {
+            SigningMethod::Each(..) => {
                 let json = Json::parse(&draft.request.body).ok()?;
-                let found = elements(&draft.request.body, std::slice::from_ref(pattern)).ok()??;
+                let found = draft.elements()?;
                 let signed = found
                     .iter()
                     .map(|element| element.lineage(&json))
@@ -159,7 +155,7 @@ impl Verifier {
                     });
                 signed.collect::<Option<Vec<_>>>()?
             }
-            (None, None) => vec![self.signature(keyed, &draft.request, None, time.as_deref())?],
+            _ => vec![self.signature(keyed, &draft.request, None, time.as_deref())?],
         };
 
         draft.insert_signatures(&keyed.label, &texts, time.as_deref())?;
@@ -187,7 +183,7 @@ impl Verifier {
             url: &request.url,
             key: key.plain(),
         };
-        let text = context.pieces(&keyed.scheme.signed, inputs).ok()?;
+        let text = context.pieces(keyed.scheme.signed(), inputs).ok()?;
         let bytes = key.sign(keyed.scheme.algorithm, &text)?;
         String::from_utf8(encode(keyed.scheme.signature.encoding, &bytes)).ok()
     }

@@ -5,10 +5,11 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
+use crate::batch::{Element, elements};
 use crate::context::VerificationContext;
 use crate::key::decode_base64;
 use crate::problem::SignatureProblem;
-use crate::scheme::{Algorithm, Encoding, Entries, RequestField, Signature};
+use crate::scheme::{Algorithm, ElementRules, Encoding, Entries, RequestField, Signature};
 
 /// Secret rotation needs two entries, and parallel signature versions a few more. More than this indicates an attack.
 const MAX_ENTRIES: usize = 16;
@@ -69,6 +70,41 @@ pub(crate) fn find(
         });
     }
     Ok(signatures)
+}
+
+/// Finds the elements of a batch that must each have a signature. The body must be valid JSON.
+///
+/// Those are the elements of `each`, and any other that the source's `batch` makes an event of.
+///
+/// Example: `each` is `/items/*`, and `batch` also has `/extra/*`. Then `/extra/0` needs its own
+/// signature. With `/items/*/parts/*` in `batch`, a part needs none, since it is inside an item.
+pub(crate) fn signed_elements(
+    context: &VerificationContext<'_, '_>,
+    rules: &ElementRules,
+) -> Result<Vec<Element>, SignatureProblem> {
+    let find = |patterns| match elements(context.lazy.request.body, patterns) {
+        Ok(found) => Ok(found.unwrap_or_default()),
+        Err(_) => Err(SignatureProblem::TooMany),
+    };
+    let mut signed = find(std::slice::from_ref(&rules.pattern))?;
+
+    // Otherwise a body without elements would pass without any signature.
+    if signed.is_empty() {
+        return Err(SignatureProblem::Missing);
+    }
+
+    let is_batch = rules.batch_when.iter().all(|when| context.holds(when));
+    if is_batch && !rules.batch.is_empty() {
+        // Both lists are in the order of the body, and no two elements of one list overlap.
+        let mut events = find(&rules.batch)?;
+        events.retain(|event| {
+            let next = signed.partition_point(|other| other.bytes.end <= event.bytes.start);
+            let overlaps = |other: &Element| other.bytes.start < event.bytes.end;
+            !signed.get(next).is_some_and(overlaps)
+        });
+        signed.extend(events);
+    }
+    Ok(signed)
 }
 
 /// Returns whether an entry has the label's format, whatever value replaces the label's `{setting}` placeholder.

@@ -2,7 +2,7 @@
 
 use crate::json::{Json, Pointer};
 use crate::jwt::Jwt;
-use crate::scheme::{RequestField, Scheme};
+use crate::scheme::{RequestField, Scheme, SigningMethod};
 use crate::view::Opening;
 
 /// Where a body has its token, and where that token's claims have further tokens.
@@ -67,7 +67,9 @@ impl Scheme {
     /// Returns where the body has its token, if that token's claims are the event's document.
     #[doc(hidden)]
     pub fn signed_payload(&self) -> Option<SignedPayload> {
-        let (Some(rules), RequestField::Json(token)) = (&self.chain, &self.signature.spot) else {
+        let (SigningMethod::Chain(rules), RequestField::Json(token)) =
+            (&self.method, &self.signature.spot)
+        else {
             return None;
         };
         Some(SignedPayload {

@@ -13,7 +13,7 @@ use crate::key::VerifyingKey;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::request::{LazyRequest, Request};
-use crate::scheme::{Coverage, KeyForm, Part, Scheme};
+use crate::scheme::{Coverage, KeyForm, Part, Scheme, SigningMethod};
 use crate::secret::Secret;
 use crate::settings::Settings;
 use crate::timestamp::Window;
@@ -187,7 +187,7 @@ impl Verifier {
     pub fn fetches_keys(&self) -> bool {
         self.keyed_schemes
             .iter()
-            .any(|keyed| keyed.scheme.keys.is_some())
+            .any(|keyed| keyed.scheme.outside_keys().is_some())
     }
 }
 
@@ -213,18 +213,21 @@ fn derive_key(scheme: &Scheme, secret: &Secret, all_schemes: &[Scheme]) -> Optio
 /// Returns whether a scheme signs the URL's scheme or host, or compares a token's audience with the URL.
 fn needs_public_url(scheme: &Scheme, has_audience_setting: bool) -> bool {
     let text_has_url = scheme
-        .signed
+        .signed()
         .iter()
         .any(|part| matches!(part, Part::Url | Part::UrlUnescaped));
 
-    let message_has_url = scheme.message.as_ref().is_some_and(|rules| {
+    let message_has_url = scheme.message().is_some_and(|rules| {
         ["@target-uri", "@authority", "@scheme"]
             .iter()
             .any(|component| rules.covers(component))
     });
 
     // Without the setting `audience`, the placeholder `{audience}` means the URL too.
-    let audience = scheme.jwt.as_ref().and_then(|jwt| jwt.audience.as_deref());
+    let audience = match &scheme.method {
+        SigningMethod::Token(token) => token.jwt.audience.as_deref(),
+        _ => None,
+    };
     let audience_is_url = audience.is_some_and(|template| {
         template.contains("{url}") || (template.contains("{audience}") && !has_audience_setting)
     });
@@ -234,7 +237,7 @@ fn needs_public_url(scheme: &Scheme, has_audience_setting: bool) -> bool {
 
 /// Fills the settings into a scheme's label. Fails if the label or the signed text needs a setting that is missing.
 fn expand_label(scheme: &Scheme, settings: &Settings) -> Result<String, CannotVerify> {
-    for part in scheme.signed.iter() {
+    for part in scheme.signed() {
         if let Part::Setting(name) = part
             && settings.get(name).is_none()
         {

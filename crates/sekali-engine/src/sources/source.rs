@@ -217,7 +217,8 @@ impl Source {
 
         let secrets_query = config.secrets_query()?;
         config.settle_fetch(&objects)?;
-        let schemes = config.schemes()?;
+        let mut schemes = config.schemes()?;
+        config.verify_batch(&mut schemes);
         let window = config.window()?;
         let verifier = match resolve {
             Some(resolve) => verifier(&config, preset, &schemes, window, resolve)?,

@@ -76,8 +76,7 @@ impl DiagnosisInput<'_> {
         let changed = |digits: &dyn Fn(&str) -> Option<String>| -> Option<HeaderMap> {
             let mut headers = self.request.headers.clone();
             for scheme in self.suspect.schemes {
-                let Some(RequestField::Header(name)) = scheme.time.as_ref().map(|time| &time.spot)
-                else {
+                let Some(RequestField::Header(name)) = scheme.time().map(|time| &time.spot) else {
                     continue;
                 };
                 let text = headers.get(name)?.to_str().ok()?;
@@ -108,7 +107,7 @@ impl DiagnosisInput<'_> {
             .suspect
             .schemes
             .iter()
-            .filter_map(|scheme| scheme.time.as_ref())
+            .filter_map(Scheme::time)
             .all(|time| time.unit != TimeUnit::Rfc3339);
         if is_numeric && (verifies(changed(&to_seconds)) || verifies(changed(&to_millis))) {
             return vec![finding(

@@ -1,6 +1,7 @@
 //! Checks that the parts of a scheme declaration are consistent.
 
 use super::declaration::DeclarationError;
+use super::method::MethodKeys;
 use super::{
     Algorithm, Entries, JwtRules, KeyForm, OutsideKeys, Part, RequestField, Signature, Time,
 };
@@ -23,10 +24,17 @@ pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), 
 
 /// Checks that the timestamp is signed, and that it can be told apart from the signature.
 pub(super) fn check_time(
-    time: &Time,
+    time: Option<&Time>,
     signed: &[Part],
     signature: &Signature,
 ) -> Result<(), DeclarationError> {
+    let Some(time) = time else {
+        if signed.contains(&Part::Timestamp) {
+            return Err(DeclarationError::TimeMissing);
+        }
+        return Ok(());
+    };
+
     let is_covered = match &time.spot {
         RequestField::Claim(_) => true,
         RequestField::Json(pointer) => {
@@ -116,6 +124,31 @@ pub(super) fn check_outside(
         )),
         _ => Ok(()),
     }
+}
+
+/// Checks that a scheme with `chain` has no rules for tokens, which a chain's checks would ignore.
+pub(super) fn check_chain(
+    keys: &MethodKeys,
+    signature: &Signature,
+) -> Result<(), DeclarationError> {
+    let is_plain_es256 = |jwt: &JwtRules| {
+        jwt.algorithms == ["ES256"]
+            && jwt.issuers.is_empty()
+            && jwt.claims.is_empty()
+            && jwt.audience.is_none()
+            && jwt.body_hash.is_none()
+    };
+    let suits_chain = keys.jwt.as_ref().is_some_and(is_plain_es256)
+        && matches!(signature.spot, RequestField::Json(_))
+        && keys.keys.is_none()
+        && keys.time.is_none();
+    if keys.chain.is_some() && !suits_chain {
+        return Err(DeclarationError::Other(
+            "`chain` needs a signature in the JSON body and `jwt = { algorithms = [\"ES256\"] }`, \
+             without further claims, `keys` or `time`",
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that a label can occur in an entry. A label with a separator in it never could, because entries are split there.

@@ -4,10 +4,13 @@ use http::HeaderName;
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::consistency::{check_key, check_label, check_outside, check_signed, check_time};
+use super::consistency::{
+    check_chain, check_key, check_label, check_outside, check_signed, check_time,
+};
+use super::method::MethodKeys;
 use super::{
     Algorithm, Condition, Encoding, Entries, JwtRules, KeyForm, MessageRules, OutsideKeys, Part,
-    Predicate, RequestField, Scheme, Signature, Time, TimeUnit,
+    Predicate, RequestField, Scheme, Signature, SigningMethod, Time, TimeUnit, ignored,
 };
 use crate::batch::Pattern;
 use crate::json::Pointer;
@@ -132,8 +135,12 @@ pub(super) struct SchemeDeclaration {
 }
 
 impl SchemeDeclaration {
-    /// Builds an RFC 9421 scheme. The request itself describes the signed parts, the signature and the time.
-    fn message(self, rules: MessageRules) -> Result<Scheme, DeclarationError> {
+    /// Validates an RFC 9421 scheme, and returns its algorithm and the place of its signature. The
+    /// request itself describes the signed parts, the signature and the time.
+    fn check_message(
+        &self,
+        rules: &MessageRules,
+    ) -> Result<(Algorithm, Signature), DeclarationError> {
         rules.check()?;
 
         let algorithm = match self.algorithm {
@@ -156,27 +163,12 @@ impl SchemeDeclaration {
             return Err(DeclarationError::Message);
         }
 
-        Ok(Scheme {
-            when: self.when,
-            signed: Vec::new().into(),
-            algorithm,
-            key: self.key,
-            key_prefix: self.key_prefix,
-            key_prefix_needed: self.key_prefix_needed,
-            signature: Signature {
-                spot: RequestField::Header(HeaderName::from_static("signature")),
-                entries: Entries::default(),
-                encoding: Encoding::Base64,
-            },
-            time: None,
-            url_ports: self.url_ports,
-            body_hash: None,
-            each: None,
-            jwt: None,
-            chain: None,
-            keys: None,
-            message: Some(rules),
-        })
+        let signature = Signature {
+            spot: RequestField::Header(HeaderName::from_static("signature")),
+            entries: Entries::default(),
+            encoding: Encoding::Base64,
+        };
+        Ok((algorithm, signature))
     }
 }
 
@@ -349,71 +341,47 @@ impl TryFrom<SchemeDeclaration> for Scheme {
     type Error = DeclarationError;
 
     fn try_from(mut declared: SchemeDeclaration) -> Result<Self, DeclarationError> {
-        if let Some(rules) = declared.message.take() {
-            return declared.message(rules);
-        }
-
-        let signature = declared
-            .signature
-            .ok_or(DeclarationError::SignatureMissing)?;
-        let signature = Signature::try_from(signature)?;
-        let time = declared.time.map(Time::try_from).transpose()?;
-
-        check_signed(&declared.signed, declared.algorithm)?;
-        check_key(declared.algorithm, declared.key)?;
-        check_outside(
-            declared.algorithm,
-            declared.key,
-            declared.jwt.as_ref(),
-            declared.keys.as_ref(),
-        )?;
-
-        // A token with a certificate chain has its own checks, which would ignore any further rules.
-        let is_plain_es256 = |jwt: &JwtRules| {
-            jwt.algorithms == ["ES256"]
-                && jwt.issuers.is_empty()
-                && jwt.claims.is_empty()
-                && jwt.audience.is_none()
-                && jwt.body_hash.is_none()
-        };
-        let suits_chain = declared.jwt.as_ref().is_some_and(is_plain_es256)
-            && matches!(signature.spot, RequestField::Json(_))
-            && declared.keys.is_none()
-            && time.is_none();
-        if declared.chain.is_some() && !suits_chain {
-            return Err(DeclarationError::Other(
-                "`chain` needs a signature in the JSON body and `jwt = { algorithms = [\"ES256\"] }`, \
-                 without further claims, `keys` or `time`",
-            ));
-        }
-
-        match &time {
-            Some(time) => check_time(time, &declared.signed, &signature)?,
-            None if declared.signed.contains(&Part::Timestamp) => {
-                return Err(DeclarationError::TimeMissing);
+        let (algorithm, signature) = match &declared.message {
+            Some(rules) => declared.check_message(rules)?,
+            None => {
+                let signature = declared.signature.take();
+                let signature = signature.ok_or(DeclarationError::SignatureMissing)?;
+                (declared.algorithm, signature.try_into()?)
             }
-            None => {}
+        };
+
+        let body_hash = declared.body_hash.map(FieldDeclaration::into_field);
+        let mut rest = MethodKeys {
+            signed: declared.signed,
+            time: declared.time.map(Time::try_from).transpose()?,
+            url_ports: declared.url_ports,
+            body_hash: body_hash.transpose()?,
+            each: declared.each,
+            jwt: declared.jwt,
+            keys: declared.keys,
+            message: declared.message,
+            chain: declared.chain,
+        };
+        if rest.message.is_none() {
+            let key = declared.key;
+            check_signed(&rest.signed, algorithm)?;
+            check_key(algorithm, key)?;
+            check_outside(algorithm, key, rest.jwt.as_ref(), rest.keys.as_ref())?;
+            check_chain(&rest, &signature)?;
+            check_time(rest.time.as_ref(), &rest.signed, &signature)?;
         }
 
-        Ok(Self {
+        let mut scheme = Self {
             when: declared.when,
-            signed: declared.signed.into(),
-            algorithm: declared.algorithm,
+            algorithm,
             key: declared.key,
             key_prefix: declared.key_prefix,
             key_prefix_needed: declared.key_prefix_needed,
+            method: SigningMethod::take(&mut rest, &signature),
             signature,
-            time,
-            url_ports: declared.url_ports,
-            body_hash: declared
-                .body_hash
-                .map(FieldDeclaration::into_field)
-                .transpose()?,
-            each: declared.each,
-            jwt: declared.jwt,
-            chain: declared.chain,
-            keys: declared.keys,
-            message: None,
-        })
+            ignored_keys: Vec::new(),
+        };
+        scheme.ignored_keys = ignored::find(&scheme, rest);
+        Ok(scheme)
     }
 }

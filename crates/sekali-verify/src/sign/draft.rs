@@ -5,10 +5,13 @@ use http::{HeaderName, HeaderValue, header};
 use sha2::{Digest, Sha256};
 
 use super::Outgoing;
-use crate::batch::elements;
+use crate::batch::Element;
+use crate::context::VerificationContext;
 use crate::json::{Json, Pointer, Text};
+use crate::request::LazyRequest;
 use crate::scheme::{Part, RequestField, Scheme};
 use crate::settings::Settings;
+use crate::signature::signed_elements;
 
 /// A request that is being signed.
 pub(super) struct DraftRequest<'s> {
@@ -25,8 +28,11 @@ impl DraftRequest<'_> {
         }
 
         // A timestamp that shares the signature's header is written later, by `insert_signatures`.
-        if let (Some(time), Some(text)) = (&self.scheme.time, time) {
+        if let (Some(time), Some(text)) = (self.scheme.time(), time) {
             match &time.spot {
+                RequestField::Json(pointer) if self.scheme.elements().is_some() => {
+                    self.set_in_each(pointer, std::iter::repeat(text))?;
+                }
                 RequestField::Json(pointer) => self.set_json(pointer, text)?,
                 RequestField::Header(name) if !self.is_in_signature(&time.spot) => {
                     let value = format!("{}{text}", time.entries.label);
@@ -36,7 +42,7 @@ impl DraftRequest<'_> {
             }
         }
 
-        for part in self.scheme.signed.iter() {
+        for part in self.scheme.signed() {
             match part {
                 Part::Header(name) if !self.request.headers.contains_key(name) => {
                     self.set_header(name, id)?;
@@ -48,7 +54,9 @@ impl DraftRequest<'_> {
                         .collect();
                     self.set_header(&headers.list, &names.join(","))?;
                 }
-                Part::Json(pointer) if self.scheme.each.is_none() && !self.has_json(pointer) => {
+                Part::Json(pointer)
+                    if self.scheme.elements().is_none() && !self.has_json(pointer) =>
+                {
                     self.set_json(pointer, id)?;
                 }
                 Part::QueryLowercase(name) if !self.has_query(name) => {
@@ -59,9 +67,11 @@ impl DraftRequest<'_> {
             }
         }
 
-        if let Some(RequestField::Query(name)) = &self.scheme.body_hash {
-            let hash = hex::encode(Sha256::digest(&self.request.body));
-            self.add_query(name, &hash);
+        let hash = || hex::encode(Sha256::digest(&self.request.body));
+        match self.scheme.body_hash() {
+            Some(RequestField::Query(name)) => self.add_query(name, &hash()),
+            Some(RequestField::Header(name)) => self.set_header(name, &hash())?,
+            _ => {}
         }
         Some(())
     }
@@ -78,7 +88,7 @@ impl DraftRequest<'_> {
 
         match &scheme.signature.spot {
             RequestField::Header(name) => {
-                let front = match (&scheme.time, time) {
+                let front = match (scheme.time(), time) {
                     (Some(at), Some(text)) if self.is_in_signature(&at.spot) => {
                         let separator = scheme.signature.entries.separator.get(..1)?;
                         format!("{}{text}{separator}", at.entries.label)
@@ -112,8 +122,12 @@ impl DraftRequest<'_> {
                 self.request.body = form.finish().into();
                 Some(())
             }
-            RequestField::Json(pointer) if scheme.each.is_none() => self.set_json(pointer, &first),
-            RequestField::Json(pointer) => self.set_in_each(pointer, texts),
+            RequestField::Json(pointer) if scheme.elements().is_none() => {
+                self.set_json(pointer, &first)
+            }
+            RequestField::Json(pointer) => {
+                self.set_in_each(pointer, texts.iter().map(String::as_str))
+            }
             _ => None,
         }
     }
@@ -132,7 +146,7 @@ impl DraftRequest<'_> {
 
     /// Puts the body, in base64, into the form field that is signed.
     fn wrap_in_form(&mut self) -> Option<()> {
-        let field = self.scheme.signed.iter().find_map(|part| match part {
+        let field = self.scheme.signed().iter().find_map(|part| match part {
             Part::Form(name) => Some(name),
             _ => None,
         })?;
@@ -194,10 +208,26 @@ impl DraftRequest<'_> {
         Some(())
     }
 
-    fn set_in_each(&mut self, pointer: &Pointer, texts: &[String]) -> Option<()> {
+    /// Finds the elements that each get a signature.
+    pub(super) fn elements(&self) -> Option<Vec<Element>> {
+        let lazy = LazyRequest::new(self.request.request());
+        lazy.json()?;
+        let context = VerificationContext {
+            lazy: &lazy,
+            element: None,
+            settings: self.settings,
+        };
+        signed_elements(&context, self.scheme.elements()?).ok()
+    }
+
+    /// Sets a member of each signed element to the next of `texts`.
+    fn set_in_each<'t>(
+        &mut self,
+        pointer: &Pointer,
+        texts: impl Iterator<Item = &'t str>,
+    ) -> Option<()> {
         let body = self.request.body.clone();
-        let pattern = self.scheme.each.as_ref()?;
-        let found = elements(&body, std::slice::from_ref(pattern)).ok()??;
+        let found = self.elements()?;
         let mut json = Json::parse(&body).ok()?;
         for (element, text) in found.iter().zip(texts) {
             let mut inner = &mut json;

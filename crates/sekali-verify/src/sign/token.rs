@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::Outgoing;
 use crate::json::{Json, Text};
 use crate::key::VerifyingKey;
-use crate::scheme::{Algorithm, JwtRules};
+use crate::scheme::{Algorithm, TokenRules};
 use crate::settings::Settings;
 
 const LIFETIME_SECS: i64 = 300;
@@ -16,7 +16,7 @@ const LIFETIME_SECS: i64 = 300;
 const HEADER: &[u8] = br#"{"alg":"HS256","typ":"JWT"}"#;
 
 pub(super) fn sign(
-    rules: &JwtRules,
+    rules: &TokenRules,
     secret: &Bytes,
     settings: &Settings,
     request: &Outgoing,
@@ -26,14 +26,20 @@ pub(super) fn sign(
     settings.insert("url", &request.url);
 
     let mut texts: Vec<(&str, String)> = Vec::new();
-    texts.extend(rules.issuers.first().map(|issuer| ("iss", issuer.clone())));
-    if let Some(audience) = &rules.audience {
+    texts.extend(
+        rules
+            .jwt
+            .issuers
+            .first()
+            .map(|issuer| ("iss", issuer.clone())),
+    );
+    if let Some(audience) = &rules.jwt.audience {
         texts.push(("aud", settings.expand(audience)?));
     }
-    for (name, text) in &rules.claims {
+    for (name, text) in &rules.jwt.claims {
         texts.push((name, settings.expand(text)?));
     }
-    if let Some(name) = &rules.body_hash {
+    for name in rules.hash_claims() {
         texts.push((name, hex::encode(Sha256::digest(&request.body))));
     }
     let at_secs = at_ms / 1000;

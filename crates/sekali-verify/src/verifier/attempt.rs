@@ -5,16 +5,15 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::KeyedScheme;
-use crate::batch::{Pattern, elements};
 use crate::context::{SigningInputs, VerificationContext, with_and_without_port};
 use crate::documents::KeyDocuments;
 use crate::fetched_keys;
 use crate::key::VerifyingKey;
 use crate::problem::{SignatureProblem, TimestampProblem};
 use crate::rejection::Rejection;
-use crate::scheme::{Algorithm, KeyForm, RequestField, Time};
+use crate::scheme::{Algorithm, ElementRules, RequestField, SigningMethod, TextRules, Time};
 use crate::signature;
-use crate::timestamp::{self, Window};
+use crate::timestamp::{self, SignedTime, Window};
 use crate::verify::Proof;
 
 /// One scheme, tried on one request.
@@ -28,55 +27,50 @@ pub(super) struct SchemeAttempt<'l> {
 impl SchemeAttempt<'_> {
     /// Verifies the request in the way that the kind of scheme requires.
     pub(super) fn run(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
-        let scheme = &self.keyed.scheme;
-        if let Some(rules) = &scheme.chain {
-            return self.verify_chain(context, rules);
+        match &self.keyed.scheme.method {
+            SigningMethod::Text(text) => self.verify_text(context, text),
+            SigningMethod::Each(text, elements) => self.verify_elements(context, text, elements),
+            SigningMethod::Token(rules) => self.verify_token(context, rules),
+            SigningMethod::Message(rules) => self.verify_message(context, rules),
+            SigningMethod::Chain(rules) => self.verify_chain(context, rules),
         }
-        if scheme.algorithm == Algorithm::Jwt {
-            return self.verify_token(context);
-        }
-        if let Some(rules) = &scheme.message {
-            return self.verify_message(context, rules);
-        }
-        if let Some(pattern) = &scheme.each {
-            return self.verify_each_element(context, pattern);
-        }
-        self.verify_text(context)
     }
 
     /// Verifies a batch in which each element has its own signature. All of them must be valid.
-    fn verify_each_element(
+    fn verify_elements(
         &self,
         context: &VerificationContext<'_, '_>,
-        pattern: &Pattern,
+        text: &TextRules,
+        elements: &ElementRules,
     ) -> Result<Proof, Rejection> {
         let json = context.lazy.json().ok_or(SignatureProblem::Missing)?;
-        let body = context.lazy.request.body;
-        let batch = elements(body, std::slice::from_ref(pattern))
-            .map_err(|_| SignatureProblem::TooMany)?
-            .unwrap_or_default();
-
-        // Otherwise a body without elements would pass without any signature.
-        if batch.is_empty() {
-            return Err(SignatureProblem::Missing.into());
-        }
 
         let mut proof = Proof::new(Vec::new(), self.keyed.scheme.coverage());
-        for element in &batch {
+        let mut times = Vec::new();
+        for element in signature::signed_elements(context, elements)? {
             let lineage = element.lineage(json);
             let element_context = VerificationContext {
                 element: lineage.last().copied(),
                 ..*context
             };
-            proof
-                .signed
-                .extend(self.verify_text(&element_context)?.signed);
+            let of_element = self.verify_text(&element_context, text)?;
+            proof.signed.extend(of_element.signed);
+            times.extend(of_element.signed_time);
         }
+
+        // The request's time is that of its worst element. Otherwise a fresh element would carry a
+        // captured old one in.
+        let badness = |time: &SignedTime| (time.stale.is_some(), time.drift_ms);
+        proof.signed_time = times.into_iter().max_by_key(badness);
         Ok(proof)
     }
 
     /// Verifies the usual kind of scheme, which signs a text that is put together from parts of the request.
-    fn verify_text(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
+    fn verify_text(
+        &self,
+        context: &VerificationContext<'_, '_>,
+        rules: &TextRules,
+    ) -> Result<Proof, Rejection> {
         let scheme = &self.keyed.scheme;
         let signatures = signature::find(
             context,
@@ -84,13 +78,13 @@ impl SchemeAttempt<'_> {
             &self.keyed.label,
             scheme.algorithm,
         )?;
-        let timestamp = match &scheme.time {
+        let timestamp = match &rules.time {
             Some(time) => Some((time, time_text(context, time)?)),
             None => None,
         };
 
         // Several secrets are active during a rotation, and any of them may have signed.
-        let fetched_key = self.fetched_key(context)?;
+        let fetched_key = self.fetched_key(context, rules)?;
         let keys = self
             .keyed
             .keys
@@ -103,7 +97,7 @@ impl SchemeAttempt<'_> {
             timestamp: timestamp.as_ref().map_or(b"", |(_, text)| text),
             ..SigningInputs::default()
         };
-        let Some(signed) = self.find_signed_text(context, inputs, keys, &signatures)? else {
+        let Some(signed) = self.find_signed_text(context, rules, inputs, keys, &signatures)? else {
             // A real sender never signs an invalid timestamp, so report the format as the problem.
             if let Some((time, text)) = &timestamp
                 && !timestamp::is_readable(text, time.unit)
@@ -112,7 +106,9 @@ impl SchemeAttempt<'_> {
             }
             return Err(SignatureProblem::WrongSignature.into());
         };
-        self.check_body_hash(context)?;
+        if let Some(field) = &rules.body_hash {
+            check_body_hash(context, field)?;
+        }
 
         // Only now is the timestamp known to be the sender's, so only now can it be called too old.
         let mut proof = Proof::new(signed, scheme.coverage());
@@ -130,13 +126,14 @@ impl SchemeAttempt<'_> {
     fn find_signed_text<'k>(
         &self,
         context: &VerificationContext<'_, '_>,
+        rules: &TextRules,
         inputs: SigningInputs<'_>,
         keys: impl Iterator<Item = &'k VerifyingKey>,
         signatures: &[Vec<u8>],
     ) -> Result<Option<Vec<Bytes>>, Rejection> {
         let scheme = &self.keyed.scheme;
         let request = &context.lazy.request;
-        let urls = if scheme.url_ports {
+        let urls = if rules.url_ports {
             with_and_without_port(request.url)
         } else {
             vec![request.url.to_owned()]
@@ -149,7 +146,7 @@ impl SchemeAttempt<'_> {
                     key: key.plain(),
                     ..inputs
                 };
-                let mut signed = context.pieces(&scheme.signed, inputs)?;
+                let mut signed = context.pieces(&rules.signed, inputs)?;
                 if scheme.algorithm.allows_length_extension() && !is_utf8(&signed) {
                     return Err(SignatureProblem::Malformed.into());
                 }
@@ -166,32 +163,13 @@ impl SchemeAttempt<'_> {
         Ok(None)
     }
 
-    /// Compares the body's SHA-256 with the request field that the scheme names, if it names one.
-    fn check_body_hash(&self, context: &VerificationContext<'_, '_>) -> Result<(), Rejection> {
-        let Some(field) = &self.keyed.scheme.body_hash else {
-            return Ok(());
-        };
-
-        let hash = hex::encode(Sha256::digest(context.lazy.request.body));
-        let given = context.value(field)?.ok_or(SignatureProblem::Missing)?;
-        let given = given.to_ascii_lowercase();
-        if bool::from(given.as_slice().ct_eq(hash.as_bytes())) {
-            Ok(())
-        } else {
-            Err(SignatureProblem::WrongSignature.into())
-        }
-    }
-
     /// Returns the key of the request's certificate, if the scheme uses certificates.
     fn fetched_key(
         &self,
         context: &VerificationContext<'_, '_>,
+        text: &TextRules,
     ) -> Result<Option<VerifyingKey>, Rejection> {
-        let scheme = &self.keyed.scheme;
-        if scheme.key != KeyForm::Certificate {
-            return Ok(None);
-        }
-        let Some(rules) = &scheme.keys else {
+        let Some(rules) = &text.certificate else {
             return Ok(None);
         };
 
@@ -204,6 +182,25 @@ impl SchemeAttempt<'_> {
         let key = VerifyingKey::from_spki(&spki).ok_or(SignatureProblem::UntrustedKey)?;
         Ok(Some(key))
     }
+}
+
+/// Compares the body's SHA-256 with a field of the request.
+pub(super) fn check_body_hash(
+    context: &VerificationContext<'_, '_>,
+    field: &RequestField,
+) -> Result<(), SignatureProblem> {
+    let given = context.value(field)?.ok_or(SignatureProblem::Missing)?;
+    if is_hash_of(context.lazy.request.body, &given) {
+        Ok(())
+    } else {
+        Err(SignatureProblem::WrongSignature)
+    }
+}
+
+/// Returns whether `given` is the body's SHA-256, in hex digits of either case.
+pub(super) fn is_hash_of(body: &[u8], given: &[u8]) -> bool {
+    let hash = hex::encode(Sha256::digest(body));
+    given.to_ascii_lowercase().ct_eq(hash.as_bytes()).into()
 }
 
 /// Returns whether a field is a header that the request has more than once.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::attempt::SchemeAttempt;
+use super::attempt::{SchemeAttempt, check_body_hash, is_hash_of};
 use crate::context::VerificationContext;
 use crate::documents::KeyDocument;
 use crate::fetched_keys;
@@ -11,7 +11,7 @@ use crate::jwt::{self, Jwt};
 use crate::key::VerifyingKey;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
-use crate::scheme::{RequestField, Time};
+use crate::scheme::{RequestField, TokenRules};
 use crate::signature;
 use crate::timestamp::{self, SignedTime, StaleReason};
 use crate::verify::Proof;
@@ -24,12 +24,10 @@ impl SchemeAttempt<'_> {
     pub(super) fn verify_token(
         &self,
         context: &VerificationContext<'_, '_>,
+        rules: &TokenRules,
     ) -> Result<Proof, Rejection> {
         let scheme = &self.keyed.scheme;
         let request = &context.lazy.request;
-        let Some(rules) = &scheme.jwt else {
-            return Err(SignatureProblem::Malformed.into());
-        };
 
         let texts = signature::find(
             context,
@@ -44,10 +42,10 @@ impl SchemeAttempt<'_> {
         let header = token.header().ok_or(SignatureProblem::Malformed)?;
 
         // The header is not verified yet, so an attacker chooses the algorithm that it names.
-        if !rules.algorithms.contains(&header.algorithm) {
+        if !rules.jwt.algorithms.contains(&header.algorithm) {
             return Err(SignatureProblem::WrongSignature.into());
         }
-        if !self.verify_token_signature(context, &token, &header)? {
+        if !self.verify_token_signature(context, rules, &token, &header)? {
             return Err(SignatureProblem::WrongSignature.into());
         }
 
@@ -58,11 +56,12 @@ impl SchemeAttempt<'_> {
         if settings.get("audience").is_none() {
             settings.insert("audience", request.url);
         }
-        jwt::check_claims(&claims, rules, &settings, request.body)?;
+        jwt::check_claims(&claims, &rules.jwt, &settings)?;
+        check_body_hashes(context, rules, &claims)?;
 
         let signed = vec![Bytes::copy_from_slice(token.signed()), request.body.clone()];
         let mut proof = Proof::new(signed, scheme.coverage());
-        proof.signed_time = self.token_time(&claims)?;
+        proof.signed_time = self.token_time(rules, &claims)?;
         Ok(proof)
     }
 
@@ -72,6 +71,7 @@ impl SchemeAttempt<'_> {
     fn verify_token_signature(
         &self,
         context: &VerificationContext<'_, '_>,
+        rules: &TokenRules,
         token: &Jwt,
         header: &jwt::JwtHeader,
     ) -> Result<bool, Rejection> {
@@ -97,7 +97,7 @@ impl SchemeAttempt<'_> {
             }
         }
 
-        let Some(rules) = &self.keyed.scheme.keys else {
+        let Some(key_set) = &rules.key_set else {
             return if has_key {
                 Ok(false)
             } else {
@@ -105,7 +105,7 @@ impl SchemeAttempt<'_> {
             };
         };
 
-        let document = fetched_keys::document(rules, context, &header.kid)?;
+        let document = fetched_keys::document(key_set, context, &header.kid)?;
         let Some(set) = self.documents.find(&document) else {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
@@ -127,7 +127,11 @@ impl SchemeAttempt<'_> {
     }
 
     /// Checks `exp` and `nbf`, and the scheme's time claim if it has one.
-    fn token_time(&self, claims: &Json<'_>) -> Result<Option<SignedTime>, Rejection> {
+    fn token_time(
+        &self,
+        rules: &TokenRules,
+        claims: &Json<'_>,
+    ) -> Result<Option<SignedTime>, Rejection> {
         let now_secs = self.now_ms.div_euclid(1000);
         let stale_time = |at_secs: i64, reason| {
             let signed_at_ms = at_secs.saturating_mul(1000);
@@ -151,12 +155,7 @@ impl SchemeAttempt<'_> {
         }
 
         // A time claim that the scheme names is required, and must be within the window like any signed timestamp.
-        if let Some(Time {
-            spot: RequestField::Claim(name),
-            unit,
-            ..
-        }) = &self.keyed.scheme.time
-        {
+        if let Some((name, unit)) = &rules.time {
             let timestamp = jwt::date(claims, name).ok_or(SignatureProblem::WrongSignature)?;
             let text = timestamp.to_string();
             let signed_time = timestamp::read(text.as_bytes(), *unit, self.window, self.now_ms)?;
@@ -164,11 +163,29 @@ impl SchemeAttempt<'_> {
         }
 
         // A token with neither an expiry nor a body hash would be valid forever, for any body.
-        let rules = self.keyed.scheme.jwt.as_ref();
-        let has_body_hash = rules.is_some_and(|rules| rules.body_hash.is_some());
+        let has_body_hash = rules.hash_claims().next().is_some();
         if expiry_secs.is_none() && !has_body_hash {
             return Err(SignatureProblem::WrongSignature.into());
         }
         Ok(None)
+    }
+}
+
+/// Compares the body's SHA-256 with each claim and request field that must have it.
+fn check_body_hashes(
+    context: &VerificationContext<'_, '_>,
+    rules: &TokenRules,
+    claims: &Json<'_>,
+) -> Result<(), SignatureProblem> {
+    let body = context.lazy.request.body;
+    for name in rules.hash_claims() {
+        if !jwt::member(claims, name).is_some_and(|given| is_hash_of(body, given.as_bytes())) {
+            return Err(SignatureProblem::WrongSignature);
+        }
+    }
+
+    match &rules.body_hash {
+        None | Some(RequestField::Claim(_)) => Ok(()),
+        Some(field) => check_body_hash(context, field),
     }
 }

@@ -138,6 +138,15 @@ impl<E> SourceDefinition<E> {
         }
     }
 
+    /// Makes the schemes that sign each element verify every element that becomes an event.
+    pub(super) fn verify_batch(&self, schemes: &mut [Scheme]) {
+        let batch = self.batch.as_deref().unwrap_or_default();
+        let batch_when = self.batch_when.as_deref().unwrap_or_default();
+        for scheme in schemes {
+            scheme.verify_batch(batch, batch_when);
+        }
+    }
+
     /// Lists the names of the body fields in which the sender puts the secret. With GET, the query is the body.
     #[doc(hidden)]
     pub fn body_secrets(&self) -> Vec<String> {
