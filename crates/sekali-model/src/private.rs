@@ -9,8 +9,10 @@ use base64::prelude::BASE64_STANDARD;
 use sekali_verify::{Json, Pointer, Text};
 
 use folded::CaseFoldedText;
+use inner::each_document;
 
 mod folded;
+mod inner;
 
 /// The placeholder for a private value.
 pub const HIDDEN: &str = "•••";
@@ -32,6 +34,13 @@ pub fn at_each<'j>(json: &mut Json<'j>, paths: &[Pointer], mut change: impl FnMu
     }
 }
 
+/// The steps of a path.
+type Steps<'p> = &'p [String];
+
+fn steps_of(paths: &[Pointer]) -> Vec<Steps<'_>> {
+    paths.iter().map(Pointer::tokens).collect()
+}
+
 /// Like [`at_each`], but also calls `change` where a provider repeats the former values of a changed object.
 ///
 /// For the path `/data/object/email`, those are `/data/previous_attributes/email` and `/data/object/old_email`, among others.
@@ -39,10 +48,17 @@ pub fn at_each<'j>(json: &mut Json<'j>, paths: &[Pointer], mut change: impl FnMu
 pub fn at_each_and_former<'j>(
     json: &mut Json<'j>,
     paths: &[Pointer],
+    change: impl FnMut(&mut Json<'j>),
+) {
+    visit_with_former(json, &steps_of(paths), change);
+}
+
+fn visit_with_former<'j>(
+    json: &mut Json<'j>,
+    paths: &[Steps<'_>],
     mut change: impl FnMut(&mut Json<'j>),
 ) {
-    for path in paths {
-        let tokens = path.tokens();
+    for tokens in paths {
         for (depth, name) in tokens.iter().enumerate() {
             visit_path(json, &tokens[..depth], &mut |parent: &mut Json<'j>| {
                 visit_former_values(parent, name, &tokens[depth..], &mut change)
@@ -94,22 +110,28 @@ pub fn holds_former_values(name: &str) -> bool {
 /// Hides the values at private paths and their former values. If such a value is a distinctive string, its copies elsewhere are hidden too.
 #[doc(hidden)]
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
-    let hidden = || Json::String(Text::Borrowed(HIDDEN));
+    const PLACEHOLDER: Json<'static> = Json::String(Text::Borrowed(HIDDEN));
+    let paths = steps_of(paths);
+
     let mut texts = BTreeSet::new();
-    at_each_and_former(json, paths, |value| {
-        // Only strings are searched for elsewhere. The parts of a private object, such as its country, reveal nothing by themselves.
-        if let Json::String(text) = std::mem::replace(value, hidden())
-            && text.as_bytes().len() >= DISTINCTIVE_BYTES
-        {
-            texts.insert(text.as_bytes().to_vec());
-        }
+    each_document(json, &paths, &mut |document, paths| {
+        visit_with_former(document, paths, |value| {
+            // Only strings are searched for elsewhere. The parts of a private object, such as its country, reveal nothing by themselves.
+            if let Json::String(text) = std::mem::replace(value, PLACEHOLDER)
+                && text.as_bytes().len() >= DISTINCTIVE_BYTES
+            {
+                texts.insert(text.as_bytes().to_vec());
+            }
+        });
     });
 
     if !texts.is_empty() {
-        walk(json, &mut |_, value| {
-            if matches!(value, Json::String(text) if texts.contains(text.as_bytes())) {
-                *value = hidden();
-            }
+        each_document(json, &paths, &mut |document, _| {
+            walk(document, &mut |_, value| {
+                if matches!(value, Json::String(text) if texts.contains(text.as_bytes())) {
+                    *value = PLACEHOLDER;
+                }
+            });
         });
     }
 }
@@ -233,7 +255,9 @@ impl Private {
         let mut values = BTreeSet::new();
         let json = Json::parse(body);
         let parsed = json.map(|mut json| {
-            at_each_and_former(&mut json, paths, |value| collect(&mut values, value));
+            each_document(&mut json, &steps_of(paths), &mut |document, paths| {
+                visit_with_former(document, paths, |value| collect(&mut values, value));
+            });
         });
         values.remove("");
 

@@ -276,6 +276,7 @@ impl Config {
         config.read_variables();
         config.check()?;
         config.apply_edition();
+        config.hide_in_inner_documents();
         Ok(config)
     }
 

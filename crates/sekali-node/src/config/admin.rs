@@ -2,7 +2,7 @@
 
 use sekali_console::ConsoleSettings;
 use sekali_status::health::HealthSettings;
-use sekali_verify::Pointer;
+use sekali_verify::{Pointer, Preset};
 use serde::Deserialize;
 
 use super::{Config, ListenAddress, OrVariable};
@@ -30,6 +30,31 @@ impl Default for AdminConfig {
 }
 
 impl Config {
+    /// Adds each private path once more for every `map.inner`, so that it may be written as a path
+    /// of the inner document.
+    ///
+    /// Example: with the preset `aws-sns`, `/email` also hides `/Message/email`.
+    pub(super) fn hide_in_inner_documents(&mut self) {
+        let Some(admin) = &mut self.admin else {
+            return;
+        };
+        let written = admin.private.clone();
+        for source in &self.source {
+            let preset = source.preset.as_deref().and_then(Preset::find);
+            let of_preset = preset.and_then(|preset| preset.map.inner.as_ref());
+            let Some(inner) = source.map.inner.as_ref().or(of_preset) else {
+                continue;
+            };
+            for path in &written {
+                if let Ok(path) = format!("{}{path}", inner.json).parse()
+                    && !admin.private.contains(&path)
+                {
+                    admin.private.push(path);
+                }
+            }
+        }
+    }
+
     /// Returns the settings of the console and the API, if they are enabled.
     pub(crate) fn console(&self, health: HealthSettings) -> Option<ConsoleSettings> {
         let admin = self.admin.as_ref()?;
