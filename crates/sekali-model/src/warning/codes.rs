@@ -666,6 +666,14 @@ warnings! {
             [captured copy](../../SECURITY.md#types-whose-bodies-repeat) for that shop.",
         remedy: "Make the effect safe to run twice, and accept the warning.",
     }
+    /// Event ids are kept for longer than `retention.keys`, because signatures are valid longer.
+    KeysKeptLonger {
+        strict: OnlyAll, found_by: Settings, shown_by: [Check, Serve],
+        meaning: "A source accepts a signed request for longer than `retention.keys`, because of \
+            its preset's tolerance or its `tolerance_future`. Sekali keeps that source's event ids \
+            for the longer time, so that a captured request cannot be applied again.",
+        remedy: "Raise `retention.keys` to the period that the warning names.",
+    }
 }
 
 impl fmt::Display for WarningCode {

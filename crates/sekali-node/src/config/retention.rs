@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use anyhow::bail;
+use sekali_engine::sources::source::SourceDefinition;
+use sekali_model::warning::{Warning, WarningCode};
 use sekali_repair::prune::Retention;
 use sekali_status::health::ALERTS;
 use serde::Deserialize;
@@ -57,7 +59,7 @@ impl Config {
         }
 
         let defaults = [(String::new(), self.retention())];
-        let of_source = |id: &String| (format!("source.{id}."), self.retention_of(id));
+        let of_source = |id: &String| (format!("source.{id}."), self.written_retention(id));
         for (prefix, kept) in overrides.keys().map(of_source).chain(defaults) {
             let outlives = |keys| kept.payloads_ms.is_some_and(|payloads| keys >= payloads);
             if !kept.keys_ms.is_none_or(outlives) {
@@ -69,13 +71,14 @@ impl Config {
         }
 
         // A signed time may be `tolerance` in the past and, by default, as far in the future. So a captured request verifies for
-        // twice the tolerance, and only the event's key shows that it is a duplicate.
+        // twice the tolerance, and only the event's key shows that it is a duplicate. A preset's tolerance and `tolerance_future`
+        // are no errors here, since such files have always loaded. `longer_keys_ms` covers them.
         for source in &self.source {
             let tolerance = source
                 .tolerance
                 .map_or(Duration::from_secs(300), Duration::from);
             let tolerance_ms = i64::try_from(tolerance.as_millis()).unwrap_or(i64::MAX);
-            let keys_ms = self.retention_of(&source.id).keys_ms;
+            let keys_ms = self.written_retention(&source.id).keys_ms;
             if keys_ms.is_some_and(|keys_ms| keys_ms < tolerance_ms.saturating_mul(2)) {
                 let id = &source.id;
                 bail!(
@@ -88,7 +91,46 @@ impl Config {
     }
 
     /// Returns a source's retention periods.
-    pub(crate) fn retention_of(&self, source: &str) -> Retention {
+    pub(crate) fn retention_of(&self, id: &str) -> Retention {
+        let written = self.written_retention(id);
+        let source = self.source.iter().find(|source| source.id == id);
+        let longer_ms = source.and_then(|source| self.longer_keys_ms(source));
+        Retention {
+            keys_ms: longer_ms.or(written.keys_ms),
+            ..written
+        }
+    }
+
+    /// Returns how long a source's event ids have to be kept, if `retention.keys` is too short.
+    ///
+    /// Example: Mercado Pago's signatures are valid for four days. If an id were pruned after one
+    /// day, a captured request would be a new event for three more.
+    fn longer_keys_ms(&self, source: &SourceDefinition) -> Option<i64> {
+        let written_ms = self.written_retention(&source.id).keys_ms?;
+        source
+            .replayable_ms()
+            .filter(|needed_ms| *needed_ms > written_ms)
+    }
+
+    /// Warns of each source whose event ids are kept for longer than the file says.
+    pub(super) fn extended_retentions(&self) -> impl Iterator<Item = Warning> {
+        self.source.iter().filter_map(|source| {
+            let minutes = self.longer_keys_ms(source)?.unsigned_abs().div_ceil(60_000);
+            let needed = if minutes % 60 == 0 {
+                format!("{}h", minutes / 60)
+            } else {
+                format!("{minutes}m")
+            };
+            let message = format!(
+                "a captured request stays valid for {needed}, so Sekali keeps the event ids that \
+                 long, and not only for retention.keys; raise retention.keys to {needed} or more"
+            );
+            Some(Warning::new(WarningCode::KeysKeptLonger, message).of_source(&source.id))
+        })
+    }
+
+    /// Returns a source's retention periods as the file has them.
+    fn written_retention(&self, source: &str) -> Retention {
         let overrides = self
             .retention
             .source
@@ -105,9 +147,14 @@ impl Config {
         }
     }
 
-    /// Returns the retention periods of each source that overrides some.
+    /// Returns the retention periods of each source that does not have the default ones.
     pub fn retention_overrides(&self) -> HashMap<String, Retention> {
-        let ids = self.retention.source.keys();
+        let extended = self
+            .source
+            .iter()
+            .filter(|source| self.longer_keys_ms(source).is_some())
+            .map(|source| &source.id);
+        let ids = self.retention.source.keys().chain(extended);
         ids.map(|id| (id.clone(), self.retention_of(id))).collect()
     }
 

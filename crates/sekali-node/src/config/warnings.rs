@@ -31,6 +31,7 @@ impl Config {
             .chain(self.implicit_missing())
             .chain(self.old_revisions())
             .chain(self.odd_event_types())
+            .chain(self.extended_retentions())
             .collect();
         if compares_effects {
             warnings.extend(sources.risks());

@@ -184,6 +184,23 @@ impl<E> SourceDefinition<E> {
         })
     }
 
+    /// Returns for how many milliseconds one captured request verifies, if the sender signs a time.
+    #[doc(hidden)]
+    pub fn replayable_ms(&self) -> Option<i64>
+    where
+        E: Clone,
+    {
+        let merged = match self.preset().ok()? {
+            Some(preset) => self.clone().with_preset(preset),
+            None => self.clone(),
+        };
+        if !merged.schemes().ok()?.iter().any(Scheme::signs_time) {
+            return None;
+        }
+        let window = merged.window().ok()?;
+        Some(window.past_ms.saturating_add(window.future_ms))
+    }
+
     /// Resolves the `settings` table, with defaults from the preset.
     #[doc(hidden)]
     pub fn settings(
