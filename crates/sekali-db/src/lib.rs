@@ -197,6 +197,22 @@ impl Database {
             })
     }
 
+    /// Lists the URL's parameters with which libpq makes demands on a server. The driver skips them.
+    #[doc(hidden)]
+    pub fn unenforced_demands(&self) -> Vec<&str> {
+        let (Self::Postgres(url) | Self::MySql(url)) = self else {
+            return Vec::new();
+        };
+        let query = url.split_once('?').map_or("", |(_, query)| query);
+        let parameters = query.split('&').filter_map(|pair| pair.split_once('='));
+        let is_demand = |parameter: &(&str, &str)| match *parameter {
+            ("require_auth" | "requirepeer", _) | ("gssencmode", "require") => true,
+            ("target_session_attrs", value) => value != "any",
+            _ => false,
+        };
+        parameters.filter(is_demand).map(|(key, _)| key).collect()
+    }
+
     fn file(&self) -> Option<&std::path::Path> {
         match self {
             Self::Sqlite(path) => Some(path),

@@ -33,6 +33,7 @@ mod edition;
 mod env_file;
 mod explain;
 mod guesses;
+mod ignored;
 mod keys;
 mod listen;
 mod location;

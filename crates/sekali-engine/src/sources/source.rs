@@ -22,8 +22,8 @@ use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::{ConfiguredTieBreakers, GapRules, RULES, Rule, SourceRules};
 use sekali_verify::{
-    AnswerForm, Handshake, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection, Request,
-    Revision, Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
+    AnswerForm, Handshake, IgnoredKey, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection,
+    Request, Revision, Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
 };
 
 use crate::sources::effect::{
@@ -40,9 +40,11 @@ mod body_secrets;
 mod config;
 mod environment;
 mod fetch;
+mod ignored;
 mod map_keys;
 mod mapping;
 mod payment;
+mod private_paths;
 mod secrets_query;
 mod setting;
 mod sources;
@@ -180,6 +182,7 @@ pub struct Source {
     custom: Option<Arc<dyn Verify>>,
     window: Window,
     replay_guard: bool,
+    ignored_keys: Vec<IgnoredKey>,
 }
 
 impl Source {
@@ -252,6 +255,7 @@ impl Source {
 
         Ok(Self {
             id: sender.id.clone(),
+            ignored_keys: config.ignored_keys(&schemes, &mapping, &sender.answers),
             sender,
             objects,
             fetches: config.fetches(),

@@ -19,6 +19,22 @@ pub fn nearest_within<'k>(
     nearest(name, known).filter(|near| typos(name, near) <= max_typos)
 }
 
+/// Returns whether a name is a known one in another spelling, or with one wrong letter.
+///
+/// A different final digit or `s` is no typo: `line2` and `refunds` are other fields than `line1` and `refund`.
+pub fn looks_like_typo(name: &str, known: &str) -> bool {
+    const MIN_LEN: usize = 5;
+    let stem = |text: &str| {
+        text.trim_end_matches(|last: char| last == 's' || last.is_ascii_digit())
+            .to_owned()
+    };
+    match typos(&name.replace('_', ""), &known.replace('_', "")) {
+        0 => true,
+        1 => known.len() >= MIN_LEN && stem(name) != stem(known),
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

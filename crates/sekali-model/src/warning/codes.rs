@@ -674,6 +674,14 @@ warnings! {
             for the longer time, so that a captured request cannot be applied again.",
         remedy: "Raise `retention.keys` to the period that the warning names.",
     }
+    /// A key in the file has no effect.
+    IgnoredKey {
+        strict: OnlyAll, found_by: Settings, shown_by: [Check, Serve],
+        meaning: "A key that you wrote has no effect, such as `tolerance` for a sender that signs \
+            no time. The warning gives the key's line, and the reason.",
+        remedy: "If you rely on the key, change the setting that the reason names. Otherwise \
+            remove the key.",
+    }
 }
 
 impl fmt::Display for WarningCode {

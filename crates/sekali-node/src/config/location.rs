@@ -14,16 +14,61 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
     };
 
     for step in steps(rest) {
-        let next = match step.parse::<usize>() {
-            Ok(index) => found.get_ref().as_array().and_then(|all| all.get(index)),
-            Err(_) => member(found, step),
+        let Some(next) = child(found, step) else {
+            break;
         };
-        let Some(next) = next else { break };
         found = next;
     }
+    line_at(text, found)
+}
 
-    let before = text.get(..found.span().start)?;
+/// The keys that a file has.
+pub(super) struct WrittenKeys<'t> {
+    text: &'t str,
+    root: DeTable<'t>,
+}
+
+impl<'t> WrittenKeys<'t> {
+    pub(super) fn of(text: &'t str) -> Self {
+        let root = DeTable::parse(text).map(Spanned::into_inner);
+        Self {
+            text,
+            root: root.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the line of exactly this setting, unless it is absent, `false` or an empty list.
+    pub(super) fn line_if_on(&self, field: &str) -> Option<usize> {
+        let (table, rest) = field.split_once(['.', '[']).unwrap_or((field, ""));
+        let (mut found, rest) = match table {
+            "source" | "destination" => named(self.root.get(table)?, rest)?,
+            _ => (self.root.get(table)?, rest),
+        };
+        for step in steps(rest) {
+            found = child(found, step)?;
+        }
+
+        match found.get_ref() {
+            DeValue::Boolean(false) => None,
+            DeValue::Array(items) if items.is_empty() => None,
+            _ => line_at(self.text, found),
+        }
+    }
+}
+
+fn line_at(text: &str, value: &Spanned<DeValue<'_>>) -> Option<usize> {
+    let before = text.get(..value.span().start)?;
     Some(before.matches('\n').count() + 1)
+}
+
+/// Returns the member or item that one step names.
+fn child<'v, 'i>(value: &'v Spanned<DeValue<'i>>, step: &str) -> Option<&'v Spanned<DeValue<'i>>> {
+    match (value.get_ref(), step.parse::<usize>()) {
+        (DeValue::Array(items), Ok(index)) => items.get(index),
+        // A list of one scheme may be written as that scheme's table.
+        (DeValue::Table(_), Ok(0)) => Some(value),
+        _ => member(value, step),
+    }
 }
 
 /// Finds the list item whose id starts `path`, and returns the rest of the path. Ids may contain dots, so the longest

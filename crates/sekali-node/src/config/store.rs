@@ -57,7 +57,7 @@ impl Config {
         self.database().ok()?.is_at_neon().then_some((COST, REMEDY))
     }
 
-    fn database_at(&self, key: &str, url: &str) -> anyhow::Result<Database> {
+    pub(super) fn database_at(&self, key: &str, url: &str) -> anyhow::Result<Database> {
         Ok(match parse_database(key, &self.resolver.url(key, url)?)? {
             Database::Sqlite(path) => Database::Sqlite(self.resolver.path(path)),
             database => database,

@@ -37,6 +37,7 @@ impl Config {
             warnings.extend(sources.risks());
         }
         warnings.extend(self.guesses(None));
+        warnings.extend(self.ignored_keys(sources));
 
         if sources.received().next().is_none() {
             warnings.push(Warning::new(

@@ -3,7 +3,7 @@
 //! Only a list that the preset declares complete can show that a type or a field does not exist.
 
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
-use sekali_model::text::spelling::{nearest, typos};
+use sekali_model::text::spelling::{looks_like_typo, nearest, typos};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{PayloadObject, Payloads};
 
@@ -379,22 +379,6 @@ pub(super) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
                 .next()
         })
         .map(|path| path.trim_end_matches('.').replace('.', "/"))
-}
-
-/// Returns whether a name is a known one in another spelling, or with one wrong letter.
-///
-/// A different final digit or `s` is no typo: `line2` and `refunds` are other fields than `line1` and `refund`.
-fn looks_like_typo(name: &str, known: &str) -> bool {
-    const MIN_LEN: usize = 5;
-    let stem = |text: &str| {
-        text.trim_end_matches(|last: char| last == 's' || last.is_ascii_digit())
-            .to_owned()
-    };
-    match typos(&name.replace('_', ""), &known.replace('_', "")) {
-        0 => true,
-        1 => known.len() >= MIN_LEN && stem(name) != stem(known),
-        _ => false,
-    }
 }
 
 /// Returns whether `pattern` matches all actions of the type `bare`, as `issues.*` does for `issues`.
