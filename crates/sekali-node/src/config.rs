@@ -50,6 +50,7 @@ mod store;
 mod tls;
 mod trace;
 mod units;
+mod unsigned;
 mod variables;
 mod warnings;
 

@@ -8,7 +8,9 @@ use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use sekali_verify::api::Api;
-use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
+use sekali_verify::{
+    EventIds, MapRule, Preset, Scheme, Sequence, ValueSource, ValueSources, signs_values,
+};
 use serde_json::{Value, json};
 
 use super::samples::scenarios;
@@ -257,7 +259,8 @@ fn index() -> String {
         "[Describe a provider](own-provider.md) explains those keys. Some event types read their entity and time from other fields than the page lists.\n",
         "The `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name those types.\n\n",
         "The pages are generated from the preset files, and a test keeps them current. An item marked *unconfirmed* comes from general knowledge, and was not\n",
-        "checked against a reference. Check such an item before you rely on it.\n\n",
+        "checked against a reference. Check such an item before you rely on it. A value marked *not signed* can be changed by anyone who has seen a request,\n",
+        "at least in some of the provider's requests. A *fallback* is a later field in a list, which Sekali reads only if the earlier ones are missing.\n\n",
         "| column | means |\n| --- | --- |\n",
         "| checked: envelope | Sample requests test the signature, the event id and the event type. The table mapping that `sekali init` proposes is not tested, and `init` says so. |\n",
         "| checked: tables | The table mappings are tested too. For each kind of object on the provider's page, a sequence of sample events must leave the expected rows. ",
@@ -394,7 +397,7 @@ fn verification(preset: &Preset) -> Vec<ProviderLine> {
         ),
         (
             "maximum age of the signed timestamp".to_owned(),
-            seconds(preset.tolerance),
+            maximum_age(preset),
         ),
         (
             "requests that verify your URL, which Sekali answers".to_owned(),
@@ -404,7 +407,52 @@ fn verification(preset: &Preset) -> Vec<ProviderLine> {
     lines
 }
 
-fn mapping(preset: &Preset) -> [ProviderLine; 15] {
+fn maximum_age(preset: &Preset) -> String {
+    let age = seconds(preset.tolerance);
+    if age.is_empty() || preset.schemes.iter().all(Scheme::signs_time) {
+        return age;
+    }
+    format!("{age}. Sekali also accepts a kind of signature or token without a time, at any age")
+}
+
+/// Lists the places of a value, and says whether every signature covers it. `also` has the further
+/// places from which some events get this value. Returns an empty text if there is no place.
+fn signed_places<'p>(
+    preset: &Preset,
+    places: Option<&'p ValueSources>,
+    also: impl IntoIterator<Item = &'p ValueSources>,
+) -> String {
+    let Some(places) = places.filter(|places| !places.0.is_empty()) else {
+        return String::new();
+    };
+    let decode = preset.map.decode();
+    let is_signed = |places: &[ValueSource]| signs_values(&preset.schemes, &decode, places);
+    let lists = Vec::from_iter(
+        std::iter::once(places)
+            .chain(also)
+            .map(|places| &places.0[..]),
+    );
+    let mut preferred = lists.iter().filter_map(|places| places.get(..1));
+
+    let verdict = if lists.iter().copied().all(is_signed) {
+        "signed"
+    } else if preferred.all(is_signed) {
+        "signed, except for fallbacks"
+    } else {
+        "not signed"
+    };
+    format!("{}, {verdict}", code(&list_of(&places.0)))
+}
+
+fn mapping(preset: &Preset) -> [ProviderLine; 16] {
+    let map = &preset.map;
+    let of_rules =
+        |key: fn(&MapRule) -> &Option<ValueSources>| preset.rules().rules.iter().flat_map(key);
+    let mark = preset
+        .rules()
+        .environment_mark
+        .as_ref()
+        .map(|mark| &mark.at);
     let signed = if preset.id_signed {
         "signed"
     } else {
@@ -423,9 +471,24 @@ fn mapping(preset: &Preset) -> [ProviderLine; 15] {
         ),
         (
             "event type".to_owned(),
-            code(&paths(&preset.map.event_type)),
+            signed_places(
+                preset,
+                map.event_type.as_ref(),
+                of_rules(|rule| &rule.event_type),
+            ),
         ),
-        ("entity id".to_owned(), code(&paths(&preset.map.entity_id))),
+        (
+            "tenant".to_owned(),
+            signed_places(preset, map.scope.as_ref(), None),
+        ),
+        (
+            "entity id".to_owned(),
+            signed_places(
+                preset,
+                map.entity_id.as_ref(),
+                of_rules(|rule| &rule.entity_id),
+            ),
+        ),
         ("customer id".to_owned(), customer(preset)),
         (
             "an entity's events are ordered by".to_owned(),
@@ -456,9 +519,7 @@ fn mapping(preset: &Preset) -> [ProviderLine; 15] {
         ),
         (
             "test events are marked in".to_owned(),
-            environment_mark(preset)
-                .map(|mark| code(&mark))
-                .unwrap_or_default(),
+            signed_places(preset, mark, None),
         ),
         (
             "objects whose payment states Sekali knows".to_owned(),

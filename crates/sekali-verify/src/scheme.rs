@@ -209,6 +209,12 @@ impl Scheme {
         self.algorithm.signs_text()
     }
 
+    /// Returns whether the request carries a signature or a signed token, and not the secret itself.
+    #[doc(hidden)]
+    pub fn is_signature(&self) -> bool {
+        self.algorithm != Algorithm::Equals
+    }
+
     /// Returns the request field that holds the signature or token.
     pub fn signature_field(&self) -> &RequestField {
         &self.signature.spot

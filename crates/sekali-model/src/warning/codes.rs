@@ -682,6 +682,15 @@ warnings! {
         remedy: "If you rely on the key, change the setting that the reason names. Otherwise \
             remove the key.",
     }
+    /// A user's own scheme or map trusts a body hash or a tenant that no signature covers.
+    UnsignedValue {
+        strict: OnlyAll, found_by: Settings, shown_by: [Check],
+        meaning: "Your own `scheme` or `map.scope` reads a body hash or the tenant from a field \
+            that the signature does not cover. Anyone who has seen one request can change that \
+            field, and so send another body, or send the same body for another tenant.",
+        remedy: "Use a field that the sender signs. If it signs none, use TLS and `allow_from`, \
+            and accept the warning.",
+    }
 }
 
 impl fmt::Display for WarningCode {

@@ -13,6 +13,7 @@ use sekali_verify::{Preset, ValueSource};
 
 use super::Config;
 use super::explain::pasted;
+use super::unsigned::unsigned_values;
 
 impl Config {
     /// Lists the warnings about this configuration that a command shows.
@@ -38,6 +39,11 @@ impl Config {
         }
         warnings.extend(self.guesses(None));
         warnings.extend(self.ignored_keys(sources));
+        for written in &self.source {
+            if let Some(source) = sources.get(&written.id) {
+                warnings.extend(unsigned_values(written, source));
+            }
+        }
 
         if sources.received().next().is_none() {
             warnings.push(Warning::new(

@@ -1,0 +1,44 @@
+//! Warns if a source that the user described trusts a value that no signature covers.
+//!
+//! What a preset leaves unsigned is the provider's choice, and its page says so.
+
+use sekali_engine::sources::source::{Source, SourceDefinition};
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_verify::{Scheme, ValueSource, signs_values};
+
+pub(super) fn unsigned_values(written: &SourceDefinition, source: &Source) -> Vec<Warning> {
+    let Some(verifier) = source.verifier() else {
+        return Vec::new();
+    };
+    let schemes = verifier.schemes();
+    let mut problems = Vec::new();
+
+    if written.scheme.is_some() && schemes.iter().any(Scheme::trusts_unsigned_hash) {
+        problems.push(
+            "the signature does not cover the field of body_hash, so anyone who has seen one \
+             request can send another body with its hash; add that field to `signed`, or name a \
+             claim of the token"
+                .to_owned(),
+        );
+    }
+
+    // With `secrets_query`, the secret proves the tenant. With "equals", nothing is signed, and
+    // anyone who has seen a request has the secret anyway.
+    let is_own = written.scheme.is_some() || written.map.scope.is_some();
+    let signatures = Vec::from_iter(schemes.into_iter().filter(Scheme::is_signature));
+    let mapping = &source.mapping;
+    if is_own
+        && source.secrets_query().is_none()
+        && !signs_values(&signatures, &mapping.decode, &mapping.scope)
+    {
+        let places = Vec::from_iter(mapping.scope.iter().map(ValueSource::to_string));
+        problems.push(format!(
+            "the signature does not cover the tenant ({}), so anyone who has seen one request can \
+             send it for another tenant; read map.scope from a signed field, or use secrets_query",
+            places.join(", ")
+        ));
+    }
+
+    let warning = |problem| Warning::new(WarningCode::UnsignedValue, problem).of_source(&source.id);
+    problems.into_iter().map(warning).collect()
+}
