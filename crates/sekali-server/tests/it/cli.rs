@@ -13,6 +13,7 @@ mod editions;
 mod entities;
 mod events;
 mod files;
+mod ignored_keys;
 mod listen;
 mod output;
 mod rebuild;

@@ -138,3 +138,37 @@ fn pruning_does_not_delay_answers() {
         "nothing was removed"
     );
 }
+
+#[test]
+fn a_key_outlives_retention_while_its_request_still_verifies() {
+    const DAY_MS: i64 = 86_400_000;
+    for source in [
+        "preset = 'mercado-pago'",
+        "scheme = 'timestamped'\nmap.event_id = '/id'\ntolerance_future = '4d'",
+    ] {
+        let server = Server::start(&format!(
+            "edition = 2\n[retention]\npayloads = '1d'\naudit = '1d'\nkeys = '1d'\n\
+             [[source]]\nid = 'long'\nsecrets = ['env:ORDERS_SECRET']\n{source}\n\
+             [[source]]\nid = 'short'\nsecrets = ['env:ORDERS_SECRET']\npreset = 'github'"
+        ));
+        let checked = server.start.succeeds(&["check", "--strict"]);
+        assert_eq!(
+            checked.matches("[keys_kept_longer]").count(),
+            1,
+            "{checked}"
+        );
+
+        for (id, days) in [("long", 30), ("long", 3), ("short", 3)] {
+            let at_ms = now() * 1000 - days * DAY_MS;
+            server.edit(&format!(
+                "insert into webhook_inbox (source, scope, event_id, event_type, entity_type, \
+                 entity_id, type_rank, payload_hash, fingerprint, received_at, processed_at, \
+                 processing_status) \
+                 values ('{id}', '', '{id}-{days}', 't', '', '', 0, 'h', 'f', {at_ms}, {at_ms}, 'processed')"
+            ));
+        }
+        server.start.succeeds(&["prune"]);
+        let kept = server.column("select event_id from webhook_inbox", &[]);
+        assert_eq!(kept, ["long-3"], "{source}");
+    }
+}

@@ -1,5 +1,6 @@
 //! Secrets are loaded strictly and never revealed.
 
 mod headers;
+mod inner;
 mod leaks;
 mod loading;

@@ -95,3 +95,13 @@ fn conditions_have_one_field_and_one_predicate() {
     let two = "{ header = \"X-A\", is = \"x\", absent = true }";
     assert!(refusal(&with(two)).contains("at most one"));
 }
+
+#[test]
+fn no_preset_has_a_key_without_an_effect_or_trusts_an_unsigned_hash() {
+    for preset in crate::Preset::all() {
+        for scheme in &preset.schemes {
+            assert_eq!(scheme.ignored_keys(), [], "{}", preset.name);
+            assert!(!scheme.trusts_unsigned_hash(), "{}", preset.name);
+        }
+    }
+}
