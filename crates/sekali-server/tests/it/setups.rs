@@ -14,6 +14,7 @@ mod learning;
 mod levels;
 mod mistakes;
 mod questions;
+mod words;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,7 +2,7 @@
 
 use sekali_db::{ColumnType, TableColumn};
 
-use super::columns::{MappedColumn, Matcher, OWN_TIME, RowMap, Unwritten, constant_default};
+use super::columns::{MappedColumn, Matcher, OWN_TIME, RowMap, Unwritten, default_word};
 use super::envelope::{RECEIVED_AT, is_time_of_change, is_time_of_creation};
 use super::names::normalize;
 use super::object::Field;
@@ -47,10 +47,7 @@ impl Matcher<'_> {
         for mapped in &mut map.columns {
             let column = self.column(&mapped.column);
             mapped.is_required = column.is_some_and(|column| column.is_required_in(self.database));
-            let default = column
-                .and_then(constant_default)
-                .filter(|text| text.contains(char::is_alphabetic));
-            mapped.default = default.map(str::to_owned);
+            mapped.default = column.and_then(default_word);
         }
         self.finish_state(&mut map);
 
@@ -232,6 +229,10 @@ impl Matcher<'_> {
         };
         if let (Some(question), Unwritten::Asked(asked)) = (&mut start.question, why) {
             question.answers = asked.answers;
+            if !asked.word_table.is_empty() {
+                question.doubt = format!("{}, and then {}", question.doubt, asked.doubt);
+                question.word_table = asked.word_table;
+            }
         }
         map.starting.push(start);
     }

@@ -6,22 +6,24 @@
 //! | all agree with the field of the column's name, and no other is as well named | written |
 //! | are at least 100, vary, and all agree with exactly one field | written |
 //! | agree with a field, but are too few, or with several fields, or only in nine of ten | a question, and the best field is written |
-//! | agree through a table of words | the same, since an unseen word cannot be translated |
 //! | contradict the field of the column's name, and agree with no other | a question, and nothing is written |
 //! | are constant or empty | they prove nothing, so it is a question, and the field of its name is written |
+//!
+//! A column with a few words, such as a state, also follows the rules in [`words`].
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use sekali_db::{ColumnType, TableColumn};
 
-use super::columns::{MappedColumn, Matcher, Unwritten, constant_default, is_filter};
+use super::columns::{MappedColumn, Matcher, Unwritten, is_filter};
 use super::effects::jq_path;
 use super::envelope::{RECEIVED_AT, is_time_of_change, is_time_of_creation, is_writable};
 use super::learn::{Candidate, ColumnFindings, Conversion, Findings};
 use super::object::Field;
 use super::questions::Question;
 use super::quoted;
+
+mod words;
 
 impl Matcher<'_> {
     fn findings_of(&self, column: &TableColumn) -> Option<(&Findings, &ColumnFindings)> {
@@ -67,11 +69,32 @@ impl Matcher<'_> {
             !mapped.from.starts_with("event:") && !mapped.from.starts_with('{')
         };
         let named = by_name.as_ref().ok().filter(is_checkable);
+
+        // An enum that may lack the provider's values is not written, but its question has the field of its name.
+        let namesake = match &by_name {
+            Err(Unwritten::Asked(question)) => question.answers.first(),
+            _ => named,
+        };
+        let copy = check.copy_of_words(namesake);
+        if copy.is_none()
+            && let Some(table) = check.table_of_state(namesake)
+        {
+            return Err(check.ask_for_translation(table, namesake));
+        }
+
         if let Some(named) = named.filter(|named| check.errors_of(named) == Some(0)) {
             return check.confirm(named);
         }
+        if copy.is_none()
+            && let Some(table) = check.table_of_followed_field()
+        {
+            return Err(check.ask_for_translation(table, namesake));
+        }
         if let Some(learned) = check.learn(named) {
             return learned;
+        }
+        if let Some(copy) = copy {
+            return copy.with_likeliest();
         }
 
         // No field agrees. If the column is named like a time of the row itself, it has the old handler's own clock.
@@ -104,43 +127,29 @@ impl Matcher<'_> {
         };
         let mut ranked: Vec<&Candidate> = found.candidates.iter().filter(is_telling).collect();
 
-        // A table of words fits any field that correlates with the right one, so it counts only if it has fewer errors.
-        let is_words = |candidate: &Candidate| matches!(candidate.conversion, Conversion::Words(_));
-        let fewest_errors = ranked
-            .iter()
-            .filter(|candidate| !is_words(candidate))
-            .map(|candidate| candidate.errors)
-            .min();
-        ranked.retain(|candidate| {
-            !is_words(candidate) || fewest_errors.is_none_or(|errors| candidate.errors < errors)
-        });
-
-        let status = self.object.status().map(|field| &field.path);
-        // Fewer errors come first. Equals are told apart by the state's own field, a similar name, no conversion, a field that the
-        // preset knows, a field of the object itself, and a short path.
+        // Fewer errors come first. Equals are told apart by a similar name, no conversion, a field that the preset knows, a field of
+        // the object itself, and a short path.
         ranked.sort_by_key(|candidate| {
             let likeness = self.likeness(column, &candidate.path);
-            let is_described = self.object.description.iter().any(|known| {
-                known
-                    .fields()
-                    .any(|(name, _)| candidate.path.strip_prefix(&known.at) == Some(name))
-            });
             (
                 candidate.errors,
-                !(is_words(candidate) && status == Some(&candidate.path)),
-                is_words(candidate) && !is_described,
                 Reverse(likeness.is_similar().then_some(likeness)),
                 candidate.conversion != Conversion::Plain,
-                !is_described && !is_filter(&candidate.path),
+                !self.is_described(&candidate.path) && !is_filter(&candidate.path),
                 !candidate.path.starts_with(&self.object.at),
                 candidate.path.len(),
             )
         });
-        let best_words = ranked.iter().copied().find(|candidate| is_words(candidate));
-        ranked.retain(|candidate| {
-            !is_words(candidate) || best_words.is_some_and(|best| best.path == candidate.path)
-        });
         ranked
+    }
+
+    /// Returns whether the preset knows a field.
+    fn is_described(&self, path: &str) -> bool {
+        self.object.description.iter().any(|known| {
+            known
+                .fields()
+                .any(|(name, _)| path.strip_prefix(&known.at) == Some(name))
+        })
     }
 
     /// Returns whether a field on the object itself has the column's name. A subscription's `plan/active` is not its `active`.
@@ -187,9 +196,9 @@ impl Matcher<'_> {
             Conversion::LocalTime => mapped.translation = Some(r#". + " UTC""#.to_owned()),
             Conversion::UpperCase => mapped.translation = Some("ascii_upcase".to_owned()),
             Conversion::LowerCase => mapped.translation = Some("ascii_downcase".to_owned()),
-            Conversion::Words(table) => {
-                mapped.words = table.clone().into_iter().collect();
-                mapped.translation = Some(words_filter(&mapped.words));
+            Conversion::Capitalized => {
+                let filter = "(.[:1] | ascii_upcase) + (.[1:] | ascii_downcase)";
+                mapped.translation = Some(filter.to_owned());
             }
             Conversion::JoinedWith(second) => {
                 mapped.from = join_filter(path, second).unwrap_or_default()
@@ -296,13 +305,9 @@ impl ColumnCheck<'_> {
     /// Takes the best candidate, with a question unless the rows settle it. Returns `None` if it is not good enough to be written.
     fn learn(&self, named: Option<&MappedColumn>) -> Option<Result<MappedColumn, Unwritten>> {
         let (best, rows) = (*self.ranked.first()?, self.findings.usable);
-        let is_words = matches!(best.conversion, Conversion::Words(_));
-
         let is_close = best.errors * 10 <= rows;
-        let is_good_enough = match &best.conversion {
-            Conversion::Words(table) => is_close && self.is_translation(best, table),
-            _ => is_close || (self.found.has_values_of(best) && self.found.filled * 2 >= rows),
-        };
+        let is_good_enough =
+            is_close || (self.found.has_values_of(best) && self.found.filled * 2 >= rows);
         if !is_good_enough {
             return None;
         }
@@ -312,11 +317,7 @@ impl ColumnCheck<'_> {
             .agreeing()
             .get(1)
             .is_some_and(|second| !has_exact_name(best) || has_exact_name(second));
-        let doubt = if is_words {
-            "is translated by a table that was learned from its rows, so an event with another word becomes a dead letter; \
-             check each word, and add those that are missing"
-                .to_owned()
-        } else if best.errors > 0 {
+        let doubt = if best.errors > 0 {
             format!(
                 "differs from its likeliest field in {} of {rows} rows",
                 best.errors
@@ -335,25 +336,6 @@ impl ColumnCheck<'_> {
         )
     }
 
-    /// Returns whether a table of words is likely to be what the old handler did.
-    fn is_translation(&self, candidate: &Candidate, table: &BTreeMap<String, String>) -> bool {
-        // If nearly all paid orders say `shipped` and a few say `paid`, then `shipped` is no translation of `settlement`.
-        let is_accounted_for = |word: &String| {
-            table.values().any(|own| own == word) || constant_default(self.column) == Some(word)
-        };
-        let has_other_words =
-            self.found.words.is_empty() || !self.found.words.iter().all(is_accounted_for);
-
-        // An event's type may correlate with the state in these rows, but a later event of that type can have any state.
-        let object = self.matcher.object;
-        let is_status = object
-            .status()
-            .is_some_and(|field| field.path == candidate.path);
-        let is_event_type = object.type_path.as_ref() == Some(&candidate.path) && !is_status;
-
-        !has_other_words && !is_event_type
-    }
-
     /// Asks about the field of the column's name, from which some rows differ.
     fn contradict(&self, named: &MappedColumn) -> Result<MappedColumn, Unwritten> {
         let (errors, rows) = (self.errors_of(named), self.findings.usable);
@@ -362,15 +344,7 @@ impl ColumnCheck<'_> {
             return self.confirm(named);
         }
 
-        // An order's column has the provider's states and the shop's own side by side, and `states` protects the latter.
-        let object = self.matcher.object;
-        let has_states = self
-            .found
-            .words
-            .iter()
-            .any(|word| object.seen_states.contains(word));
-        let is_shared = named.is_state && object.is_payment() && has_states;
-        let is_harmless = self.found.filled == 0 || is_shared;
+        let is_harmless = self.found.filled == 0;
         let is_needed = errors.is_some() && self.column.is_required_in(self.matcher.database);
         if is_harmless
             || is_needed
@@ -409,18 +383,6 @@ fn evidence(findings: &Findings, errors: usize) -> String {
         1 => agrees + "; 1 row looks stale",
         stale => format!("{agrees}; {stale} rows look stale"),
     }
-}
-
-/// Writes the jq filter that translates words. An unknown word fails, since any value that we made up could be taken for a real one.
-fn words_filter(words: &[(String, String)]) -> String {
-    let pairs: Vec<String> = words
-        .iter()
-        .map(|(theirs, own)| format!("{}: {}", quoted(theirs), quoted(own)))
-        .collect();
-    format!(
-        r#"tostring as $word | {{{}}}[$word] // error("no translation for " + $word)"#,
-        pairs.join(", ")
-    )
 }
 
 /// Writes the jq filter that joins two members of one object. An event without the first leaves the column as it is.

@@ -81,6 +81,9 @@ impl RowMap {
     fn listing(&self, table: &str, column: &str, question: &Question) -> String {
         const MAX_SHOWN_CHARS: usize = 60;
         let mut text = format!("\n{table}.{column} {}.\n", question.doubt);
+        for line in &question.word_table {
+            let _ = writeln!(text, "    {line}");
+        }
         for (number, answer) in (1..).zip(self.choices(column, question)) {
             let _ = write!(text, "  {number}  {}", answer.source_name());
             if let Some(value) = &answer.real_value {

@@ -50,10 +50,8 @@ pub(super) struct MappedColumn {
     pub(super) needs_time_as_text: bool,
     /// Whether it needs `unix_time = "number"`, because its rows have Unix times.
     pub(super) needs_time_as_number: bool,
-    /// A jq filter that translates the value.
+    /// A jq filter that converts the value, such as to another letter case.
     pub(super) translation: Option<String>,
-    /// The provider's words and the application's, if `translation` is a table of them.
-    pub(super) words: Vec<(String, String)>,
     /// What is still open about it.
     pub(super) question: Option<Question>,
     /// What the rows show, or that the user has chosen it. `None` if only its name speaks for it.
@@ -520,4 +518,11 @@ pub(super) fn constant_default(column: &TableColumn) -> Option<&str> {
         .strip_prefix('\'')
         .and_then(|rest| rest.rsplit_once('\''));
     Some(text.map_or(sql, |(text, _)| text))
+}
+
+/// Returns a column's default, if that is a word.
+pub(super) fn default_word(column: &TableColumn) -> Option<String> {
+    constant_default(column)
+        .filter(|text| text.contains(char::is_alphabetic))
+        .map(str::to_owned)
 }

@@ -149,6 +149,10 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
     let Some(described) = &object.description else {
         return text;
     };
+    let is_answer = |line: &str| {
+        let mut columns = map.unmapped.iter();
+        columns.any(|(column, _)| line.starts_with(&format!("# {column} = ")))
+    };
     let effect = |form: &PayloadForm, known: Option<PayloadStates>| {
         let own = map_form(map, described, form)?;
         let name = format!("{} {table} ({})", kind(&own), form.name);
@@ -158,7 +162,10 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
             + &columns(table, &own, object.missing);
 
         let is_explained_above = |line: &str| {
-            line.starts_with('#') && !line.starts_with(GUESS_MARK) && !line.starts_with("# states.")
+            line.starts_with('#')
+                && !line.starts_with(GUESS_MARK)
+                && !line.starts_with("# states.")
+                && !is_answer(line)
         };
         let mut effect = head(
             kind(&own),
@@ -172,22 +179,27 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
             body.split_inclusive('\n')
                 .filter(|line| !is_explained_above(line)),
         );
-        Some(effect)
+        Some((effect, own.is_complete()))
     };
 
     for form in &described.forms {
-        if let Some(effect) = effect(form, form.states(described)) {
+        if let Some((effect, is_complete)) = effect(form, form.states(described)) {
             text += "\n# These events report the same rows with other fields. If you edit the effect above, edit this one too.\n";
-            text += &effect;
+            if is_complete {
+                text += &effect;
+            } else {
+                text += "# Complete this effect, then uncomment it:\n";
+                text += &commented(&effect);
+            }
         }
     }
     if let Some(form) = &described.refund
-        && let Some(effect) = effect(form, states::with_refund(form, described))
+        && let Some((effect, _)) = effect(form, states::with_refund(form, described))
     {
         text += "\n# To show refunds in the row, uncomment this. The event does not say how much was paid, so a partial refund counts as a full one.\n";
         let settings = effect
             .split_inclusive('\n')
-            .filter(|line| !line.starts_with('#'));
+            .filter(|line| !line.starts_with('#') || is_answer(line));
         text += &commented(&settings.collect::<String>());
     }
     text
@@ -366,7 +378,7 @@ pub(super) fn source(text: &str) -> String {
     }
 }
 
-/// Writes the mark of a question, and each answer but the active one as a line to uncomment.
+/// Writes the mark of a question, its table of words as a comment, and each answer but the active one as a line to uncomment.
 fn question_lines(
     table: &str,
     column: &str,
@@ -381,7 +393,12 @@ fn question_lines(
         .answers
         .iter()
         .filter(|answer| !active.is_some_and(|active| active.is_same(answer)));
-    mark(&question.text(table, column)) + &commented(&others.map(line).collect::<String>())
+    let words = question
+        .word_table
+        .iter()
+        .map(|words| format!("  {words}\n"));
+    let comments: String = words.chain(others.map(line)).collect();
+    mark(&question.text(table, column)) + &commented(&comments)
 }
 
 fn column_line(mapped: &MappedColumn, usual: Missing) -> String {

@@ -2,10 +2,11 @@
 
 use sekali_verify::{PayloadForm, PayloadObject};
 
-use super::columns::{MappedColumn, RowMap};
+use super::columns::{MappedColumn, RowMap, Unwritten};
 use super::object::ENTITY_ID;
+use super::questions::Question;
 
-/// Returns `None` if the form's events cannot name the row, or have nothing to write.
+/// Returns `None` if the form's events cannot name the row, or have nothing to write even after the user's translations.
 pub(super) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm) -> Option<RowMap> {
     let carry = |mapped: &MappedColumn| map_column(mapped, object, form);
     let is_update = map.is_update
@@ -19,10 +20,38 @@ pub(super) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm)
         columns: map.columns.iter().filter_map(carry).collect(),
         // The user corrects a constant in each effect, so each keeps its mark.
         starting: starting.iter().cloned().map(without_answers).collect(),
+        unmapped: untranslated(map, carry),
         is_update,
         ..RowMap::default()
     };
-    own.is_complete().then_some(own)
+    let waits_for_translation = !own.key.is_empty() && !own.unmapped.is_empty();
+    (own.is_complete() || waits_for_translation).then_some(own)
+}
+
+/// Asks again about each column that the user has to translate, if the form's events could write it.
+///
+/// Without a mark in each effect, the user would translate the state in the first, and the form's events would never change it.
+fn untranslated(
+    map: &RowMap,
+    carry: impl Fn(&MappedColumn) -> Option<MappedColumn>,
+) -> Vec<(String, Unwritten)> {
+    let ask_again = |(column, why): &(String, Unwritten)| {
+        let Unwritten::Asked(asked) = why else {
+            return None;
+        };
+        if asked.word_table.is_empty() {
+            return None;
+        }
+        let answer = carry(asked.answers.first()?)?;
+        let question = Question::new(
+            "is not written by the effect for the provider's other events either; translate it there too",
+        );
+        Some((
+            column.clone(),
+            Unwritten::Asked(question.offering([answer])),
+        ))
+    };
+    map.unmapped.iter().filter_map(ask_again).collect()
 }
 
 /// The answers have the paths of the object's usual events.

@@ -6,6 +6,7 @@
 //! 1. [`find_keys`] pairs rows with objects.
 //! 2. [`learn`] sets aside the rows that are [`stale`], because the old handler has missed one of their events.
 //! 3. It counts in how many of the other rows each field agrees with each column, under each [`Conversion`].
+//! 4. For a column with a few words, it also counts which of them go with which of a field's, in a [`WordTable`].
 //!
 //! The second step is what makes the third safe. "Agrees in nearly all rows" is not enough, since a wrong field does that too:
 //! a customer's first address is her primary one in nearly all rows. Only with the stale rows gone can we demand all.
@@ -20,6 +21,7 @@ use sekali_db::ColumnType;
 pub(super) use self::conversion::Conversion;
 pub(super) use self::history::{EventValues, History};
 pub(super) use self::key::{KeyMatch, find_keys, identifying_values};
+pub(super) use self::word_table::WordTable;
 use super::columns::Lookup;
 
 mod conversion;
@@ -28,6 +30,7 @@ mod key;
 mod stale;
 #[cfg(test)]
 mod tests;
+mod word_table;
 
 /// With fewer usable rows, a field may agree by chance. Two fields that differ in 3 % of all objects are told apart 19 times in 20.
 pub(super) const ENOUGH_ROWS: usize = 100;
@@ -81,8 +84,8 @@ pub(super) struct ColumnFindings {
     pub(super) unusual: usize,
     /// The number of different values.
     pub(super) distinct: usize,
-    /// Those values, if they are few.
-    pub(super) words: Vec<String>,
+    /// If those values are few, how they go with the values of each field that has few too.
+    pub(super) word_tables: Vec<WordTable>,
     /// The candidates that give at least half of its values, those with the fewest errors first.
     pub(super) candidates: Vec<Candidate>,
 }
@@ -132,10 +135,17 @@ pub(super) fn learn(rows: &PairedRows<'_>) -> Findings {
     let stale = stale::find(rows, &compare(rows, &all));
     let usable: Vec<usize> = all.into_iter().filter(|row| !stale.contains(row)).collect();
 
+    let mut columns = compare(rows, &usable);
+    for column in &rows.columns {
+        let found = columns.entry(column.name.clone()).or_default();
+        found
+            .word_tables
+            .extend(word_table::tables(column, &rows.histories));
+    }
     Findings {
         usable: usable.len(),
         stale: stale.len(),
-        columns: compare(rows, &usable),
+        columns,
     }
 }
 
@@ -226,8 +236,5 @@ impl ColumnFindings {
         self.filled = cells.iter().flatten().count();
         self.unusual = cells.len() - counts.values().max().unwrap_or(&0);
         self.distinct = counts.len();
-        if counts.len() <= conversion::MAX_WORDS {
-            self.words = counts.into_keys().flatten().map(str::to_owned).collect();
-        }
     }
 }

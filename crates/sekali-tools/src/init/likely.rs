@@ -341,7 +341,7 @@ impl Matcher<'_> {
     }
 
     /// Returns the answer for a flag that is named after a state, such as `active`.
-    fn by_state(&self, column: &TableColumn) -> Option<MappedColumn> {
+    pub(super) fn by_state(&self, column: &TableColumn) -> Option<MappedColumn> {
         let object = self.object;
         if !is_flag(column) {
             return None;

@@ -13,6 +13,8 @@ const MAX_ANSWERS: usize = 3;
 pub(super) struct Question {
     /// What is open. The text follows `table.column`, and never has a value from the user's data.
     pub(super) doubt: String,
+    /// Lines that show which of the column's words go with which of the provider's. They follow the doubt.
+    pub(super) word_table: Vec<String>,
     /// The ways to fill the column, the likeliest first.
     pub(super) answers: Vec<MappedColumn>,
     /// Whether it is asked only because no name matches. Such a column says nothing about which object the table holds.
@@ -23,6 +25,7 @@ impl Question {
     pub(super) fn new(doubt: impl Into<String>) -> Self {
         Self {
             doubt: doubt.into(),
+            word_table: Vec::new(),
             answers: Vec::new(),
             is_by_likeness: false,
         }
@@ -90,10 +93,8 @@ impl MappedColumn {
         if let Some(lookup) = &self.lookup {
             let _ = write!(text, " (looked up in {}.{})", lookup.table, lookup.by);
         }
-        match &self.translation {
-            Some(_) if !self.words.is_empty() => text += " (translated)",
-            Some(filter) => text += &format!(" ({filter})"),
-            None => {}
+        if let Some(filter) = &self.translation {
+            let _ = write!(text, " ({filter})");
         }
         if self.minor_units.is_some() {
             text += " (converted from minor units)";

@@ -237,7 +237,6 @@ impl Matcher<'_> {
             .iter()
             .flat_map(|known| &known.order)
             .chain(&self.object.seen_states)
-            .chain(mapped.words.iter().map(|(_, own)| own))
             .flat_map(|state| state.split(':'))
             .filter(|state| *state != "*");
         let patterns: Vec<String> = theirs.chain(REPLACEABLE).map(str::to_lowercase).collect();

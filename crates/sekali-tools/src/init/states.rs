@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 
-use sekali_engine::sources::effect::matches_pattern;
 use sekali_verify::{PayloadForm, PayloadObject, PayloadStates};
 
 use super::columns::{MappedColumn, RowMap, is_filter};
@@ -25,7 +24,7 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
     };
 
     // The column's default, such as `unpaid`, goes first in `order`. If the shop resets an order to it, the next payment then replaces it.
-    let state_column = map.columns.iter().find(|mapped| mapped.is_state);
+    let state_column = state_columns(map).next();
     let open = state_column
         .and_then(|mapped| mapped.default.as_ref())
         .filter(|word| {
@@ -47,25 +46,8 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         return text;
     }
 
-    // The guard knows a payment in the row only by the words in `paid`.
-    let mut paid = known.paid.clone();
-    let translated = map
-        .columns
-        .iter()
-        .filter(|mapped| mapped.is_state)
-        .flat_map(|mapped| &mapped.words);
-    for (theirs, own) in translated {
-        let is_paid = known
-            .paid
-            .iter()
-            .any(|pattern| matches_pattern(pattern, theirs));
-        let mut listed = paid.iter().chain(&known.refunded).chain(&known.failed);
-        if is_paid && !listed.any(|state| state == own) {
-            paid.push(own.clone());
-        }
-    }
     for (name, states) in [
-        ("paid", &paid),
+        ("paid", &known.paid),
         ("refunded", &known.refunded),
         ("failed", &known.failed),
     ] {
@@ -98,7 +80,18 @@ fn can_guard(object: &Object, map: &RowMap) -> bool {
             .clone()
             .all(|from| !is_filter(from) || *from == mapped.from)
     };
+    state_columns(map).any(is_whole)
+}
+
+/// Lists the columns for the state. One that waits for the user's translation counts, so that it is protected once it is written.
+fn state_columns(map: &RowMap) -> impl Iterator<Item = &MappedColumn> {
+    let offered = map
+        .questions()
+        .into_iter()
+        .filter(|(_, question)| !question.word_table.is_empty())
+        .flat_map(|(_, question)| &question.answers);
     map.columns
         .iter()
-        .any(|mapped| mapped.is_state && is_whole(mapped))
+        .chain(offered)
+        .filter(|mapped| mapped.is_state)
 }

@@ -84,7 +84,7 @@ fn columns_without_telling_names_are_learned(store: &TestStore) {
         printed
             .matches("agrees in 118 of 120 rows; 2 rows look stale")
             .count(),
-        5,
+        4,
         "{printed}"
     );
 
@@ -95,7 +95,7 @@ fn columns_without_telling_names_are_learned(store: &TestStore) {
         r#"good_until = { from = ["/data/object/items/data/0/current_period_end""#,
         r#"chairs = { from = "/data/object/items/data/0/quantity""#,
         r#"fee = { from = "/data/object/items/data/0/price/unit_amount", minor_units = "#,
-        r#"tier = { jq = '.data.object.items.data[0].price | objects | select(has("id")) | .id | "#,
+        r#"#   "price_0" is stored as "basic" in 60 rows"#,
     ] {
         assert_has(&file, &format!("\n{line}"));
     }
@@ -106,12 +106,13 @@ fn columns_without_telling_names_are_learned(store: &TestStore) {
             .any(|column| asked.contains(column)),
         "{asked}"
     );
-    assert_has(&asked, "memberships.tier is translated");
+    assert_has(&asked, "memberships.tier is not written");
+    assert!(!file.contains("\ntier = "), "{file}");
     assert!(!(file + &printed).contains("_private"), "{printed}");
 }
 
 #[test]
-fn what_was_learned_writes_new_events_and_refuses_an_unseen_word() {
+fn what_was_learned_writes_new_events() {
     let store = TestStore::sqlite();
     let setup = with_rows(&store, 120);
     setup.init(OPTIONS);
@@ -122,15 +123,8 @@ fn what_was_learned_writes_new_events_and_refuses_an_unseen_word() {
     setup.write("1.json", &event(7, true));
     setup.test("--before before.sql 1.json").expect(
         0,
-        &[
-            "chairs = 4, fee = 17.5, good_until = \"2026-01-03 00:07:00\"",
-            "tier = \"pro\"",
-        ],
+        &["chairs = 4, fee = 17.5, good_until = \"2026-01-03 00:07:00\""],
     );
-    setup.write("1.json", &event(7, true).replace("price_1", "price_new"));
-    setup
-        .test("--before before.sql 1.json")
-        .expect(1, &["no translation for price_new"]);
 }
 
 #[test]
@@ -242,7 +236,10 @@ fn a_shops_orders_keep_their_key_their_local_times_and_their_own_states() {
     for text in [
         "\nkey = { code = ",
         "midtrans_transaction_id could find the rows too",
-        "\nstatus = { from = ",
+        "orders.status is not written",
+        "\n#   \"settlement\" is stored as \"shipped\" in 104 rows",
+        "\n# status = { from = ",
+        "\nstates.keep_after_payment = true",
         "states.order = [\"unpaid\", ",
     ] {
         assert_has(&file, text);

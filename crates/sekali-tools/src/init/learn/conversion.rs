@@ -6,21 +6,9 @@ use sekali_db::ColumnType;
 use sekali_verify::{NumberUnit, parse_any, parse_time};
 
 use super::{Candidate, ColumnValues, History};
-use crate::init::names;
 
 /// The value of each field in each row, by the field's path.
 pub(super) type Fields<'e> = BTreeMap<&'e str, Vec<Option<&'e str>>>;
-
-/// With fewer rows, almost any column looks like a translation of the state.
-const ROWS_FOR_WORDS: usize = 50;
-pub(super) const MAX_WORDS: usize = 12;
-/// Only the words of a state or a plan may be written into the config file. So a table of words is learned only if the field's
-/// name has one of these, and for a text column also the column's name. Otherwise a column `seller` with one person for each
-/// product would put people's names into the file.
-const NAMES_OF_WORDS: [&str; 11] = [
-    "status", "state", "type", "action", "plan", "tier", "level", "price", "product", "variant",
-    "interval",
-];
 
 /// What happens to a field's value on its way into a column.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,10 +24,30 @@ pub(in crate::init) enum Conversion {
     MinorUnits,
     UpperCase,
     LowerCase,
-    /// Each of the provider's words becomes one of the application's, or a boolean.
-    Words(BTreeMap<String, String>),
+    /// Only the first letter is a capital. It is tried only for a column with a few words.
+    Capitalized,
     /// The field at this path follows after a space, as a last name follows a first name.
     JoinedWith(String),
+}
+
+impl Conversion {
+    pub(in crate::init) const LETTER_CASES: [Self; 3] =
+        [Self::UpperCase, Self::LowerCase, Self::Capitalized];
+
+    /// Returns a word in this letter case. Any other conversion leaves it as it is.
+    pub(in crate::init) fn spell(&self, word: &str) -> String {
+        match self {
+            Self::UpperCase => word.to_ascii_uppercase(),
+            Self::LowerCase => word.to_ascii_lowercase(),
+            Self::Capitalized => {
+                let mut letters = word.chars();
+                let first = letters.next().map(|first| first.to_ascii_uppercase());
+                let rest = letters.map(|letter| letter.to_ascii_lowercase());
+                first.into_iter().chain(rest).collect()
+            }
+            _ => word.to_owned(),
+        }
+    }
 }
 
 /// Lists the fields and conversions that are worth comparing with a column.
@@ -87,7 +95,6 @@ pub(super) fn propose<'e>(
             if is_text && has(char::is_uppercase) {
                 conversions.push(Conversion::LowerCase);
             }
-            conversions.extend(words(column, cells, path, values));
         }
         proposed.extend(conversions.into_iter().map(|conversion| (path, conversion)));
     }
@@ -96,58 +103,6 @@ pub(super) fn propose<'e>(
         proposed.extend(joined(cells, fields));
     }
     proposed
-}
-
-/// Builds the table that gives each of a field's words the value that the column has most often with it.
-fn words(
-    column: &ColumnValues,
-    cells: &[Option<&str>],
-    path: &str,
-    values: &[Option<&str>],
-) -> Option<Conversion> {
-    let names_words = |name: &str| {
-        names::words(name)
-            .iter()
-            .any(|word| NAMES_OF_WORDS.contains(&&**word))
-    };
-    let may_hold_words = match column.column_type {
-        ColumnType::Enum(_)
-        | ColumnType::Boolean
-        | ColumnType::Flag(_)
-        | ColumnType::Integer(_) => true,
-        ColumnType::Text { .. } => names_words(&column.name),
-        _ => false,
-    };
-    if !may_hold_words || !names_words(path) || cells.len() < ROWS_FOR_WORDS {
-        return None;
-    }
-
-    let mut counts = BTreeMap::<&str, BTreeMap<&str, usize>>::new();
-    for (word, cell) in values
-        .iter()
-        .zip(cells)
-        .filter_map(|(word, cell)| word.zip(*cell))
-    {
-        *counts.entry(word).or_default().entry(cell).or_default() += 1;
-    }
-    let mut table = BTreeMap::new();
-    for (word, cells) in counts {
-        let (commonest, _) = cells.into_iter().max_by_key(|(_, count)| *count)?;
-        table.insert(word.to_owned(), commonest.to_owned());
-    }
-
-    let is_word = |text: &String| {
-        text.len() <= 64
-            && text
-                .chars()
-                .all(|letter| letter.is_alphanumeric() || "_-. ".contains(letter))
-    };
-    let translates = table
-        .iter()
-        .any(|(word, own)| !word.eq_ignore_ascii_case(own) && !is_same_flag(word, own));
-    let is_table =
-        (2..=MAX_WORDS).contains(&table.len()) && table.keys().chain(table.values()).all(is_word);
-    (is_table && translates).then_some(Conversion::Words(table))
 }
 
 /// Finds the pairs of neighbouring fields that make up one of the first cells with a space in it.
@@ -228,9 +183,9 @@ impl Candidate {
                 let numbers = value.parse::<f64>().ok().zip(cell.parse::<f64>().ok());
                 numbers.is_some_and(|(cents, whole)| (cents - whole * 100.0).abs() < 0.01)
             }
-            Conversion::UpperCase => value.to_ascii_uppercase() == cell,
-            Conversion::LowerCase => value.to_ascii_lowercase() == cell,
-            Conversion::Words(table) => table.get(value).is_some_and(|own| own == cell),
+            case @ (Conversion::UpperCase | Conversion::LowerCase | Conversion::Capitalized) => {
+                case.spell(value) == cell
+            }
             Conversion::JoinedWith(_) => false,
         }
     }

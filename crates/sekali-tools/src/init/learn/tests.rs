@@ -72,15 +72,11 @@ fn each_conversion_is_found() {
             column("total", number, 60, |row| format!("{row}.5")),
             column("code", TEXT, 60, |row| format!("C{row}")),
             column("name", TEXT, 60, |row| format!("f{row} l{row}")),
-            column("active", ColumnType::Boolean, 60, |row| {
-                (row % 3 > 0).to_string()
-            }),
         ],
         |row| {
             format!(
-                "/local=2026-01-01T10:00:{row:02}.250 /end={} /cents={row}50 /code=c{row} /first=f{row} /last=l{row} /status={}",
-                1_767_225_600 + row,
-                ["gone", "on", "trial"][row % 3]
+                "/local=2026-01-01T10:00:{row:02}.250 /end={} /cents={row}50 /code=c{row} /first=f{row} /last=l{row}",
+                1_767_225_600 + row
             )
         },
     );
@@ -93,10 +89,6 @@ fn each_conversion_is_found() {
         ("total", "/cents MinorUnits"),
         ("code", "/code UpperCase"),
         ("name", r#"/first JoinedWith("/last")"#),
-        (
-            "active",
-            r#"/status Words({"gone": "false", "on": "true", "trial": "true"})"#,
-        ),
     ] {
         assert_eq!(agreeing(&found, column).join(", "), expected, "{column}");
     }
@@ -162,13 +154,44 @@ fn a_field_that_is_always_null_does_not_explain_a_sparse_column() {
 }
 
 #[test]
-fn only_a_state_or_a_plan_becomes_a_table_of_words() {
+fn only_the_words_of_a_state_or_a_plan_are_printable() {
     let owner = column("owner", TEXT, 60, |row| format!("Seller {}", row % 2));
     let team = column("tier", TEXT, 60, |row| format!("team{}", row % 3));
-    let found = findings(vec![owner, team], |row| {
+    let mail = column("level", TEXT, 60, |row| format!("{}@example.com", row % 2));
+    let found = findings(vec![owner, team, mail], |row| {
         format!("/plan=p{} /login=l{}", row % 2, row % 3)
     });
-    assert!(agreeing(&found, "owner").is_empty() && agreeing(&found, "tier").is_empty());
+    let printable = |column: &str| -> Vec<&str> {
+        let tables = found.columns[column].word_tables.iter();
+        tables
+            .filter(|table| table.is_printable())
+            .map(|table| &*table.path)
+            .collect()
+    };
+    assert!(printable("owner").is_empty() && printable("level").is_empty());
+    assert_eq!(printable("tier"), ["/plan"]);
+}
+
+#[test]
+fn words_are_counted_and_never_become_a_candidate() {
+    let active = column("active", ColumnType::Boolean, 60, |row| {
+        (row % 3 > 0 || row == 0).to_string()
+    });
+    let found = findings(vec![active], |row| {
+        format!("/status={}", ["gone", "on", "trial"][row % 3])
+    });
+    let active = &found.columns["active"];
+    assert!(active.candidates.is_empty());
+    assert_eq!(
+        Vec::from_iter(active.word_tables[0].pairs()),
+        [
+            (Some("gone"), Some("false"), 19),
+            (Some("gone"), Some("true"), 1),
+            (Some("on"), Some("true"), 20),
+            (Some("trial"), Some("true"), 20),
+        ]
+    );
+    assert_eq!(active.word_tables[0].exceptions(), 1);
 }
 
 #[test]
