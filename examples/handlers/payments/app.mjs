@@ -8,17 +8,19 @@ const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on("err
 const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
 
 // The gateway sends no time, so the order's own state decides what an event may do.
+// A payment counts even after an expiry. If the item has sold out by then, its stock becomes negative.
+const UNPAID = ["PENDING", "FAILED", "EXPIRED"];
 const STEPS = [
-  { type: "SUCCESS", from: ["PENDING", "FAILED"], to: "PAID", stock: -1 },
+  { type: "SUCCESS", from: UNPAID, to: "PAID", stock: -1 },
   { type: "FAILED", from: ["PENDING"], to: "FAILED", stock: 0 },
-  { type: "EXPIRED", from: ["PENDING"], to: "EXPIRED", stock: 0 },
+  { type: "EXPIRED", from: ["PENDING", "FAILED"], to: "EXPIRED", stock: 0 },
   { type: "REFUNDED", from: ["PAID"], to: "REFUNDED", stock: 1 },
 ];
 
 webhooks.each("gateway", "*", async function moveOrder(event, tx) {
   const [order] = (await tx.query("select status, sku from orders where id = $1 for update", [event.entity])).rows;
   if (!order) throw new Wait("the order is not there yet");
-  if (event.type === "REFUNDED" && ["PENDING", "FAILED"].includes(order.status)) throw new Wait("the order is not paid yet");
+  if (event.type === "REFUNDED" && UNPAID.includes(order.status)) throw new Wait("the order is not paid yet");
   const step = STEPS.find(({ type, from }) => type === event.type && from.includes(order.status));
   if (!step) return;
   await tx.query("update orders set status = $1 where id = $2", [step.to, event.entity]);

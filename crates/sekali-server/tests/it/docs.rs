@@ -9,6 +9,7 @@ use crate::forwarded::APPLICATION_SECRET;
 use crate::released::receiver_with_a_history;
 use crate::support::{ROOT, Server, Start};
 
+mod accepted;
 mod links;
 
 /// Reads a file of the repository.

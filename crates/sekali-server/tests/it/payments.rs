@@ -16,6 +16,11 @@ fn start(config: &str) -> Server {
     start.env("GATEWAY_WEBHOOK_SECRET", SECRET).serve()
 }
 
+/// Returns the example without its late payments, so that `PAID` and `EXPIRED` exclude each other.
+fn with_final_expiry() -> String {
+    EXAMPLE.replace("transitions.EXPIRED", "# transitions.EXPIRED")
+}
+
 pub(crate) fn payment(event: &str, order: &str, status: &str) -> String {
     format!(r#"{{"event_id":"{event}","order_id":"{order}","status":"{status}"}}"#)
 }
@@ -170,9 +175,36 @@ fn a_backward_transition_is_ignored_and_reported() {
 }
 
 #[test]
+fn a_payment_after_the_expiry_counts_once_even_if_the_book_has_sold_out() {
+    let server = start(EXAMPLE);
+    server.edit("update inventory set stock = 1");
+    let says = |event, order, status| send(&server, &payment(event, order, status)).says();
+    assert_eq!(says("e1", "o-1", "EXPIRED"), "200 processed");
+    assert_eq!(says("e2", "o-2", "SUCCESS"), "200 processed");
+    assert_eq!(shop(&server), ["EXPIRED PAID", "0"]);
+
+    assert_eq!(says("e3", "o-1", "SUCCESS"), "200 processed");
+    let again = says("e4", "o-1", "SUCCESS");
+    assert_eq!(again, "200 ignored_transition state_reached");
+    assert_eq!(shop(&server), ["PAID PAID", "-1"]);
+
+    assert_eq!(says("e5", "o-1", "REFUNDED"), "200 processed");
+    assert_eq!(shop(&server), ["REFUNDED PAID", "0"]);
+}
+
+#[test]
+fn the_example_passes_the_strictest_check() {
+    let printed = Start::new(EXAMPLE)
+        .file("schema.sql", SCHEMA)
+        .env("GATEWAY_WEBHOOK_SECRET", SECRET)
+        .succeeds(&["check", "--strict=all"]);
+    assert!(!printed.contains("accepted"), "{printed}");
+}
+
+#[test]
 fn one_of_two_concurrent_final_states_wins() {
     const ROUNDS: usize = 50;
-    let server = start(EXAMPLE);
+    let server = start(&with_final_expiry());
     server.edit("update inventory set stock = 100");
     for round in 0..ROUNDS {
         let order = format!("r-{round}");
@@ -208,7 +240,7 @@ fn one_of_two_concurrent_final_states_wins() {
 
 #[test]
 fn a_replay_makes_no_forbidden_transition() {
-    let server = start(EXAMPLE);
+    let server = start(&with_final_expiry());
     send(&server, &payment("e1", "o-1", "EXPIRED"));
     send(&server, &payment("e2", "o-1", "SUCCESS"));
     assert_eq!(shop(&server), ["EXPIRED PENDING", "10"]);

@@ -68,7 +68,7 @@ fn pages_that_a_release_names_link_to_their_new_place() {
 }
 
 /// Returns the repository's text files with their contents.
-fn text_files() -> impl Iterator<Item = (PathBuf, String)> {
+pub(super) fn text_files() -> impl Iterator<Item = (PathBuf, String)> {
     files_in(Path::new(ROOT)).into_iter().filter_map(|path| {
         let text = fs::read_to_string(&path).ok()?;
         Some((path, text))

@@ -108,6 +108,7 @@ fn the_examples_pass(store: &TestStore) {
     .expect(0, &[])
     .json();
     assert_eq!(payments["rows"]["inventory"][0]["stock"], "9");
+    assert_eq!(payments["rows"]["orders"][1]["status"], "PAID");
     test("handing-on", &[&file("handing-on/events.jsonl")]).expect(
         0,
         &[r#"evt_2 (payment.succeeded) would be sent to accounts: {"account":"c-1","amount":50}"#],
