@@ -124,6 +124,9 @@ pub struct Plan<'s> {
     /// Set if the effect's values cannot be read from the event. The action then names no row, and has every column that the
     /// effect maps.
     pub failure: Option<Failure>,
+    /// Whether an import has found that the plan's rows already have its values. The event then becomes their origin without
+    /// writing them.
+    pub is_found_right: bool,
 }
 
 /// The part of a plan that depends on the effect's kind.
@@ -322,6 +325,8 @@ pub struct PlannedState {
     pub attempt: String,
     /// The name and the rank of the state, if the event has one.
     pub state: Option<(String, PaymentRank)>,
+    /// Whether an import has [found the row right](Plan::is_found_right).
+    pub is_found_right: bool,
 }
 
 impl PlannedState {
@@ -338,6 +343,7 @@ impl PlannedState {
             state: self.state.clone(),
             is_timed,
             follows_payment: false,
+            is_found_right: self.is_found_right,
             columns: columns.iter().map(|&name| name.to_owned()).collect(),
         }
     }

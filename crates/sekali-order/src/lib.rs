@@ -104,6 +104,7 @@ pub use snapshot::facts::{
 pub use snapshot::locks::Locks;
 pub use snapshot::missing::{InboxQuery, MissingFact, MissingTableFact, NoDecision};
 pub use snapshot::past::{PastEvent, PastValue};
+pub use snapshot::recorded::UnrecordedPart;
 pub use snapshot::{OrderChanges, Snapshot};
 pub use stored::entity::EntityState;
 pub use stored::entries::{EntryKey, LockedEntries, RowWithList, UnreadEntry};

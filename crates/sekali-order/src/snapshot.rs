@@ -3,12 +3,13 @@
 //! A snapshot loads nothing itself. If it lacks something, its methods return a [`MissingFact`]. The caller loads that and asks
 //! again.
 //!
-//! | module      | has                                                           |
-//! | ----------- | ------------------------------------------------------------- |
-//! | [`locks`]   | what a batch locks before its events are decided              |
-//! | [`missing`] | everything that a decision can ask for                        |
-//! | [`facts`]   | the answers that were read for one decision                   |
-//! | [`past`]    | stored events, as the current configuration would write them  |
+//! | module       | has                                                           |
+//! | ------------ | ------------------------------------------------------------- |
+//! | [`locks`]    | what a batch locks before its events are decided              |
+//! | [`missing`]  | everything that a decision can ask for                        |
+//! | [`facts`]    | the answers that were read for one decision                   |
+//! | [`past`]     | stored events, as the current configuration would write them  |
+//! | [`recorded`] | which parts of a row have no origin yet                       |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(crate) mod facts;
 pub(crate) mod locks;
 pub(crate) mod missing;
 pub(crate) mod past;
+pub(crate) mod recorded;
 
 use facts::{EventSummary, Facts, known};
 use missing::{MissingFact, NoDecision, Result, for_all};
@@ -253,6 +255,36 @@ impl<'s> Snapshot<'s> {
         id: &RowId,
         inherited: InheritedEntity<'_>,
     ) -> Result<Option<OwnerOrigins<'s>>> {
+        let Some(owner) = self.owner_with_entity_only_writes(id, inherited)? else {
+            return Ok(None);
+        };
+
+        // An entity stores only the positions of its events. A shared row's origins also need each event's arrival, which the inbox
+        // has.
+        let row = owner.row();
+        let indexed_origins = for_all(row.events(), |&index| -> Result<_> {
+            let position = &owner.origins.events()[index];
+            let origin = self
+                .facts
+                .origin_at(&owner.key, position, owner.origins.epoch_ms)?;
+            Ok((index, Arc::new(origin)))
+        })?;
+        let origin_by_index = BTreeMap::from_iter(indexed_origins);
+
+        Ok(Some(OwnerOrigins {
+            origins: row.map(|index| origin_by_index.get(index).cloned()),
+            owner: owner.key,
+            table: owner.table,
+            source_tables: owner.source_tables,
+        }))
+    }
+
+    /// Returns a row's owner, if it may have written the row without recording that in the row's entry.
+    fn owner_with_entity_only_writes(
+        &self,
+        id: &RowId,
+        inherited: InheritedEntity<'_>,
+    ) -> Result<Option<RowOwner<'s>>> {
         // An entity has origins only for the tables that its source writes in order.
         let Some(owner) = self.owner_of(id) else {
             return Ok(None);
@@ -275,24 +307,31 @@ impl<'s> Snapshot<'s> {
             return Ok(None);
         }
 
-        // An entity stores only the positions of its events. A shared row's origins also need each event's arrival, which the inbox
-        // has.
-        let row = entity_origins.row_for_all(&table.name, &table.columns);
-        let indexed_origins = for_all(row.events(), |&index| -> Result<_> {
-            let position = &entity_origins.events()[index];
-            let origin = self
-                .facts
-                .origin_at(&owner, position, entity_origins.epoch_ms)?;
-            Ok((index, Arc::new(origin)))
-        })?;
-        let origin_by_index = BTreeMap::from_iter(indexed_origins);
-
-        Ok(Some(OwnerOrigins {
-            origins: row.map(|index| origin_by_index.get(index).cloned()),
-            owner,
+        Ok(Some(RowOwner {
+            key: owner,
+            origins: entity_origins,
             table,
             source_tables,
         }))
+    }
+}
+
+/// The entity that owns a row.
+struct RowOwner<'s> {
+    key: EntityKey,
+    /// The origins of its rows in all tables.
+    origins: EntityOrigins,
+    /// The row's table.
+    table: &'s OrderedTable,
+    /// All ordered tables of the owner's source.
+    source_tables: &'s [OrderedTable],
+}
+
+impl RowOwner<'_> {
+    /// Returns the origins of the row, as indexes into the events of the entity's origins.
+    fn row(&self) -> RowOrigins<usize> {
+        self.origins
+            .row_for_all(&self.table.name, &self.table.columns)
     }
 }
 

@@ -18,6 +18,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{FetchResult, Fetcher};
 use sekali_engine::apply::side_paths::import::Candidate;
+use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::sources::effect::ImportWriteMask;
 use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Notice, Source, Sources};
@@ -234,7 +235,13 @@ impl ObjectFetch<'_> {
                 object.form(),
                 object.at_ns / 1_000_000,
             )?;
-            Ok((event, CompareRows(sources, vec![candidate])))
+            let compare = CompareRows {
+                sources,
+                owners: OwnerCache::default(),
+                candidates: vec![candidate],
+                finds_unrecorded: false,
+            };
+            Ok((event, compare))
         };
         let (mut event, compare) = match tokio::task::spawn_blocking(plan)
             .await

@@ -6,7 +6,8 @@
 //! 2. `history` stores the objects that show a lost event, unless the provider's `log` has explained that.
 //! 3. The engine compares the rows of those events with the tables.
 //! 4. `outcome` decides which differences count. `narrow` gives it what `claims` and `writers` know about the row's other writers.
-//! 5. An event that changes something is stored and applied like any other.
+//! 5. An event that changes something is stored and applied like any other. So is one that only becomes the origin of rows which
+//!    are right, and have none. `narrow::right_rows` has those rules.
 //!
 //! Only the last step writes a row, and the order protects it. So a run can be killed or repeated at any point.
 

@@ -3,7 +3,7 @@
 //! | module        | reads                                                 | and admits                               |
 //! | ------------- | ----------------------------------------------------- | ---------------------------------------- |
 //! | [`reconcile`] | the provider's log                                    | the events that never arrived            |
-//! | [`import`]    | objects                                               | an event for each one whose rows differ  |
+//! | [`import`]    | objects                                               | each one that corrects or records a row  |
 //! | [`fetch`]     | the object of a notice, for the worker that holds it  | what the notice announced                |
 //! | [`endpoint`]  | the webhook's settings                                | nothing                                  |
 //!

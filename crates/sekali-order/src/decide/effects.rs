@@ -138,6 +138,12 @@ impl<'a, 's> EffectDecider<'a, 's> {
             } else {
                 self.decide_plan(plan, &mut decision)?;
             }
+
+            // The origins stay as the writes have left them, so later events are ordered exactly as if the writes had run.
+            if plan.is_found_right && self.snapshot.is_still_right(self.event, plan)? {
+                self.writes.retain(|(plan_index, _)| *plan_index != index);
+                decision.leave_right_rows();
+            }
             decisions.push(decision);
         }
 

@@ -48,6 +48,9 @@ pub struct EffectDecision<'s> {
     /// How many rows each statement changed, if there are several or they belong to a transition.
     #[serde(skip_serializing_if = "Option::is_none")]
     statement_rows: Option<Vec<u64>>,
+    /// Whether the effect only became the origin of its rows, because an import found them right.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    found_right: bool,
     /// An explanation for operators. It must quote no value, because an event's decisions remain after the event is erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
@@ -82,6 +85,7 @@ impl<'s> EffectDecision<'s> {
             columns: None,
             rows: None,
             statement_rows: None,
+            found_right: false,
             note: None,
             lacks_row: false,
             is_paid_elsewhere: false,
@@ -174,6 +178,16 @@ impl<'s> EffectDecision<'s> {
         } else {
             DecisionKind::Applied
         };
+    }
+
+    /// Records that the effect's writes are left out, because an import found their rows right.
+    ///
+    /// The effect still counts as applied. A replay would run an unchanged one again, and a late event would disregard it.
+    pub(crate) fn leave_right_rows(&mut self) {
+        if self.decision == DecisionKind::Applied {
+            self.found_right = true;
+            self.rows = None;
+        }
     }
 
     /// Records that one of the rows that the effect was to change turned out to be absent.

@@ -142,7 +142,7 @@ pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: Equal
 /// Returns whether an imported object is tied with another event. Unless the sender's sequence orders them, the later arrival wins.
 ///
 /// So a webhook overwrites an imported object. An object also overwrites a webhook, which is safe because an import stores an object
-/// only if the row differs from it.
+/// only if the row differs from it, or has no origin.
 ///
 /// Example: the webhook of version 3 was applied, and the row was later changed by hand. An import of version 3 repairs the row,
 /// although its version is not higher.

@@ -158,6 +158,10 @@ pub struct PaymentUpdate<O = Arc<Origin>> {
     /// Whether its attempt was paid before, although no remaining update shows that. A void is recognised by it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_payment: bool,
+    /// Whether it is from an import that found the row right. The history then lacks the row's earlier attempts. No rule of the
+    /// order depends on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_found_right: bool,
     /// The columns to which the event gives a value.
     pub columns: Vec<String>,
 }
@@ -182,7 +186,7 @@ impl<O> PaymentUpdate<O> {
         matches!(self.rank(), Some(PaymentRank::Refunded(_)))
     }
 
-    fn gives_value(&self, column: &str) -> bool {
+    pub(crate) fn gives_value(&self, column: &str) -> bool {
         self.columns.iter().any(|name| name == column)
     }
 
@@ -194,6 +198,7 @@ impl<O> PaymentUpdate<O> {
             state: self.state.clone(),
             is_timed: self.is_timed,
             follows_payment: self.follows_payment,
+            is_found_right: self.is_found_right,
             columns: self.columns.clone(),
         }
     }
@@ -452,6 +457,7 @@ pub(super) mod tests {
             state: Some((state.to_owned(), states().rank_of(state))),
             is_timed: time.is_some(),
             follows_payment: false,
+            is_found_right: false,
             columns: vec!["status".to_owned()],
         }
     }

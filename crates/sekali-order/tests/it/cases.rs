@@ -3,7 +3,7 @@
 //! The others are about storing, so the engine's tests hold them.
 
 use sekali_model::error::Failure;
-use sekali_model::order::{EffectOrder, EqualVersion, Tie};
+use sekali_model::order::{EffectOrder, EqualVersion, IMPORT_PREFIX, Tie};
 use sekali_model::reason::{Reason, Status};
 use sekali_order::{
     DecisionMode, Disposition, GapRules, NoDecision, PlanAction, RowChange, SenderSequence,
@@ -421,4 +421,30 @@ fn a_long_list_is_decided_as_often_as_a_short_one() {
         .loads
     };
     assert_eq!(loads(200), loads(2));
+}
+
+/// Makes an event an imported object whose row was found right.
+fn found_right(sent: Sent) -> Sent {
+    sent.with(|event| event.position.event_id.insert_str(0, IMPORT_PREFIX))
+        .plan(|plan| plan.is_found_right = true)
+}
+
+#[test]
+fn an_object_that_was_found_right_only_becomes_the_origin() {
+    let mut world = World::default();
+    world.set(row("people", "a"), "name", "theirs");
+    assert_eq!(world.receive(found_right(e(2).upsert(NAME))), DONE);
+    world.receive(e(1).upsert(BOTH));
+    assert_eq!(world.tables(), "people a: email=e1 name=theirs");
+    world.receive(e(3).upsert(NAME));
+    assert_eq!(world.tables(), "people a: email=e1 name=e3");
+}
+
+#[test]
+fn an_object_that_was_found_right_undoes_an_older_event_that_came_in_between() {
+    let between = |sent: Sent| World::after(&[sent, found_right(e(2).upsert(NAME))]).tables();
+    let imported = format!("people a: name={IMPORT_PREFIX}e2");
+    assert_eq!(between(e(1).upsert(NAME)), imported);
+    assert_eq!(between(e(1).delete()), imported);
+    assert_eq!(between(e(3).upsert(NAME)), "people a: name=e3");
 }

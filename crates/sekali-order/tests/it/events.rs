@@ -215,6 +215,7 @@ impl Sent {
                 order,
                 action,
                 failure: None,
+                is_found_right: false,
             });
         })
     }
@@ -304,6 +305,7 @@ impl Sent {
         let planned = PlannedState {
             attempt: attempt.to_owned(),
             state: Some((state.to_owned(), STATES.rank_of(state))),
+            is_found_right: false,
         };
         self.of(attempt)
             .writes(RowChange::Upsert, "orders", "o", &["fee", "status"])

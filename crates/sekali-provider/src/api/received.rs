@@ -7,6 +7,7 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::import::{Candidate, ComparedRow, compare};
+use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::sources::objects::ObjectDescription;
 use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_engine::store::{ReadPast, erased_at};
@@ -106,7 +107,13 @@ impl Transaction for ReadErased {
 }
 
 /// Compares events with their rows.
-pub(crate) struct CompareRows(pub(crate) Sources, pub(crate) Vec<Candidate>);
+pub(crate) struct CompareRows {
+    pub(crate) sources: Sources,
+    pub(crate) owners: OwnerCache,
+    pub(crate) candidates: Vec<Candidate>,
+    /// Whether it also finds the parts of rows that have no recorded origin.
+    pub(crate) finds_unrecorded: bool,
+}
 
 impl Transaction for CompareRows {
     type Output = Vec<Vec<ComparedRow>>;
@@ -117,7 +124,14 @@ impl Transaction for CompareRows {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        compare(conn, &self.0, &self.1).await
+        compare(
+            conn,
+            &self.sources,
+            &self.owners,
+            &self.candidates,
+            self.finds_unrecorded,
+        )
+        .await
     }
 }
 

@@ -1,4 +1,4 @@
-//! Compares some objects with their rows, and writes those that differ.
+//! Compares some objects with their rows, and writes those that differ. It may also record those that are right.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -26,6 +26,10 @@ use crate::api::received::{CompareRows, ReadErased};
 /// The most objects and bytes of one transaction.
 const MAX_OBJECTS: usize = 500;
 const MAX_BYTES: usize = 2 << 20;
+
+/// About what a stored object takes besides its body: its key, its delivery, its attempt and its entity. The figures are those of
+/// `docs/understand/performance.md`.
+const BYTES_BESIDES_BODY: u64 = 1500;
 
 /// The status and the error of an event that was not processed.
 type Unprocessed = (Status, Option<String>);
@@ -84,6 +88,15 @@ impl Run<'_> {
                 .iter()
                 .for_each(|(place, why)| self.state.report.skip(place, why));
         }
+
+        // An object that is put aside is counted when it is read again, unless there is nothing left to record by then.
+        if object.is_recorded || (object.unrecorded_bytes > 0 && !object.is_put_aside) {
+            let report = &mut self.state.report;
+            report.unrecorded += 1;
+            report.unrecorded_bytes += object.unrecorded_bytes;
+            report.recorded += u64::from(object.is_recorded);
+        }
+
         object
             .found
             .drain(..)
@@ -167,29 +180,14 @@ impl Run<'_> {
                     .map(|(pass, candidate)| ((object, pass), candidate))
             })
             .unzip();
-        let rows = self
-            .store
-            .read(CompareRows(self.planner.sources.clone(), candidates))
-            .await?;
-
-        let is_file = self.reader.is_none();
-        let shared = rows
-            .iter()
-            .flatten()
-            .filter(|row| !row.is_own || is_file || self.writers.shares_table(row.effect));
-        let shared = BTreeSet::from_iter(
-            shared.flat_map(|row| subjects_of(row).chain(witness_subjects_of(row))),
-        );
-        let mut claims = Claims::default();
-        if !shared.is_empty() {
-            claims = Claims::new(
-                [
-                    self.store.read(ReadMarks(self.name(), shared)).await?,
-                    self.marks.clone(),
-                ]
-                .concat(),
-            );
-        }
+        let compare = CompareRows {
+            sources: self.planner.sources.clone(),
+            owners: self.owners.clone(),
+            candidates,
+            finds_unrecorded: self.records_right_rows,
+        };
+        let rows = self.store.read(compare).await?;
+        let mut claims = self.read_claims(&rows).await?;
 
         let mut events = Vec::new();
         let mut writes = Vec::new();
@@ -203,7 +201,8 @@ impl Run<'_> {
                 source: self.source,
                 options: self.options,
                 writers: &self.writers,
-                is_file,
+                is_file: self.reader.is_none(),
+                reads_lists: self.reads_lists,
                 has_deleted_customer,
                 claims: &mut claims,
                 report: &mut self.state.report,
@@ -220,22 +219,49 @@ impl Run<'_> {
             }
 
             object.found.append(&mut narrowed.others);
-            if self.options.write && !narrowed.changes.is_empty() {
+            if narrowed.records_right_row {
+                object.unrecorded_bytes += pass.event.body.len() as u64 + BYTES_BESIDES_BODY;
+            }
+            let needs_event = narrowed.records_right_row || !narrowed.changes.is_empty();
+            if self.options.write && needs_event {
                 events.push(NewEvent {
                     context: narrowed.narrowing.to_context(),
                     ..pass.event
                 });
-                writes.push((object, narrowed.changes));
+                writes.push((object, narrowed));
             } else {
                 object.add(narrowed.changes);
             }
         }
 
         self.marks.extend(claims.new);
-        for ((object, changes), unprocessed) in writes.into_iter().zip(self.apply(events).await?) {
-            self.settle(object, changes, unprocessed);
+        for ((object, narrowed), unprocessed) in writes.into_iter().zip(self.apply(events).await?) {
+            object.is_recorded |= narrowed.records_right_row && unprocessed.is_none();
+            if narrowed.changes.is_empty() {
+                object.found.extend(failure_of(&object.read, unprocessed));
+            } else {
+                self.settle(object, narrowed.changes, unprocessed);
+            }
         }
         Ok(())
+    }
+
+    /// Reads what the run's objects have claimed so far of those rows that several may name.
+    async fn read_claims(&self, rows: &[Vec<ComparedRow>]) -> Result<Claims> {
+        let is_file = self.reader.is_none();
+        let shared = rows
+            .iter()
+            .flatten()
+            .filter(|row| !row.is_own || is_file || self.writers.shares_table(row.effect));
+        let shared = BTreeSet::from_iter(
+            shared.flat_map(|row| subjects_of(row).chain(witness_subjects_of(row))),
+        );
+        if shared.is_empty() {
+            return Ok(Claims::default());
+        }
+
+        let stored = self.store.read(ReadMarks(self.name(), shared)).await?;
+        Ok(Claims::new([stored, self.marks.clone()].concat()))
     }
 
     /// Postpones an object or gives it a second look, and returns whether it did.
@@ -388,15 +414,22 @@ impl Run<'_> {
             return Ok(());
         }
         for (read, unprocessed) in reads.iter().zip(self.apply(events).await?) {
-            if let Some((status, problem)) = unprocessed
-                && !status.is_applied()
-            {
-                self.found(Difference {
-                    problem,
-                    ..Difference::of(DifferenceKind::Failed, read)
-                });
+            if let Some(failure) = failure_of(read, unprocessed) {
+                self.found(failure);
             }
         }
         self.store.write(WakeNodes).await
     }
+}
+
+/// Returns the failure of an event that had no difference to write. It is no failure if a newer event has made it needless.
+fn failure_of(read: &FetchedObject, unprocessed: Option<Unprocessed>) -> Option<Difference> {
+    let (status, problem) = unprocessed?;
+    if status.is_applied() {
+        return None;
+    }
+    Some(Difference {
+        problem,
+        ..Difference::of(DifferenceKind::Failed, read)
+    })
 }

@@ -19,6 +19,8 @@ use super::writers::{Writers, value_of};
 use super::{Difference, DifferenceKind, ImportOptions, Report};
 use crate::api::envelope::StateTime;
 
+mod right_rows;
+
 const BY_RIVAL: &str = "the row has the value of another object, which may have changed later";
 const SHOWS_ANOTHER: &str = "several objects name the row, and it shows another one";
 
@@ -60,6 +62,8 @@ pub(super) struct Narrower<'n> {
     pub(super) writers: &'n Writers,
     /// A file may have one object several times.
     pub(super) is_file: bool,
+    /// Whether the run reads the provider's lists, and not only some objects.
+    pub(super) reads_lists: bool,
     pub(super) has_deleted_customer: bool,
     pub(super) claims: &'n mut Claims,
     pub(super) report: &'n mut Report,
@@ -99,6 +103,7 @@ impl<'n> Narrower<'n> {
                     .push(undecided.because(&contested[&last.column]));
             }
             table.note_columns(&outcome);
+            self.note_right_row(row, effect, &outcome, !claimers.is_empty(), table);
             self.record(row, effect, &outcome, table, &mut narrowed);
             classified.push((row, outcome.needs_all_columns));
         }
@@ -110,6 +115,7 @@ impl<'n> Narrower<'n> {
             for (name, table) in tables {
                 narrowed.add(name, table);
             }
+            self.forbid_other_writes(&mut narrowed);
         }
         narrowed
     }
@@ -237,6 +243,13 @@ impl<'n> Narrower<'n> {
         row.is_own && self.time(row).holds_now
     }
 
+    /// Returns whether the object itself says what a column's value is now.
+    fn is_certain(&self, row: &ComparedRow, effect: &RowEffect, column: &str) -> bool {
+        let is_objects_field = self.object.read.is_deleted()
+            || value_of(effect, column).is_some_and(|value| !value.is_constant());
+        is_objects_field && self.is_own_and_current(row)
+    }
+
     /// Claims a row, and returns the effects of the objects that it has to give way to.
     fn claim(&mut self, row: &ComparedRow) -> Vec<&'n Arc<RowEffect>> {
         if !self.is_shared(row) {
@@ -261,7 +274,15 @@ impl<'n> Narrower<'n> {
             .into_iter()
             .filter_map(|index| self.source.effects.get(index)?.any_row());
         // `states` must hear of every attempt, and then chooses one itself.
-        let follows_states = row.facts.attempt.is_some() || (row.merit > 0 && !row.facts.exists);
+        //
+        // The exception is a row that was found right. Only the attempt that it shows was recorded, and the claims go on deciding about
+        // the others. Otherwise the next import would report each of them, and an equally good one would win by being read later.
+        // The price is that an old "pending" of such an attempt still wins over a row that shows a failed one.
+        let has_history = row
+            .facts
+            .attempt
+            .is_some_and(|attempt| !attempt.is_left_out);
+        let follows_states = has_history || (row.merit > 0 && !row.facts.exists);
         better
             .filter(|other| !(follows_states && other.states.is_some()))
             .collect()
@@ -333,9 +354,7 @@ impl<'n> Narrower<'n> {
         );
 
         for ColumnDifference { column, .. } in &row.facts.differences {
-            let is_objects_field = self.object.read.is_deleted()
-                || value_of(effect, column).is_some_and(|value| !value.is_constant());
-            let is_certain = is_objects_field && self.is_own_and_current(row);
+            let is_certain = self.is_certain(row, effect, column);
 
             // `states` orders what other row effects write, whenever they did.
             let may_be_later = |other: &&Effect| {

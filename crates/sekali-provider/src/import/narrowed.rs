@@ -14,9 +14,11 @@ pub(super) struct Narrowed {
     pub(super) changes: Vec<Difference>,
     /// What it cannot write.
     pub(super) others: Vec<Difference>,
+    /// Whether it would become the origin of a row that is right, and has none.
+    pub(super) records_right_row: bool,
     /// Whether nothing of its object may be written, since the object's other rows may need the one that cannot be.
     pub(super) is_blocked: bool,
-    /// Whether an object that is read later may claim a row that differs.
+    /// Whether an object that is read later may claim a row that differs, or that this one would record.
     pub(super) is_contested: bool,
     /// Whether an update finds no row.
     pub(super) lacks_row: bool,
@@ -37,9 +39,36 @@ pub(super) struct TableUse {
     keeps_difference: bool,
     /// Whether a row must not be written at all.
     pub(super) is_held: bool,
+    pub(super) right_rows: RightRows,
+}
+
+/// What an event may record about a table in which it has nothing to write.
+#[derive(Default)]
+pub(super) struct RightRows {
+    /// The columns that are right and have no origin in some row.
+    pub(super) unrecorded: BTreeSet<String>,
+    /// The columns of which the event must not become the origin in some row.
+    pub(super) excluded: BTreeSet<String>,
+    /// Whether the event would record that a row exists, or that it does not.
+    pub(super) records_presence: bool,
+    /// Whether a row must not be recorded at all.
+    pub(super) is_held: bool,
+    /// Whether other objects may name one of the rows.
+    pub(super) is_shared: bool,
 }
 
 impl TableUse {
+    /// Returns whether the event has nothing to write in the table, but something to record.
+    fn is_only_recorded(&self) -> bool {
+        let right = &self.right_rows;
+        let records_column = right
+            .unrecorded
+            .difference(&right.excluded)
+            .any(|column| !self.kept.contains(column));
+        let is_held = self.is_held || right.is_held;
+        self.changes.is_empty() && !is_held && (records_column || right.records_presence)
+    }
+
     /// Notes the columns of a row that differ, and have to stay as they are.
     pub(super) fn note_columns(&mut self, outcome: &RowOutcome<'_>) {
         self.keeps_difference |= !outcome.kept.is_empty() || !outcome.undecided.is_empty();
@@ -51,7 +80,15 @@ impl TableUse {
 
 impl Narrowed {
     pub(super) fn add(&mut self, name: String, table: TableUse) {
-        if table.changes.is_empty()
+        if table.is_only_recorded() {
+            self.records_right_row = true;
+            self.is_contested |= table.right_rows.is_shared;
+            let kept = table.kept.into_iter().chain(table.right_rows.excluded);
+            self.narrowing
+                .kept_columns
+                .extend(kept.map(|column| (name.clone(), column)));
+            self.narrowing.right_tables.insert(name);
+        } else if table.changes.is_empty()
             || table.is_held
             || (table.needs_all_columns && table.keeps_difference)
         {

@@ -47,6 +47,10 @@ pub(super) struct Planned {
     pub(super) found: Vec<Difference>,
     /// What they have skipped, each as a table and a reason.
     pub(super) skipped: BTreeSet<(String, &'static str)>,
+    /// About how many bytes it takes to record its right rows that have no origin. It is 0 if it has no such row.
+    pub(super) unrecorded_bytes: u64,
+    /// Whether the run has recorded such a row.
+    pub(super) is_recorded: bool,
     /// Whether it is read again later. Its remaining passes then only claim their rows.
     pub(super) is_put_aside: bool,
 }
@@ -151,6 +155,8 @@ impl Planner {
             is_own_event: false,
             found: Vec::new(),
             skipped: BTreeSet::new(),
+            unrecorded_bytes: 0,
+            is_recorded: false,
             is_put_aside: false,
         }))
     }

@@ -178,6 +178,15 @@ pub struct Report {
     pub for_handlers: u64,
     /// How many events were stored.
     pub stored: u64,
+    /// How many objects had a right row without a recorded origin, which an older webhook could overwrite. That is no difference.
+    #[serde(default)]
+    pub unrecorded: u64,
+    /// About how many bytes Sekali's tables need to record them.
+    #[serde(default)]
+    pub unrecorded_bytes: u64,
+    /// How many of them were recorded.
+    #[serde(default)]
+    pub recorded: u64,
     /// Always 0, since an import never fills in a log. Scripts may still read it.
     pub reconciled: u64,
     /// How many events of the provider's log never arrived. The log is read only if imports leave something out.

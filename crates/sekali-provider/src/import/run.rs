@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
+use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::engine::Stepper;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadGrants;
@@ -62,6 +63,8 @@ pub(super) struct Run<'r> {
     began: Instant,
     pub(super) pages: u32,
     pub(super) stepper: Stepper,
+    /// Saves each comparison the statements that read the grants and the owners of tables.
+    pub(super) owners: OwnerCache,
     pub(super) planner: Arc<Planner>,
     pub(super) received: SourceSample,
     pub(super) used: Arc<UsedTypes>,
@@ -79,6 +82,11 @@ pub(super) struct Run<'r> {
     pub(super) tenants: Vec<String>,
     /// Whether an object must name its tenant, since the run cannot know it.
     pub(super) needs_tenant: bool,
+    /// Whether it records the rows that are right and have no origin, or would with `--yes`. A file may be too old to vouch for a
+    /// row, and a schedule must not store a whole account unasked.
+    pub(super) records_right_rows: bool,
+    /// Whether it reads the provider's lists, and not only the objects that a query or a file names.
+    pub(super) reads_lists: bool,
     pub(super) writers: Writers,
     /// The postponed objects of a file, each with its ordinal.
     pub(super) postponed_lines: Vec<(FetchedObject, i64)>,
@@ -133,6 +141,7 @@ pub(super) async fn run(
         left_out: left_out.map(|effect| effect.name().to_owned()).collect(),
         ..Report::default()
     };
+    let records_right_rows = !turn.is_scheduled && !matches!(input, Input::File(_));
     let mut run = Run {
         importer,
         source,
@@ -145,6 +154,7 @@ pub(super) async fn run(
         began: Instant::now(),
         pages: 0,
         stepper: Stepper::new(store, &importer.engine).with_grants(store.write(ReadGrants).await?),
+        owners: OwnerCache::default(),
         planner: Arc::new(planner),
         received,
         used: UsedTypes::read(store, source, &importer.reconcile)
@@ -158,6 +168,8 @@ pub(super) async fn run(
         reader: None,
         tenants: options.scope.tenants.clone(),
         needs_tenant: false,
+        records_right_rows,
+        reads_lists: matches!(input, Input::All),
         writers: Writers::default(),
         postponed_lines: Vec::new(),
         marks: Vec::new(),

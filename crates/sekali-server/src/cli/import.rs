@@ -31,7 +31,7 @@ pub(crate) struct ImportArgs {
     /// [default: import.objects, or every kind that an effect writes]
     #[arg(value_name = "OBJECT")]
     objects: Vec<String>,
-    /// Write the rows that are missing or differ
+    /// Write the rows that are missing or differ, and protect the right ones from older webhooks
     #[arg(long, short)]
     yes: bool,
     /// Read the objects from JSON lines, a JSON array or a saved list, and not from the API; - is standard input

@@ -14,6 +14,7 @@ mod live;
 mod log;
 mod lost;
 mod providers;
+mod right_rows;
 mod rows;
 mod schedule;
 mod shared_rows;

@@ -82,6 +82,15 @@ pub fn columns_note(decision: &Value) -> String {
     }
 }
 
+/// Formats bytes in decimal units, as hosting plans do.
+pub fn size(bytes: f64) -> String {
+    match bytes {
+        ..1e7 => format!("{:.1} MB", bytes / 1e6),
+        ..1e9 => format!("{:.0} MB", bytes / 1e6),
+        _ => format!("{:.1} GB", bytes / 1e9),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,6 +30,29 @@ impl<'s> SnapshotLoader<'s> {
         conn: &mut Conn<'_>,
         events: &[&OrderEvent<'_>],
     ) -> Result<()> {
+        let shared_rows = self.lock_named(conn, events).await?;
+
+        // A list may delete its rows, and a row may belong to lists. The entries that were just read name those.
+        let (members, lists) = self.snapshot.related_rows_and_lists();
+        self.lock(conn, &members, &lists).await?;
+
+        // If only a shared row's owner knows some of the row's origins, they move into the row's entry.
+        for id in &shared_rows {
+            if self.snapshot.owner_of(id).is_some()
+                && let Some(changes) = self.ask(conn, |snapshot| snapshot.adopt(id)).await?
+            {
+                self.snapshot.record(changes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Locks the entities, rows and lists that the events themselves name. Returns the shared rows among them.
+    pub(crate) async fn lock_named(
+        &mut self,
+        conn: &mut Conn<'_>,
+        events: &[&OrderEvent<'_>],
+    ) -> Result<Vec<RowId>> {
         self.claim_owners(conn, events).await?;
 
         let mut locks = self.ask(conn, |snapshot| snapshot.locks(events)).await?;
@@ -42,20 +65,7 @@ impl<'s> SnapshotLoader<'s> {
         // Only a locked entity shows whether its own rows have become shared. Those need their entries locked too.
         locks.add_shared(&self.snapshot);
         self.lock_entries(conn, &locks.rows, &locks.lists).await?;
-
-        // A list may delete its rows, and a row may belong to lists. The entries that were just read name those.
-        let (members, lists) = self.snapshot.related_rows_and_lists();
-        self.lock(conn, &members, &lists).await?;
-
-        // If only a shared row's owner knows some of the row's origins, they move into the row's entry.
-        for id in &locks.rows {
-            if self.snapshot.owner_of(id).is_some()
-                && let Some(changes) = self.ask(conn, |snapshot| snapshot.adopt(id)).await?
-            {
-                self.snapshot.record(changes);
-            }
-        }
-        Ok(())
+        Ok(locks.rows)
     }
 
     /// Returns the state of a shared row, and locks it first if need be.

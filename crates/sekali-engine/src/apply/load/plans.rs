@@ -19,9 +19,9 @@ use sekali_order::{
 use super::lookups::{PendingLookup, unresolved};
 use crate::apply::prepare::MatchedEvent;
 use crate::sources::effect::{
-    ColumnLookups, Effect, EffectAction, EffectPlan, ListEffect, NoRow, PlannedList, PlannedRow,
-    PlannedStatements, PlannedTransition, RowEffect, RowKey, Statements, Transition, WrittenTables,
-    column_signature,
+    ColumnLookups, Effect, EffectAction, EffectPlan, ImportWriteMask, ListEffect, NoRow,
+    PlannedList, PlannedRow, PlannedStatements, PlannedTransition, RowEffect, RowKey, Statements,
+    Transition, WrittenTables, column_signature,
 };
 use crate::sources::source::Source;
 
@@ -73,6 +73,7 @@ pub(super) async fn describe<'s>(
         looked_up: LookedUp::new(),
     };
 
+    let right_tables = ImportWriteMask::of(&matched.event).right_tables;
     let mut event = matched.for_order(source);
     event.plans.reserve_exact(matched.plans.len());
     for (index, plan) in &matched.plans {
@@ -83,6 +84,9 @@ pub(super) async fn describe<'s>(
             order: effect.order(),
             action: action.step("read the types of columns")?,
             failure: plan.as_ref().err().cloned(),
+            is_found_right: effect
+                .key()
+                .is_some_and(|key| right_tables.contains(key.table())),
         });
     }
 

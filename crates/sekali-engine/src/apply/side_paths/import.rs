@@ -9,7 +9,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn};
 use sekali_model::event::{ClaimedEvent, NewEvent};
 
-use crate::apply::load::EventWithValues;
+use crate::apply::load::{EventWithValues, OwnerCache};
 use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::sources::effect::ObjectForm;
 use crate::sources::source::Sources;
@@ -115,10 +115,14 @@ fn is_same_value(one: &Cell, other: &Cell) -> bool {
 }
 
 /// Returns the rows of each event. All are of one source.
+///
+/// `finds_unrecorded` says whether to fill in [`ComparedRow::unrecorded`], which reads the stored order of the whole batch.
 pub async fn compare(
     conn: &mut Conn<'_>,
     sources: &Sources,
+    owners: &OwnerCache,
     candidates: &[Candidate],
+    finds_unrecorded: bool,
 ) -> Result<Vec<Vec<ComparedRow>>> {
     let mut planned = Vec::with_capacity(candidates.len());
     let mut slots = Vec::new();
@@ -135,7 +139,10 @@ pub async fn compare(
     slots
         .iter_mut()
         .for_each(|slot| slot.name_list(&planned[slot.event]));
-    forecast::predict(conn, sources, &planned, &mut slots).await?;
+    if finds_unrecorded {
+        forecast::find_unrecorded(conn, sources, owners, &planned, &mut slots).await?;
+    }
+    forecast::predict(conn, sources, owners, &planned, &mut slots).await?;
     let mut rows = vec![Vec::new(); candidates.len()];
     for slot in slots {
         rows[slot.event].push(slot.row);

@@ -25,6 +25,20 @@ pub struct ImportWriteMask {
     pub kept_columns: BTreeSet<(String, String)>,
     /// The tables in which the object only creates rows. A missing field has no stored value to clear there.
     pub new_tables: BTreeSet<String>,
+    /// The tables whose rows were found right. The object becomes their origin, and does not write them.
+    ///
+    /// A replay does not write them either, even if a column has been mapped since. The next import or a rebuild fills that.
+    ///
+    /// Nodes up to 0.1.4 ignore this field. That matters only if an import is killed between storing and applying the event, and such
+    /// a node takes it over. The node then writes the values that the rows already have, and records the same origins.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub right_tables: BTreeSet<String>,
+    /// Whether the object had no difference to write. It then skips every table that is mapped later.
+    ///
+    /// Example: a customer's old, cancelled subscription is recorded today, and the active one came by webhook yesterday. If a table
+    /// of customers is mapped and rebuilt tomorrow, the cancelled one must not count as the latest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_recorded: bool,
 }
 
 impl ImportWriteMask {
@@ -41,6 +55,11 @@ impl ImportWriteMask {
     /// Returns the context to store, or `None` if the mask is empty.
     pub fn to_context(&self) -> Option<String> {
         (*self != Self::default()).then(|| serde_json::json!(self).to_string())
+    }
+
+    fn skips(&self, table: &str) -> bool {
+        let was_not_compared = self.is_only_recorded && !self.right_tables.contains(table);
+        was_not_compared || self.skipped_tables.contains(table)
     }
 
     pub(super) fn keeps(&self, table: &str, column: &str) -> bool {
@@ -276,11 +295,8 @@ impl Effect {
     /// Returns whether the event's `allowed_effects` let this effect run. It does not check the event's type.
     pub(crate) fn is_allowed(&self, event: &ClaimedEvent, event_id: &[ValueSource]) -> bool {
         let is_skipped = || {
-            self.key().is_some_and(|key| {
-                ImportWriteMask::of(event)
-                    .skipped_tables
-                    .contains(key.table())
-            })
+            self.key()
+                .is_some_and(|key| ImportWriteMask::of(event).skips(key.table()))
         };
         match event.allowed_effects {
             AllowedEffects::All => true,

@@ -290,14 +290,21 @@ impl RowEffect {
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedRow, Failure> {
+        let cells = self.read(reader)?;
+        let mut state = self
+            .states
+            .as_ref()
+            .map(|rule| rule.plan(reader))
+            .transpose()?;
+        if let Some(state) = &mut state {
+            let write_mask = ImportWriteMask::of(reader.event);
+            state.is_found_right = write_mask.right_tables.contains(self.key.table());
+        }
+
         Ok(PlannedRow {
             effect: self.clone(),
-            cells: self.read(reader)?,
-            state: self
-                .states
-                .as_ref()
-                .map(|rule| rule.plan(reader))
-                .transpose()?,
+            cells,
+            state,
         })
     }
 

@@ -220,5 +220,6 @@ pub(super) fn planned_state(
             let rank = states.rank_of(&state);
             (state, rank)
         }),
+        is_found_right: false,
     }
 }

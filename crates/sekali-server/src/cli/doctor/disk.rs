@@ -5,6 +5,7 @@ use sekali_model::error::chain;
 use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_repair::growth::{EstimateGrowth, GrowthEstimate};
+use sekali_status::display::format::size;
 
 use super::{DoctorFinding, passed, warned};
 
@@ -58,15 +59,6 @@ fn describe(estimate: &GrowthEstimate) -> String {
         )
     } else {
         format!("{today}; {traffic}, they will settle at about {settled}, plus {entities}")
-    }
-}
-
-/// Formats bytes in decimal units, as hosting plans do.
-fn size(bytes: f64) -> String {
-    match bytes {
-        ..1e7 => format!("{:.1} MB", bytes / 1e6),
-        ..1e9 => format!("{:.0} MB", bytes / 1e6),
-        _ => format!("{:.1} GB", bytes / 1e9),
     }
 }
 

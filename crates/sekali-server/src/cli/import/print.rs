@@ -7,6 +7,7 @@ use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_model::text::{counted, time};
 use sekali_provider::import::{Difference, DifferenceKind, Progress, Report, Scope};
+use sekali_status::display::format::size;
 use sekali_status::findings::NO_ROW_ADVICE;
 use sekali_terminal::output;
 use sekali_terminal::output::Spinner;
@@ -120,6 +121,9 @@ impl<'a> Printer<'a> {
         }
         for what in not_checked(args, report, source, scope) {
             output::line(&format!("not checked: {what}"));
+        }
+        if let Some(line) = about_right_rows(args, report) {
+            output::line(&line);
         }
         output::line(&verdict(args, report));
         Ok(())
@@ -315,7 +319,7 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
              status` says what to do"
         }
         DifferenceKind::DeletedHere => {
-            "Sekali wrote this row earlier, and it has been deleted since; add --yes \
+            "Sekali wrote or recorded this row earlier, and it has been deleted since; add --yes \
              --include-deleted to create it again"
         }
         DifferenceKind::NotAtProvider => {
@@ -338,6 +342,28 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
         }
         DifferenceKind::Failed => "correct the cause, and run this again",
     })
+}
+
+/// Says that right rows were recorded, or should be. They are no differences, so the verdict leaves them out.
+fn about_right_rows(args: &ImportArgs, report: &Report) -> Option<String> {
+    /// A smaller size would be shown as 0.0 MB.
+    const MIN_BYTES: u64 = 100_000;
+
+    if report.recorded > 0 {
+        Some(format!(
+            "recorded the right rows of {}, so that older webhooks cannot overwrite them",
+            counted(report.recorded, "object")
+        ))
+    } else if report.unrecorded > 0 && !args.yes {
+        Some(format!(
+            "an older webhook could still overwrite the right rows of {}: add --yes to record \
+             them. That does not change those rows, and adds about {} to Sekali's tables",
+            counted(report.unrecorded, "object"),
+            size(report.unrecorded_bytes.max(MIN_BYTES) as f64)
+        ))
+    } else {
+        None
+    }
 }
 
 fn verdict(args: &ImportArgs, report: &Report) -> String {

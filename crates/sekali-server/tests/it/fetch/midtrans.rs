@@ -239,6 +239,24 @@ fn a_passed_state_with_a_forged_time_does_not_undo_a_payment() {
 }
 
 #[test]
+fn an_old_order_that_is_right_is_recorded_with_its_own_time() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, NO_FETCH);
+    store.run("insert into objects values ('open', 'pending'), ('paid', 'settlement')");
+    set(&shop, pending("open"));
+    set(&shop, settlement("paid"));
+    set_unfinished(&shop, &["open", "paid"]);
+    assert_has(&shop.succeeds(IMPORT), "the right rows of 2 objects");
+    assert_eq!(shop.ledger(), "");
+
+    // All of these are dated long before the import.
+    notify(&shop, pending("paid"));
+    notify(&shop, settlement("open"));
+    assert_eq!(shop.rows(), "open|settlement paid|settlement");
+    assert_eq!(shop.ledger(), "open");
+}
+
+#[test]
 fn a_forged_notification_does_not_take_the_id_of_the_payment() {
     for fetch in [FETCH, NO_FETCH] {
         let store = TestStore::sqlite();

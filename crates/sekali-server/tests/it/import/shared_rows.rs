@@ -12,7 +12,7 @@ on_each_store! {
 }
 
 /// `@` stands for the path of the object.
-fn effect(kind: &str, when: &str, table: &str, keys: &str) -> String {
+pub(super) fn effect(kind: &str, when: &str, table: &str, keys: &str) -> String {
     format!(
         "[[source.effect]]\nkind = '{kind}'\nwhen = ['{when}']\ntable = '{table}'\n{}\n",
         keys.replace('@', "/data/object/").replace("; ", "\n")
@@ -20,7 +20,7 @@ fn effect(kind: &str, when: &str, table: &str, keys: &str) -> String {
 }
 
 /// Adds an object that is `later` seconds younger than the others.
-fn add(shop: &StripeShop<'_>, kind: &str, id: &str, later: i64, mut fields: Value) {
+pub(super) fn add(shop: &StripeShop<'_>, kind: &str, id: &str, later: i64, mut fields: Value) {
     fields["object"] = json!(kind);
     fields["id"] = json!(id);
     fields["created"] = json!(LONG_AGO + later);

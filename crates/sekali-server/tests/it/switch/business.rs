@@ -242,10 +242,17 @@ fn the_guide_takes_a_stripe_business_live() {
         } else if block.ends_with("no differences\n") {
             business.assert_all_is_well();
             is_live = true;
+
+            // Stripe retries an update on which the old view failed, before it handled the cancellation.
+            let active = json!({ "status": "active" });
+            deliver(&stripe.change("customer.subscription.updated", "sub_6", &active, 7200));
+            business.wait_for_handlers(2);
         }
     });
     assert!(is_live && application.is_some());
 
+    let status = "select status from billing_subscription where stripe_id = 'sub_6'";
+    assert_eq!(business.sql(status), "canceled");
     let credited = "select string_agg(id || ':' || credits, ' ' order by id) from billing_account where credits > 0";
     assert_eq!(business.sql(credited), "1:100 3:100 5:100");
     let delinquent = "select delinquent from billing_account where id = 2";

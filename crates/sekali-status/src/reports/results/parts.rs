@@ -39,6 +39,9 @@ pub(super) struct AttemptDecision {
     reason: Option<Reason>,
     /// Present if a late event wrote only some columns.
     columns: Option<IgnoredAny>,
+    /// Whether an import found the rows right, and wrote nothing.
+    #[serde(default)]
+    found_right: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -304,6 +307,9 @@ fn effect_part(decision: &AttemptDecision) -> ResultPart {
     };
 
     let (state, did) = match (decision.decision, decision.reason) {
+        (StoredEffectDecision::Applied, _) if decision.found_right => {
+            (PartState::Done, "found no difference in")
+        }
         (StoredEffectDecision::Applied, _) if decision.columns.is_some() => {
             (PartState::Done, "wrote some columns of")
         }

@@ -76,6 +76,8 @@ pub enum WriteObstacle {
 pub struct AttemptFacts {
     /// Whether the row shows another attempt. If it changes to the event's, a column without a value is reset.
     pub is_other_shown: bool,
+    /// Whether the attempt is not recorded at all, and the row shows one that an import has found right.
+    pub is_left_out: bool,
     /// Whether the attempt is recorded in the event's state.
     pub has_state: bool,
     /// Whether the attempt is recorded with a later time than the event's.

@@ -1,4 +1,4 @@
-//! Asks the order what a worker would do about the rows that differ.
+//! Asks the order what a worker would do about the rows that differ, and which rows have no origin.
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
@@ -13,10 +13,33 @@ use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::sources::source::Sources;
 use crate::store::{ReadAppliedEffects, find_event_seq};
 
+/// Notes which part of each slot's row has no recorded origin. The number of statements does not depend on that of the slots.
+pub(super) async fn find_unrecorded(
+    conn: &mut Conn<'_>,
+    sources: &Sources,
+    owners: &OwnerCache,
+    events: &[EventWithValues<'_>],
+    slots: &mut [Slot<'_>],
+) -> Result<()> {
+    let mut loader = SnapshotLoader::new(sources, owners, 0);
+    loader.is_read_only = true;
+    let ordered = Vec::from_iter(events.iter().map(|event| &event.for_order));
+    loader.lock_named(conn, &ordered).await?;
+
+    for slot in slots {
+        let plan = &ordered[slot.event].plans[slot.plan];
+        slot.row.unrecorded = loader
+            .ask(conn, |snapshot| snapshot.unrecorded(plan))
+            .await?;
+    }
+    Ok(())
+}
+
 /// Adds what the order says to the facts of slots, which are sorted by event.
 pub(super) async fn predict(
     conn: &mut Conn<'_>,
     sources: &Sources,
+    owners: &OwnerCache,
     events: &[EventWithValues<'_>],
     slots: &mut [Slot<'_>],
 ) -> Result<()> {
@@ -27,7 +50,7 @@ pub(super) async fn predict(
             .any(|slot| slot.row.facts.comparison != Comparison::Same)
     });
 
-    let mut loader = SnapshotLoader::new(sources, &OwnerCache::default(), 0);
+    let mut loader = SnapshotLoader::new(sources, owners, 0);
     loader.is_read_only = true;
     let ordered = Vec::from_iter(groups.iter().map(|group| &events[group[0].event].for_order));
     loader.lock_batch(conn, &ordered).await?;
@@ -142,6 +165,7 @@ impl Slot<'_> {
         let occurred_at = planned.for_order.position.occurred_at;
         Some(AttemptFacts {
             is_other_shown: shown.attempt != own.attempt,
+            is_left_out: shown.is_found_right && recorded().next().is_none(),
             has_state: recorded().any(|update| update.state == own.state),
             has_later_time: recorded()
                 .any(|update| update.origin.position.occurred_at > occurred_at),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sekali_db::Cell;
-use sekali_order::{PaymentRank, PlanAction, RowChange, RowId};
+use sekali_order::{PaymentRank, PlanAction, RowChange, RowId, UnrecordedPart};
 
 use super::facts::RowFacts;
 use crate::apply::load::EventWithValues;
@@ -36,6 +36,8 @@ pub struct ComparedRow {
     pub dangling: Vec<(String, bool)>,
     /// If a sent event of another entity gave it what differs, when that happened, in nanoseconds UTC.
     pub rival_at_ns: Option<i64>,
+    /// The part of it that has no recorded origin, if the caller has asked for that.
+    pub unrecorded: UnrecordedPart,
 }
 
 /// A row while it is compared.
@@ -67,6 +69,7 @@ impl ComparedRow {
             names: Vec::new(),
             dangling: Vec::new(),
             rival_at_ns: None,
+            unrecorded: UnrecordedPart::Nothing,
         }
     }
 }
