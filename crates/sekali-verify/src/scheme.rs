@@ -69,9 +69,11 @@ impl Scheme {
 
     /// Returns how much of the request the signature covers.
     pub fn coverage(&self) -> Coverage {
-        // A hash counts even if it is unsigned, of which `check` warns. The replay guard needs a
-        // covered body, and without the guard such a scheme would be weaker still.
-        if self.body_hash().is_some() {
+        // A hash counts even if it is unsigned or cannot be checked, of which `check` warns. The
+        // replay guard needs a covered body, and without the guard such a scheme would be weaker still.
+        let has_impossible_hash =
+            matches!(&self.method, SigningMethod::Token(token) if token.has_impossible_hash);
+        if self.body_hash().is_some() || has_impossible_hash {
             Coverage::Body
         } else {
             self.coverage_without_hash()

@@ -77,7 +77,12 @@ fn left_over(method: &SigningMethod, rest: MethodKeys) -> Vec<IgnoredKey> {
         SigningMethod::Token(_) => "a body cannot contain its own hash",
         _ => unread,
     };
-    let no_url = "it applies only if `signed` has \"url\" or \"url_unescaped\"";
+    let no_url = match method {
+        SigningMethod::Text(_) | SigningMethod::Each(..) => {
+            "`signed` has no \"url\" or \"url_unescaped\""
+        }
+        _ => "it applies only to a URL in `signed`, which this kind of scheme does not have",
+    };
     let one_value = "a claim is a single value";
     let entries = time.map(|time| time.entries).unwrap_or_default();
 
@@ -134,16 +139,22 @@ fn of_every_method(scheme: &Scheme) -> impl Iterator<Item = IgnoredKey> {
     ])
 }
 
-/// Lists the claims that a scheme without a token names. Its verifier still demands them, since to
-/// drop them would accept requests that are refused today.
+/// Lists the fields that no request can have. The verifier still demands them, since to drop them
+/// would accept requests that are refused today.
 fn of_text(text: &TextRules) -> impl Iterator<Item = IgnoredKey> {
     const NO_CLAIMS: &str = "only a token has claims. This scheme refuses every request";
+    const OWN_HASH: &str = "a body cannot contain its own hash. This scheme refuses every request";
     let is_claim = |field: Option<&RequestField>| matches!(field, Some(RequestField::Claim(_)));
     let time = text.time.as_ref().map(|time| &time.spot);
     let body_hash = text.body_hash.as_ref();
     IgnoredKey::select([
         ("time.claim", is_claim(time), NO_CLAIMS),
         ("body_hash.claim", is_claim(body_hash), NO_CLAIMS),
+        (
+            "body_hash",
+            body_hash.is_some_and(RequestField::is_in_body),
+            OWN_HASH,
+        ),
     ])
 }
 

@@ -56,6 +56,8 @@ pub(crate) struct TokenRules {
     pub(crate) time: Option<(String, TimeUnit)>,
     /// The claim, header or query parameter that must have the SHA-256 of the body, in hex.
     pub(crate) body_hash: Option<RequestField>,
+    /// Whether `body_hash` names a field in the body, so that it is not enforced.
+    pub(crate) has_impossible_hash: bool,
     /// Where the key set is fetched from.
     pub(crate) key_set: Option<OutsideKeys>,
 }
@@ -133,11 +135,13 @@ impl TokenRules {
             RequestField::Claim(_) => signature.spot.is_in_body(),
             field => field.is_in_body(),
         };
+        let body_hash = keys.body_hash.take_if(|field| !is_in_body(field));
 
         Self {
             jwt,
             time,
-            body_hash: keys.body_hash.take_if(|field| !is_in_body(field)),
+            body_hash,
+            has_impossible_hash: keys.body_hash.is_some(),
             key_set: keys.keys.take(),
         }
     }
@@ -155,7 +159,7 @@ impl TokenRules {
 }
 
 impl RequestField {
-    fn is_in_body(&self) -> bool {
+    pub(super) fn is_in_body(&self) -> bool {
         matches!(self, Self::Json(_) | Self::Form(_))
     }
 }

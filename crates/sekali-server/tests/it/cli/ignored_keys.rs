@@ -90,7 +90,14 @@ fn a_message_signature_has_no_chain() {
 fn a_token_has_no_elements_and_no_ports() {
     let keys = "each = '/items/*' # ignored\nurl_ports = true # ignored";
     check(&[SOURCE, TOKEN, HS256, keys]);
-    check(&[SOURCE, TOKEN, HS256, "body_hash.json = '/hash' # ignored"]);
+}
+
+#[test]
+fn a_body_cannot_contain_its_hash_and_keeps_its_replay_guard() {
+    let hash = "body_hash.json = '/hash' # ignored";
+    let source = SOURCE.replace("'/id'", "'header:X-Id'\nreplay_guard = true");
+    check(&[&source, TOKEN, HS256, hash]);
+    assert_has(&check(&[SOURCE, HMAC, hash]), "refuses every request");
 }
 
 #[test]
