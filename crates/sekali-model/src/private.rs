@@ -214,7 +214,7 @@ fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> 
     }
 }
 
-/// Calls `change` on the values at one path, in which `*` matches every member and item.
+/// Calls `change` on the values at one path, in which `*` matches every member and item, and `-1` the last item.
 fn visit_path<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut Json<'j>)) {
     let Some((first, rest)) = tokens.split_first() else {
         return change(json);
@@ -227,8 +227,10 @@ fn visit_path<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMu
             }
         }
         Json::Array(items) => {
+            let len = items.len();
             for (index, item) in items.iter_mut().enumerate() {
-                if first == "*" || *first == index.to_string() {
+                let from_end = || format!("-{}", len - index);
+                if first == "*" || *first == index.to_string() || *first == from_end() {
                     visit_path(item, rest, change);
                 }
             }

@@ -278,7 +278,7 @@ impl Config {
         config.read_variables();
         config.check()?;
         config.apply_edition();
-        config.hide_in_inner_documents();
+        config.add_forms_of_private_paths();
         Ok(config)
     }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use serde::Deserialize;
 
-use crate::json::Json;
+use crate::json::{Json, Pointer};
 
 /// The maximum number of elements in a batch. LINE and HubSpot send 100, Meta 1000.
 pub const MAX_ELEMENTS: usize = 4096;
@@ -33,6 +33,27 @@ impl Pattern {
     /// Returns the pattern as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
+    }
+
+    /// Returns the rest of a path that starts at the top of a batch and leads into an element.
+    ///
+    /// Example: for the pattern `/events/*`, the path `/events/*/email` is `/email`.
+    #[doc(hidden)]
+    pub fn within_element(&self, path: &Pointer) -> Option<Pointer> {
+        let mut steps = path.as_str().split('/');
+        for own in self.text.split('/') {
+            let step = steps.next()?;
+            let is_index = step.parse::<i64>().is_ok();
+            if step != own && !(own == "*" && is_index) {
+                return None;
+            }
+        }
+
+        let rest: String = steps.flat_map(|step| ["/", step]).collect();
+        if rest.is_empty() {
+            return None;
+        }
+        rest.parse().ok()
     }
 }
 

@@ -30,25 +30,40 @@ impl Default for AdminConfig {
 }
 
 impl Config {
-    /// Adds each private path once more for every `map.inner`, so that it may be written as a path
-    /// of the inner document.
+    /// Adds the further forms in which a private path applies to a source's events.
     ///
-    /// Example: with the preset `aws-sns`, `/email` also hides `/Message/email`.
-    pub(super) fn hide_in_inner_documents(&mut self) {
+    /// An event of a batch is one element, so with `batch = ["/events/*"]`, the path
+    /// `/events/*/email` also hides `/email`. With `map.inner`, a path may start at the inner
+    /// document, so with the preset `aws-sns`, `/email` also hides `/Message/email`.
+    ///
+    /// Like every private path, an added one applies to all sources. It may hide too much in another
+    /// source that has a field of the same name, but never too little.
+    pub(super) fn add_forms_of_private_paths(&mut self) {
         let Some(admin) = &mut self.admin else {
             return;
         };
         let written = admin.private.clone();
         for source in &self.source {
             let preset = source.preset.as_deref().and_then(Preset::find);
+            let mut forms = Vec::new();
+
+            let batch = source.batch.as_ref().or(preset.map(|preset| &preset.batch));
+            for pattern in batch.into_iter().flatten() {
+                forms.extend(
+                    written
+                        .iter()
+                        .filter_map(|path| pattern.within_element(path)),
+                );
+            }
+
             let of_preset = preset.and_then(|preset| preset.map.inner.as_ref());
-            let Some(inner) = source.map.inner.as_ref().or(of_preset) else {
-                continue;
-            };
-            for path in &written {
-                if let Ok(path) = format!("{}{path}", inner.json).parse()
-                    && !admin.private.contains(&path)
-                {
+            if let Some(inner) = source.map.inner.as_ref().or(of_preset) {
+                let from_top = |path| format!("{}{path}", inner.json).parse::<Pointer>().ok();
+                forms.extend(written.iter().filter_map(from_top));
+            }
+
+            for path in forms {
+                if !admin.private.contains(&path) {
                     admin.private.push(path);
                 }
             }

@@ -24,16 +24,21 @@ impl Sources {
     pub fn why_nothing_is_at(&self, path: &Pointer) -> Option<String> {
         let mut meant = None;
         let mut absent = 0;
+        let mut is_undecided = false;
         for source in self.received() {
             match source.judge(path) {
                 PathVerdict::Known => return None,
-                PathVerdict::Undecided => {}
+                PathVerdict::Undecided => is_undecided = true,
                 PathVerdict::Misspelled(near) => meant = Some(near),
                 PathVerdict::Absent => absent += 1,
             }
         }
 
-        if let Some(meant) = meant {
+        // A source without a preset may well have `/Email`. It hardly has `/data/object/emial`.
+        let may_be_of_other = is_undecided && path.tokens().len() < 3;
+        if let Some(meant) = meant
+            && !may_be_of_other
+        {
             return Some(format!("no preset knows {path}; did you mean {meant}?"));
         }
         if absent > 0 && absent == self.received().count() {
@@ -52,13 +57,18 @@ impl Source {
             return PathVerdict::Undecided;
         }
 
+        let mut batch = self.mapping.batch.iter();
+        if let Some(rest) = batch.find_map(|pattern| pattern.within_element(path)) {
+            return self.judge(&rest);
+        }
+
         let payloads = self.payloads();
         let known_paths = known_paths(&payloads);
         let steps = path.tokens();
         let mut prefix = String::from("/");
         for (depth, step) in steps.iter().enumerate() {
             // A preset writes every index of a list as 0.
-            let is_index = step == "*" || step.parse::<usize>().is_ok();
+            let is_index = step == "*" || step.parse::<i64>().is_ok();
             let step = if is_index { "0" } else { step.as_str() };
             let names = known_paths
                 .iter()

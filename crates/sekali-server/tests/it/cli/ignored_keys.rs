@@ -213,7 +213,14 @@ fn a_private_path_must_be_able_to_match() {
     assert_has(&said, "did you mean /data/object/email?");
 
     // Another source may have any field.
-    check(&["admin.private = ['/email']", STRIPE, SOURCE, HMAC]);
+    check(&[
+        "admin.private = ['/email', '/Created']",
+        STRIPE,
+        SOURCE,
+        HMAC,
+    ]);
+    let typo = "admin.private = ['/data/object/emial'] # ignored";
+    check(&[typo, STRIPE, SOURCE, HMAC]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `admin.private` reaches into the document that `map.inner` reads.
+//! `admin.private` reaches into the document that `map.inner` reads, and into the elements of a batch.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -53,4 +53,19 @@ fn either_spelling_hides_the_value_in_commands_and_messages() {
             &wrap(DOCUMENT).to_string(),
         );
     }
+}
+
+#[test]
+fn a_path_may_start_at_the_top_of_a_batch_and_count_from_the_end() {
+    let server = Server::start(
+        "edition = 2\n\
+         admin = { listen = '127.0.0.1:0', private = ['/events/*/email', '/cards/-1'] }\n\
+         [[source]]\nid = 's'\nunsigned = true\nmap.event_id = '/id'\nbatch = ['/events/*']",
+    );
+    let event = json!({ "id": "e", "email": "person@example.test", "cards": ["old", "new"] });
+    post(&server, "s", &json!({ "events": [event] }));
+
+    let shown = server.start.succeeds(&["events", "export"]);
+    assert_has(&shown, r#""email":"•••""#);
+    assert_has(&shown, r#"["old","•••"]"#);
 }
