@@ -142,11 +142,12 @@ impl Scheme {
 
     /// Returns whether the signature covers the URL's path, alone or with the whole URL.
     pub(crate) fn signs_path(&self) -> bool {
+        if let Some(rules) = self.message() {
+            let with_path = ["@path", "@target-uri", "@request-target"];
+            return with_path.iter().any(|component| rules.covers(component));
+        }
         let is_signed = |part: &Part| matches!(part, Part::Path | Part::TargetEncoded);
-        self.signs_whole_url()
-            || self.has_url_as_audience()
-            || self.signed().iter().any(is_signed)
-            || self.message().is_some_and(|rules| rules.covers("@path"))
+        self.signs_whole_url() || self.has_url_as_audience() || self.signed().iter().any(is_signed)
     }
 
     fn has_url_as_audience(&self) -> bool {
@@ -162,6 +163,15 @@ impl Scheme {
     #[doc(hidden)]
     pub fn ignored_keys(&self) -> &[IgnoredKey] {
         &self.ignored_keys
+    }
+
+    /// Returns whether a scheme with `each` also accepts requests that a source does not split, given
+    /// its `batch` and `batch_when`. Such a request is one event, of which only parts are signed.
+    #[doc(hidden)]
+    pub fn accepts_unsplit(&self, batch: &[Pattern], batch_when: &[Condition]) -> bool {
+        let is_implied = |condition| self.when.contains(condition);
+        let always_splits = !batch.is_empty() && batch_when.iter().all(is_implied);
+        self.elements().is_some() && !always_splits
     }
 
     /// Makes a scheme with `each` verify all elements that a source's `batch` reads as events.

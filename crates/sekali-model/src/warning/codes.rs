@@ -687,7 +687,8 @@ warnings! {
         strict: OnlyAll, found_by: Settings, shown_by: [Check],
         meaning: "Your own `scheme` or `map.scope` reads a body hash or the tenant from a field \
             that the signature does not cover. Anyone who has seen one request can change that \
-            field, and so send another body, or send the same body for another tenant.",
+            field, and so send another body, or send the same body for another tenant. \
+            The same is true for the rest of a request that `each` verifies and `batch` does not split.",
         remedy: "Use a field that the sender signs. If it signs none, use TLS and `allow_from`, \
             and accept the warning.",
     }

@@ -22,11 +22,23 @@ pub(super) fn unsigned_values(written: &SourceDefinition, source: &Source) -> Ve
         );
     }
 
+    let mapping = &source.mapping;
+    let batch_when = written.batch_when.as_deref().unwrap_or_default();
+    let accepts_unsplit = |scheme: &Scheme| scheme.accepts_unsplit(mapping.batch(), batch_when);
+    if schemes.iter().any(accepts_unsplit) {
+        problems.push(
+            "`each` verifies only a request's elements, so a request that is not split becomes an \
+             event that nobody has signed; set batch, and repeat any batch_when in the scheme's `when`"
+                .to_owned(),
+        );
+    }
+
     // With `secrets_query`, the secret proves the tenant. With "equals", nothing is signed, and
     // anyone who has seen a request has the secret anyway.
     let is_own = written.scheme.is_some() || written.map.scope.is_some();
     let signatures = Vec::from_iter(schemes.into_iter().filter(Scheme::is_signature));
-    let mapping = &source.mapping;
+    // This errs towards a warning: a tenant in the signed query of a GET, or in the URL that an
+    // audience placeholder falls back to, is not recognized as signed.
     if is_own
         && source.secrets_query().is_none()
         && !signs_values(&signatures, &mapping.decode, &mapping.scope)

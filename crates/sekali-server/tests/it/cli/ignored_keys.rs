@@ -270,4 +270,26 @@ fn an_own_scheme_is_warned_of_an_unsigned_hash_or_tenant() {
     }
     assert_eq!(unsigned(&[SOURCE, "map.scope = '/account'", HMAC]), "");
     assert_eq!(unsigned(&[&STRIPE.replace("stripe", "shopify")]), "");
+
+    let message = "[[source.scheme]]\nalgorithm = 'hmac_sha256'\nmessage.components = ['@query']";
+    assert_has(
+        &unsigned(&[SOURCE, "map.scope = 'tail:0'", message]),
+        "tenant",
+    );
+    assert_eq!(unsigned(&[SOURCE, "map.scope = 'query:shop'", message]), "");
+}
+
+#[test]
+fn a_request_with_signed_elements_must_be_split() {
+    let unsigned = |lines: &[&str]| warnings(&start(lines), "unsigned_value").join("\n");
+    let each = "[[source.scheme]]\nalgorithm = 'hmac_sha256'\neach = '/items/*'\n\
+        signed = [{ json = '/id' }]\nsignature = { json = '/sig', encoding = 'hex' }";
+    let batch = "batch = ['/items/*']";
+    let when = "when = [{ json = '/type', is = 'batch' }]";
+    let batch_when = format!("batch_{when}");
+
+    assert_has(&unsigned(&[SOURCE, each]), "not split");
+    assert_has(&unsigned(&[SOURCE, batch, &batch_when, each]), "not split");
+    assert_eq!(unsigned(&[SOURCE, batch, each]), "");
+    assert_eq!(unsigned(&[SOURCE, batch, &batch_when, each, when]), "");
 }
