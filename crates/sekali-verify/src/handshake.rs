@@ -184,6 +184,12 @@ impl Handshake {
         reply.headers.values().chain(&reply.text).chain(members)
     }
 
+    /// Returns whether the reply is JSON, in place of any text.
+    #[doc(hidden)]
+    pub fn replies_in_json(&self) -> bool {
+        self.reply.json.is_some()
+    }
+
     /// Returns whether the handshake has a URL that confirms a subscription.
     #[doc(hidden)]
     pub fn has_confirmation(&self) -> bool {

@@ -255,7 +255,7 @@ impl Source {
 
         Ok(Self {
             id: sender.id.clone(),
-            ignored_keys: config.ignored_keys(&schemes, &mapping, &sender.answers),
+            ignored_keys: config.ignored_keys(&schemes, &mapping, &effects, &sender.answers),
             sender,
             objects,
             fetches: config.fetches(),

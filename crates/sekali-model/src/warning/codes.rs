@@ -678,7 +678,7 @@ warnings! {
     IgnoredKey {
         strict: OnlyAll, found_by: Settings, shown_by: [Check, Serve],
         meaning: "A key that you wrote has no effect, such as `tolerance` for a sender that signs \
-            no time. The warning gives the key's line, and the reason.",
+            no time, or no request can meet it. The warning gives the key's line, and the reason.",
         remedy: "If you rely on the key, change the setting that the reason names. Otherwise \
             remove the key.",
     }

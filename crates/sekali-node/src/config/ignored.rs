@@ -4,12 +4,12 @@
 //! the file, so a key that comes from a preset or a default is never reported.
 
 use sekali_db::Database;
-use sekali_engine::sources::source::Sources;
+use sekali_engine::sources::source::{Addresses, Sources};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::IgnoredKey;
 
 use super::Config;
-use super::location::WrittenKeys;
+use super::location::{WrittenKeys, line_of};
 
 impl Config {
     /// Returns a warning for each such key, in the order of the file.
@@ -28,6 +28,18 @@ impl Config {
                 let problem = format!(
                     "{parameter} in {key} has no effect, because Sekali does not check it, and \
                      connects even if the server does not meet it"
+                );
+                found.push((line, problem));
+            }
+        }
+        for source in &self.source {
+            let key = format!("source.{}.allow_from", source.id);
+            if source.allow_from == Some(Addresses::default())
+                && let Some(line) = line_of(text, &key)
+            {
+                let problem = format!(
+                    "{key} is empty, so Sekali refuses every request; list the sender's \
+                     addresses, or remove the key"
                 );
                 found.push((line, problem));
             }

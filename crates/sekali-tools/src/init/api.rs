@@ -212,16 +212,17 @@ impl ProviderChecks {
             );
         }
 
-        let head = "\n# A lost notification runs once, with all of its effects, when the API shows it.\n[source.import]\nwrite = true\n";
+        let head = "\n# A lost notification runs once, with all of its effects, when the API shows it.\n[source.import]\n";
         match unfinished {
             Some(query) => format!(
-                "{head}# Each of these rows takes one request. A lost refund of another row is found by `sekali import {}`.\n\
+                "{head}write = true\n# Each of these rows takes one request. A lost refund of another row is found by `sekali import {}`.\n\
                  unfinished.every = \"5m\"\nunfinished.query = {}\n",
                 self.preset.name,
                 literal(query)
             ),
             None => format!(
                 "{head}# To find lost notifications, select the ids of the orders that still wait. Each takes one request.\n\
+                 # write = true\n\
                  # unfinished.every = \"5m\"\n\
                  # unfinished.query = \"select order_id from orders where status = 'pending'\"\n"
             ),

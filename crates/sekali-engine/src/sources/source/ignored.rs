@@ -5,9 +5,10 @@
 
 use sekali_model::answers::Answers;
 use sekali_model::fingerprint::FingerprintRule;
-use sekali_verify::{Handshake, IgnoredKey, Scheme};
+use sekali_verify::{EventIds, Handshake, IgnoredKey, Preset, Scheme};
 
 use super::{Mode, Source, SourceDefinition};
+use crate::sources::effect::Effect;
 use crate::sources::mapping::Mapping;
 
 impl Source {
@@ -24,19 +25,21 @@ impl<E> SourceDefinition<E> {
         &self,
         schemes: &[Scheme],
         mapping: &Mapping,
+        effects: &[Effect],
         answers: &Answers,
     ) -> Vec<IgnoredKey> {
         let mut ignored = self.ignored_in_verification(schemes);
         ignored.extend(self.ignored_in_mapping(mapping));
+        ignored.extend(self.ignored_in_order(mapping, effects));
+        ignored.extend(self.ignored_in_schedules());
 
-        let is_scheduled = self.import.as_ref().is_some_and(|import| {
-            let mut unfinished = import.unfinished.iter();
-            import.every.is_some() || unfinished.any(|unfinished| unfinished.every.is_some())
-        });
+        // Any answer of the user's own turns a preset's special answers off.
+        let preset = self.preset.as_deref().and_then(Preset::find);
+        let has_forms = preset.is_some_and(|preset| !preset.rules().answer_forms.is_empty());
         ignored.extend(IgnoredKey::select([
             (
                 "answer.content_type",
-                answers.body.is_none(),
+                answers.body.is_none() && !has_forms,
                 "without answer.body, the answer is Sekali's own JSON",
             ),
             (
@@ -44,17 +47,12 @@ impl<E> SourceDefinition<E> {
                 self.mode != Mode::Sync,
                 "it applies only with mode = \"sync\"",
             ),
-            (
-                "import.write",
-                !is_scheduled,
-                "it applies only to a schedule, and import.every is not set",
-            ),
         ]));
         ignored
     }
 
     fn ignored_in_verification(&self, schemes: &[Scheme]) -> Vec<IgnoredKey> {
-        const NO_TIME: &str = "the sender signs no time, so Sekali cannot tell a request's age";
+        const NO_TIME: &str = "the source's scheme has no signed `time` that tells a request's age";
         let handshakes = self.handshake.as_deref().unwrap_or_default();
         let signs_time = schemes.iter().any(Scheme::signs_time);
         let can_expire = schemes.iter().any(Scheme::can_expire);
@@ -83,8 +81,22 @@ impl<E> SourceDefinition<E> {
             ignored.extend(scheme.ignored_keys().iter().map(|key| key.within(&table)));
         }
 
+        for (index, handshake) in handshakes.iter().enumerate() {
+            let table = format!("handshake[{index}]");
+            let of_handshake = IgnoredKey::select([
+                ("verified", schemes.is_empty(), "the source is unsigned"),
+                (
+                    "reply.text",
+                    handshake.replies_in_json(),
+                    "reply.json is sent instead",
+                ),
+            ]);
+            ignored.extend(of_handshake.map(|key| key.within(&table)));
+        }
+
         // A preset refuses the settings that it does not know, and may demand those that it does.
-        if self.preset.is_none() {
+        // The requests to a provider's API may read any.
+        if self.preset.is_none() && self.api.is_none() {
             for name in self.settings.keys() {
                 let is_read = schemes.iter().any(|scheme| scheme.reads_setting(name))
                     || handshakes
@@ -100,11 +112,8 @@ impl<E> SourceDefinition<E> {
     }
 
     fn ignored_in_mapping(&self, mapping: &Mapping) -> impl Iterator<Item = IgnoredKey> {
-        const NO_GAPS: &str = "it applies only with order.contiguous = true";
-        const NO_VERSION: &str = "the source's events have no version; see map.version";
-        let mut rules = mapping.rules.all.iter();
-        let has_version = !mapping.version.is_empty() || rules.any(|rule| rule.version.is_some());
-        let (_, times) = mapping.position_places();
+        // With an API, the mark also shows whether the API key is of the right environment.
+        let reads_mark = self.environment.is_some() || self.api.is_some();
 
         IgnoredKey::select([
             (
@@ -113,14 +122,73 @@ impl<E> SourceDefinition<E> {
                 "fingerprint = \"raw\" compares every byte of a body",
             ),
             ("batch_when", !mapping.has_batches(), "batch is not set"),
+            (
+                "map.event_id_same_as",
+                !matches!(mapping.event_id, EventIds::From(_)),
+                "the source's events have no id; see map.event_id",
+            ),
+            (
+                "environment_mark",
+                !reads_mark,
+                "`environment` is not set, so the source runs both live and test events",
+            ),
+        ])
+    }
+
+    fn ignored_in_order(
+        &self,
+        mapping: &Mapping,
+        effects: &[Effect],
+    ) -> impl Iterator<Item = IgnoredKey> {
+        const NO_ENTITY: &str = "the source's events have no entity; see map.entity_id";
+        const NO_GAPS: &str = "it applies only with order.contiguous = true";
+        const NO_VERSION: &str = "the source's events have no version; see map.version";
+        let rules = &mapping.rules.all;
+        let has_entity = mapping.has_entity() || rules.iter().any(|rule| rule.entity_id.is_some());
+        let has_version =
+            !mapping.version.is_empty() || rules.iter().any(|rule| rule.version.is_some());
+        let has_time =
+            !mapping.occurred_at.is_empty() || rules.iter().any(|rule| rule.occurred_at.is_some());
+        let orders_by_time =
+            has_time && !self.require_version && effects.iter().any(Effect::is_ordered);
+
+        IgnoredKey::select([
+            ("order.contiguous", !has_entity, NO_ENTITY),
+            ("rank", !has_entity, NO_ENTITY),
+            ("tie", !has_entity, NO_ENTITY),
+            ("map.sequence", !has_entity, NO_ENTITY),
             ("order.gap_wait", !self.order.contiguous, NO_GAPS),
             ("order.first_version", !self.order.contiguous, NO_GAPS),
             ("equal_version", !has_version, NO_VERSION),
             ("map.version_is", !has_version, NO_VERSION),
             (
                 "max_future",
-                times.0.is_empty(),
-                "the source's events have no time; see map.occurred_at",
+                !orders_by_time,
+                "no effect of this source orders events by map.occurred_at",
+            ),
+        ])
+    }
+
+    fn ignored_in_schedules(&self) -> impl Iterator<Item = IgnoredKey> {
+        const NO_SCHEDULE: &str = "it applies only to a schedule, and reconcile.every is not set";
+        let reconcile = self.reconcile.clone().unwrap_or_default();
+        let schedules_imports = self.import.as_ref().is_some_and(|import| {
+            let mut unfinished = import.unfinished.iter();
+            import.every.is_some() || unfinished.any(|unfinished| unfinished.every.is_some())
+        });
+
+        IgnoredKey::select([
+            ("reconcile.fill", reconcile.every.is_none(), NO_SCHEDULE),
+            ("reconcile.overlap", reconcile.every.is_none(), NO_SCHEDULE),
+            (
+                "reconcile.resend_wait",
+                !reconcile.resend,
+                "reconcile.resend is false",
+            ),
+            (
+                "import.write",
+                !schedules_imports,
+                "it applies only to a schedule, and neither import.every nor import.unfinished.every is set",
             ),
         ])
     }

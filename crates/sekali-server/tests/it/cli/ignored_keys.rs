@@ -58,7 +58,7 @@ fn only_strict_all_fails_and_the_warning_can_be_accepted() {
     let said = start(&file).fails(&["check", "--strict=all"]);
     assert_has(
         &said,
-        "source.s.tolerance has no effect, because the sender signs no time",
+        "source.s.tolerance has no effect, because the source's scheme has no signed `time`",
     );
     start(&[&["check.accept = ['ignored_key']"], &file[..]].concat())
         .succeeds(&["check", "--strict=all"]);
@@ -148,6 +148,9 @@ fn keys_that_refuse_requests_say_so() {
     let said = check(&[SOURCE, TOKEN, algorithms]);
     assert_has(&said, "It refuses every token with HS512");
 
+    let said = check(&[STRIPE, "allow_from = [] # ignored"]);
+    assert_has(&said, "refuses every request");
+
     let time = "time = { claim = 'iat', unit = 'unix_seconds' } # ignored";
     assert_has(&check(&[SOURCE, HMAC, time]), "refuses every request");
 }
@@ -172,10 +175,14 @@ fn a_source_key_needs_the_key_that_it_refines() {
         ("answer.content_type = 'text/xml'", "answer.body = '<ok/>'"),
         ("answer.in_progress = 409", "mode = 'sync'"),
         ("equal_version = 'tie_break'", "map.version = '/v'"),
-        ("max_future = '1m'", "map.occurred_at = '/at'"),
+        ("tie = 'arrival'", "map.entity_id = '/order'"),
+        (
+            "environment_mark = { at = '/mode', live = ['live'], test = ['test'] }",
+            "environment = 'live'",
+        ),
         (
             "order.gap_wait = '1m'",
-            "order.contiguous = true\nmap.version = '/v'",
+            "order.contiguous = true\nmap.version = '/v'\nmap.entity_id = '/order'",
         ),
         (
             "confirm_handshakes = true",
@@ -186,6 +193,63 @@ fn a_source_key_needs_the_key_that_it_refines() {
         let marked = format!("{keys}{MARK}");
         check(&[SOURCE, &marked, "fingerprint = 'raw'", HMAC]);
         check(&[SOURCE, keys, enabling, HMAC]);
+    }
+}
+
+#[test]
+fn an_order_needs_what_it_orders_by() {
+    let contiguous = "map.version = '/v'\norder.contiguous = true # ignored";
+    check(&[SOURCE, contiguous, HMAC]);
+
+    let effect = "map.entity_id = '/order'\neffect = [{ kind = 'upsert', table = 'orders', \
+        key.entity_id = '/order', columns.last_event_id = 'event:id' }]";
+    let (time, limit) = ("map.occurred_at = '/at'", "max_future = '1m' # ignored");
+    check(&[SOURCE, time, &limit.replace(MARK, ""), effect, HMAC]);
+    check(&[SOURCE, time, limit, HMAC]);
+    let version = "map.version = '/at'\nmap.version_is = 'time'";
+    check(&[SOURCE, version, limit, effect, HMAC]);
+}
+
+#[test]
+fn an_unsigned_source_without_ids_verifies_and_compares_nothing() {
+    let source = "[[source]]\nid = 's'\nunsigned = true\nmap.event_id = 'none'\n\
+        map.event_id_same_as = 'header:X-Id' # ignored";
+    let handshake = "[[source.handshake]]\nname = 'ping'\nmethods = ['GET']\n\
+        verified = true # ignored\nreply.json.ok = { literal = 'yes' }\n\
+        reply.text = [{ literal = 'ok' }] # ignored";
+    check(&[source, handshake]);
+}
+
+#[test]
+fn the_options_of_a_schedule_need_one() {
+    let api = "api.key = 'env:ORDERS_SECRET'";
+    let options = "reconcile.fill = true # ignored\nreconcile.overlap = '1h' # ignored";
+    check(&[STRIPE, api, options, "import.write = true # ignored"]);
+    check(&[
+        STRIPE,
+        api,
+        &options.replace(MARK, ""),
+        "reconcile.every = '1h'",
+    ]);
+    let resend = "reconcile.resend = false\nreconcile.resend_wait = '1m' # ignored";
+    check(&[STRIPE, api, resend]);
+}
+
+#[test]
+fn what_init_writes_for_an_api_has_no_ignored_key() {
+    for preset in ["stripe", "midtrans"] {
+        let start = Start::new("");
+        let key = "--api-key=env:ORDERS_SECRET";
+        let output = start
+            .command(&["init", "-", "--preset", preset, key])
+            .output();
+        let config = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert_has(&config, "[source.import]");
+        let variable = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
+        let start = start
+            .file("sekali.toml", config)
+            .env(&variable, "fake-secret-for-tests-only");
+        assert_eq!(warnings(&start, "ignored_key"), [""; 0]);
     }
 }
 
