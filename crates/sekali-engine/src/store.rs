@@ -82,7 +82,8 @@ pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, Wai
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
-    SettledMessage, WrittenMessages, has_message, read_handler_positions, write_messages,
+    SettledMessage, WrittenMessages, has_message, has_pending_message, read_handler_positions,
+    write_messages,
 };
 pub use past::{
     AppliedEffects, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent, find_entity,

@@ -185,6 +185,7 @@ impl<'r> HandlerReplay<'r> {
             mut event,
             forced_at,
             is_history_pruned,
+            has_pending_message,
         } = match self.read_to_resend(past, index).await? {
             Ok(resendable) => resendable,
             Err(why) => {
@@ -217,6 +218,13 @@ impl<'r> HandlerReplay<'r> {
         };
         match ReplayVerdict::of(self.handler, &first, &receipts, former, is_registered) {
             ReplayVerdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
+            // The message may be running those calls right now, and otherwise its retry will.
+            //
+            // An event that lacks the handler is sent even so. Its message would have to be in flight
+            // to an instance of the application that does not have the new handler yet.
+            ReplayVerdict::FinishCalls if has_pending_message => {
+                *plan.left_out.entry(LeftOut::Done).or_default() += 1;
+            }
             ReplayVerdict::FinishCalls => {
                 plan.with_pending_calls += 1;
                 plan.due.push((seq, first));

@@ -290,6 +290,20 @@ pub(crate) async fn has_message(
     Ok(found.step("look for an event's messages")?.is_some())
 }
 
+/// Returns whether the relay is sending a message of an event to a destination, or will do so.
+pub(crate) async fn has_pending_message(
+    conn: &mut Conn<'_>,
+    inbox_seq: i64,
+    destination: &str,
+) -> Result<bool> {
+    const ALL: &str =
+        "select processing_status from webhook_outbox where inbox_seq = ? and destination = ?";
+    let values = [inbox_seq.into(), Value::Text(destination)];
+    let statuses = conn.query(ALL, &values, |row| row.get("processing_status"));
+    let statuses: Vec<Option<Status>> = statuses.await.step("look for an event's messages")?;
+    Ok(statuses.into_iter().flatten().any(Status::is_pending))
+}
+
 /// Reads the handler position, with its sort key, of each message that an event has for an application.
 pub(crate) async fn read_handler_positions(
     conn: &mut Conn<'_>,

@@ -17,7 +17,7 @@ use crate::apply::write::messages::planned_messages;
 use crate::sources::app::{AppEvent, FORWARD};
 use crate::sources::outbox::Destination;
 use crate::sources::source::{ORIGIN_HEADER, Sources};
-use crate::store::{UnleasedEvent, read_attempts, read_handler_positions};
+use crate::store::{UnleasedEvent, has_pending_message, read_attempts, read_handler_positions};
 
 /// A stored event, ready to be sent.
 pub struct ResendableEvent {
@@ -27,6 +27,8 @@ pub struct ResendableEvent {
     pub forced_at: Vec<i64>,
     /// Whether the event's first attempts were pruned, so that `forced_at` may lack a replay.
     pub is_history_pruned: bool,
+    /// Whether one of its messages to the destination is in flight, or will be sent.
+    pub has_pending_message: bool,
 }
 
 /// Why a stored event is not sent.
@@ -199,6 +201,7 @@ impl Transaction for PrepareResend {
             event,
             forced_at,
             is_history_pruned: attempts.first().is_none_or(|first| first.is_replay),
+            has_pending_message: has_pending_message(conn, seq, &self.to).await?,
         })
     }
 }

@@ -7,14 +7,16 @@ use serde_json::{Value, json};
 
 use super::model::{Route, config_at, settle};
 use super::order::{AT, STRIPE, send_as_stripe};
-use crate::support::{Application, Server, Shop, TestStore, eventually, on_each_store};
+use crate::support::{Application, Server, Shop, TestStore, eventually, now, on_each_store};
 
 on_each_store! {
     a_held_event_gets_its_second_message_after_the_first;
     a_failing_message_does_not_hold_back_the_other;
     a_replay_waits_for_the_message_in_flight;
-    a_redriven_message_waits_for_the_replay_in_flight;
+    a_retry_waits_for_the_replay_in_flight;
 }
+
+const PAID: &str = "checkout.session.completed";
 
 #[derive(Default)]
 struct Requests {
@@ -43,6 +45,10 @@ impl SlowApplication {
         let shared = requests.clone();
         let server = Application::with_bodies(0, move |asked| {
             let head: Value = serde_json::from_str(asked["body"].lines().next().unwrap()).unwrap();
+            if head["action"] == "inspect" || head["type"] != PAID {
+                return (200, receipt_with_a_running_task(&head).to_string());
+            }
+
             let id = head["id"].as_str().unwrap().to_owned();
             let is_latest_only = head["latest_only"] == true;
             {
@@ -74,6 +80,15 @@ impl SlowApplication {
     }
 }
 
+/// Answers a command as an application does while a task of the handler `credit` runs.
+fn receipt_with_a_running_task(head: &Value) -> Value {
+    json!({
+        "sekali": 1, "key": head["key"], "result": "done",
+        "duplicate": true, "ran": ["credit"], "pending": ["mail"],
+        "handlers": [{ "name": "credit", "kind": "each", "source": "shop", "types": [PAID] }],
+    })
+}
+
 /// Starts a shop whose payments go to a table and to the application. A server gets a second node.
 fn shop<'s>(store: &'s TestStore, application: &SlowApplication) -> (Shop<'s>, Option<Server>) {
     let source = format!(
@@ -97,7 +112,7 @@ fn pay(shop: &Shop<'_>, number: usize) {
         "payment_status": "paid", "currency": "usd",
     });
     let event = json!({
-        "id": format!("evt_{number}"), "type": "checkout.session.completed", "created": AT,
+        "id": format!("evt_{number}"), "type": PAID, "created": AT,
         "data": { "object": session },
     });
     send_as_stripe(&shop.server, &event);
@@ -183,13 +198,12 @@ fn a_replay_waits_for_the_message_in_flight(store: &TestStore) {
     );
 }
 
-fn a_redriven_message_waits_for_the_replay_in_flight(store: &TestStore) {
+fn a_retry_waits_for_the_replay_in_flight(store: &TestStore) {
     let application = SlowApplication::start();
     application.requests().holds_answers = false;
     let (shop, _other_node) = shop(store, &application);
     pay(&shop, 0);
     settle(store);
-    store.run("update webhook_outbox set processing_status = 'dead_letter'");
     let first = store.query("select seq from webhook_outbox");
 
     application.requests().holds_answers = true;
@@ -197,8 +211,11 @@ fn a_redriven_message_waits_for_the_replay_in_flight(store: &TestStore) {
     eventually("the replay is in flight", || {
         !application.requests().open.is_empty()
     });
-    shop.succeeds("messages redrive --to app --all");
-    eventually("the redriven message is postponed", || {
+    store.run(&format!(
+        "update webhook_outbox set processing_status = 'failed', next_attempt_at = {} where seq = {first}",
+        (now() + 1) * 1000
+    ));
+    eventually("the retry is postponed", || {
         assert_eq!(application.requests().overlapped, [""; 0]);
         let postponed = format!("seq = {first} and status_reason = 'waiting_for_message'");
         shop.count(&format!("webhook_outbox where {postponed}")) == 1
@@ -209,4 +226,25 @@ fn a_redriven_message_waits_for_the_replay_in_flight(store: &TestStore) {
     assert_eq!(application.requests().overlapped, [""; 0]);
     let sent = application.requests().done.len();
     assert_eq!(sent, shop.count("webhook_outbox") + 1);
+}
+
+#[test]
+fn a_handlers_replay_leaves_a_running_task_to_its_message() {
+    let store = TestStore::sqlite();
+    let application = SlowApplication::start();
+    let (shop, _) = shop(&store, &application);
+    pay(&shop, 0);
+    eventually("the message is in flight", || {
+        !application.requests().open.is_empty()
+    });
+
+    let replay = "events replay --id evt_0 --to app --handler credit --yes --because test";
+    shop.succeeds(replay);
+    application.requests().holds_answers = false;
+    settle(&store);
+    assert_eq!(application.requests().done.len(), 1);
+
+    // With no message left, the command is what finishes a pending call.
+    shop.succeeds(replay);
+    assert_eq!(application.requests().done.len(), 2);
 }
