@@ -38,6 +38,9 @@ impl<'t> WrittenKeys<'t> {
     }
 
     /// Returns the line of exactly this setting, unless it is absent, `false` or an empty list.
+    ///
+    /// If a file has the sources `a` and `a.order`, the keys below `order` of the first are looked
+    /// up in the second. That can only add or hide a warning.
     pub(super) fn line_if_on(&self, field: &str) -> Option<usize> {
         let (table, rest) = field.split_once(['.', '[']).unwrap_or((field, ""));
         let (mut found, rest) = match table {

@@ -165,7 +165,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     Ok(DONE)
 }
 
-/// Creates a folder for the database that stands in for the SQLite file at `database`.
+/// Creates a folder for the temporary database that `check` uses in place of a missing SQLite file.
 ///
 /// A container often has no temporary folder. The database's own folder can be written, or `serve`
 /// would not start either.

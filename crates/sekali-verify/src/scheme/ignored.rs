@@ -158,6 +158,10 @@ fn of_text(text: &TextRules) -> impl Iterator<Item = IgnoredKey> {
     ])
 }
 
+/// Lists the ignored keys of a scheme with `jwt`.
+///
+/// An empty `jwt.algorithms` and a time claim in `rfc3339` are not listed. They refuse every
+/// request, so the first delivery shows the mistake.
 fn of_token(token: &TokenRules, key: KeyForm) -> Vec<IgnoredKey> {
     const NO_CERTIFICATE: &str = "it applies only to certificates, and not to a key set";
     let key_set = token.key_set.as_ref();

@@ -54,6 +54,9 @@ impl<E> SourceDefinition<E> {
     fn ignored_in_verification(&self, schemes: &[Scheme]) -> Vec<IgnoredKey> {
         const NO_TIME: &str = "the source's scheme has no signed `time` that tells a request's age";
         let handshakes = self.handshake.as_deref().unwrap_or_default();
+
+        // One scheme with a time is enough, since the tolerance limits that scheme's requests. The
+        // other schemes accept a request of any age, and a preset's page says so.
         let signs_time = schemes.iter().any(Scheme::signs_time);
         let can_expire = schemes.iter().any(Scheme::can_expire);
         let has_only_chains = schemes

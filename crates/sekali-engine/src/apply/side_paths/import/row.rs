@@ -122,6 +122,7 @@ pub(super) fn slots<'e>(
             else {
                 continue;
             };
+
             let mut row = ComparedRow::new(
                 planned.matched.plans[index].0,
                 effect.key.table(),
@@ -139,6 +140,7 @@ pub(super) fn slots<'e>(
                     .and_then(|(_, planned)| planned.state.as_ref());
                 row.merit = state.map_or(0, |(_, merit)| rank_of(*merit));
             }
+
             let mut slot = Slot {
                 event,
                 plan: index,
@@ -149,6 +151,8 @@ pub(super) fn slots<'e>(
                 row,
             };
             slot.leave_out_incidental(form);
+
+            // If an earlier effect writes the same row, this effect's values replace its values.
             for earlier in slots[..of_earlier_plans]
                 .iter_mut()
                 .filter(|earlier| earlier.row.id == *id)
@@ -158,6 +162,7 @@ pub(super) fn slots<'e>(
             slots.push(slot);
         }
     }
+
     slots.retain(|slot| !slot.cells.is_empty());
     slots
 }
