@@ -426,7 +426,7 @@ fn plan_effects(
     for (index, effect) in source.effects.iter().enumerate() {
         let may_run = is_wanted(effect)
             && effect.matches(&event.event_type)
-            && effect.is_allowed(event, source.mapping.id_places());
+            && effect.is_allowed(event, &source.mapping);
         if !may_run {
             continue;
         }

@@ -12,7 +12,8 @@ use sekali_verify::ValueSource;
 use serde::{Deserialize, Serialize};
 
 use super::value::{AsCell, FoundValue, ValueReader, in_document};
-use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
+use super::{Effect, EventField, FieldRef, RowKey, ValueDefinition, ValuePath};
+use crate::sources::mapping::Mapping;
 
 /// The tables and columns that an imported object must not write.
 ///
@@ -33,10 +34,13 @@ pub struct ImportWriteMask {
     /// a node takes it over. The node then writes the values that the rows already have, and records the same origins.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub right_tables: BTreeSet<String>,
-    /// Whether the object had no difference to write. It then skips every table that is mapped later.
+    /// Whether the object had no difference to write. In a table that is mapped later, it then writes only its own rows.
     ///
     /// Example: a customer's old, cancelled subscription is recorded today, and the active one came by webhook yesterday. If a table
     /// of customers is mapped and rebuilt tomorrow, the cancelled one must not count as the latest.
+    ///
+    /// A renamed table counts as mapped later. So if other objects name its rows too, a rebuild lets a late webhook win there, until
+    /// the next import.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_only_recorded: bool,
 }
@@ -57,9 +61,10 @@ impl ImportWriteMask {
         (*self != Self::default()).then(|| serde_json::json!(self).to_string())
     }
 
-    fn skips(&self, table: &str) -> bool {
+    fn skips(&self, key: &RowKey, entity_id: &[ValueSource]) -> bool {
+        let table = key.table();
         let was_not_compared = self.is_only_recorded && !self.right_tables.contains(table);
-        was_not_compared || self.skipped_tables.contains(table)
+        self.skipped_tables.contains(table) || (was_not_compared && !key.names_entity(entity_id))
     }
 
     pub(super) fn keeps(&self, table: &str, column: &str) -> bool {
@@ -293,10 +298,10 @@ impl Effect {
     }
 
     /// Returns whether the event's `allowed_effects` let this effect run. It does not check the event's type.
-    pub(crate) fn is_allowed(&self, event: &ClaimedEvent, event_id: &[ValueSource]) -> bool {
+    pub(crate) fn is_allowed(&self, event: &ClaimedEvent, mapping: &Mapping) -> bool {
         let is_skipped = || {
             self.key()
-                .is_some_and(|key| ImportWriteMask::of(event).skips(key.table()))
+                .is_some_and(|key| ImportWriteMask::of(event).skips(key, &mapping.entity_id))
         };
         match event.allowed_effects {
             AllowedEffects::All => true,
@@ -304,7 +309,7 @@ impl Effect {
             AllowedEffects::Rows if !event.position.is_import() => self.is_ordered_row(),
             AllowedEffects::RowsAndLatest if self.is_for_app() => true,
             AllowedEffects::Rows | AllowedEffects::RowsAndLatest => {
-                self.takes_imports(event_id) && !is_skipped()
+                self.takes_imports(mapping.id_places()) && !is_skipped()
             }
         }
     }

@@ -260,15 +260,24 @@ impl RowKey {
     ///
     /// `entity_id` lists the paths of the entity's id. Each of them counts as the same path as `event:entity_id`.
     pub(crate) fn is_read_like(&self, value: &ValueDefinition, entity_id: &[ValueSource]) -> bool {
-        let is_entity_id = |value: &ValueDefinition| match &value.from.0[..] {
-            [ValuePath::Field(FieldRef::Event(field))] => *field == EventField::EntityId,
-            [ValuePath::Field(FieldRef::Place(place))] => entity_id.contains(place),
-            _ => false,
-        };
         let [(_, key)] = &self.columns[..] else {
             return false;
         };
-        key.from == value.from || (is_entity_id(key) && is_entity_id(value))
+        key.from == value.from || (is_entity_id(key, entity_id) && is_entity_id(value, entity_id))
+    }
+
+    /// Returns whether a column of the key is the entity's id, so that no other entity names the row.
+    pub(super) fn names_entity(&self, entity_id: &[ValueSource]) -> bool {
+        let mut values = self.columns.iter().map(|(_, value)| value);
+        values.any(|value| is_entity_id(value, entity_id))
+    }
+}
+
+fn is_entity_id(value: &ValueDefinition, entity_id: &[ValueSource]) -> bool {
+    match &value.from.0[..] {
+        [ValuePath::Field(FieldRef::Event(field))] => *field == EventField::EntityId,
+        [ValuePath::Field(FieldRef::Place(place))] => entity_id.contains(place),
+        _ => false,
     }
 }
 

@@ -297,6 +297,22 @@ fn a_record_does_not_write_a_table_that_is_mapped_later() {
 }
 
 #[test]
+fn a_record_outlasts_a_rebuild_of_its_renamed_table() {
+    let store = TestStore::sqlite();
+    let shop = StripeShop::start(&store, 3, &[SUBSCRIPTIONS]);
+    fill(&store);
+    record(&shop, "", 3);
+    deliver_old(&shop, UPDATED, "sub_3", &json!({ "status": "active" }));
+
+    store.run("alter table subscriptions rename to plans");
+    let renamed = SUBSCRIPTIONS.replace("subscriptions", "plans");
+    shop.edit_config(SUBSCRIPTIONS, &renamed);
+    shop.succeeds("rebuild plans");
+    let status = store.query("select status from plans where id = 'sub_3'");
+    assert_eq!(status, "canceled");
+}
+
+#[test]
 fn each_type_of_an_object_records_its_own_columns() {
     let store = TestStore::sqlite();
     let keys = "key.id = '@id'; columns = { status = '@status', total = '@total' }";
