@@ -3,6 +3,8 @@
 //! `build.rs` lists them. To add one, put a file with the next number into each folder of `migrations/`. A released file
 //! never changes.
 
+use std::sync::LazyLock;
+
 include!(concat!(env!("OUT_DIR"), "/migrations.rs"));
 
 /// A change of the schema's version, after which earlier releases cannot start.
@@ -27,9 +29,13 @@ impl Migration {
 
 /// Returns the names of Sekali's tables and views, which are the same on every database.
 pub(crate) fn relations() -> impl Iterator<Item = &'static str> {
-    created("table")
-        .chain(created("view"))
-        .chain(["webhook_schema"])
+    static NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        created("table")
+            .chain(created("view"))
+            .chain(["webhook_schema"])
+            .collect()
+    });
+    NAMES.iter().copied()
 }
 
 /// Returns the names of the objects of one kind, such as `function`, that PostgreSQL's migrations create.

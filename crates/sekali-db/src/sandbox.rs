@@ -47,7 +47,7 @@ struct SandboxSession {
 
 /// The state that each database needs to undo changes.
 enum UndoSteps {
-    Sqlite(sqlite::DatabaseCopies),
+    Sqlite(Box<sqlite::DatabaseCopies>),
     Postgres(postgres::PostgresOuterTransaction),
     MySql(mysql::MySqlOuterTransaction),
 }
@@ -66,7 +66,7 @@ impl Sandbox {
     pub async fn open(database: Database, namespace: Option<&str>, clock: Clock) -> Result<Self> {
         let (mut db, undo) = match &database {
             Database::Sqlite(path) => sqlite::DatabaseCopies::open(path)
-                .map(|(db, undo)| (db, UndoSteps::Sqlite(undo)))?,
+                .map(|(db, undo)| (db, UndoSteps::Sqlite(Box::new(undo))))?,
             Database::Postgres(_) => {
                 let mut db = server::connect(&database).await?;
                 let undo = postgres::PostgresOuterTransaction::open(&mut db, namespace).await?;

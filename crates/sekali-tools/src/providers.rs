@@ -326,10 +326,11 @@ fn tables(preset: &Preset) -> Vec<ProviderLine> {
     for scenario in scenarios::of(preset) {
         let origin = scenario
             .shaped_after
+            .as_ref()
             .map(|origin| format!(" (modelled on {origin})"));
         lines.push((
             format!("scenario `{}`", scenario.name),
-            scenario.about + &origin.unwrap_or_default(),
+            scenario.about.clone() + &origin.unwrap_or_default(),
         ));
     }
     lines

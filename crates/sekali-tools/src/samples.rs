@@ -122,7 +122,7 @@ impl SampleArgs {
         &self,
         loaded: &[(Sample, Vec<NewEvent>)],
         source: &Source,
-    ) -> Option<scenarios::Scenario> {
+    ) -> Option<&'static scenarios::Scenario> {
         if !self.is_whole_story(loaded, source) {
             return None;
         }

@@ -252,7 +252,7 @@ impl Storm {
         };
         report.trial.notes.extend(player.renewer.note());
         let story = self.samples.story(&events, &source);
-        let ended = self.play(&mut player, story.as_ref(), &cases, report).await;
+        let ended = self.play(&mut player, story, &cases, report).await;
 
         // The report gets its counts even if a case could not be run.
         let requests = player.endpoint.requests();

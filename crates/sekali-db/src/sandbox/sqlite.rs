@@ -22,6 +22,8 @@ pub(super) const BOUNDARIES: BoundaryStatements<'static> = BoundaryStatements {
 
 pub(super) struct DatabaseCopies {
     path: PathBuf,
+    /// The file with Sekali's tables. Copying it is cheaper than migrating again.
+    migrated: Option<Connection>,
     marked: Option<Connection>,
 }
 
@@ -31,14 +33,27 @@ impl DatabaseCopies {
         let driver = DriverConnection::Sqlite(original(path)?, Arc::default());
         let copies = Self {
             path: path.to_owned(),
+            migrated: None,
             marked: None,
         };
         Ok((DirectConnection::new(driver), copies))
     }
 
-    pub(super) async fn begin(&self, db: &mut DirectConnection, setup: Option<&str>) -> Result<()> {
-        let mut copy = in_memory(&original(&self.path)?).step(STEP)?;
-        sqlite::migrate(&mut copy)?;
+    pub(super) async fn begin(
+        &mut self,
+        db: &mut DirectConnection,
+        setup: Option<&str>,
+    ) -> Result<()> {
+        let migrated = match &mut self.migrated {
+            Some(migrated) => migrated,
+            none => {
+                let mut copy = in_memory(&original(&self.path)?).step(STEP)?;
+                sqlite::migrate(&mut copy)?;
+                none.insert(copy)
+            }
+        };
+
+        let copy = in_memory(migrated).step(STEP)?;
         let guard = Arc::<StatementGuard>::default();
         sqlite::guard_with(&copy, guard.clone())?;
         db.driver = DriverConnection::Sqlite(copy, guard);

@@ -14,6 +14,7 @@
 //! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::OnceLock;
 
 use anyhow::Context as _;
 use http::HeaderMap;
@@ -28,7 +29,7 @@ macro_rules! files {
     };
 }
 
-static FILES: &[(&str, &str)] = files![
+const FILES: &[(&str, &str)] = files![
     "acuity",
     "adyen",
     "airwallex",
@@ -110,7 +111,7 @@ pub(crate) struct Scenario {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ScenarioEvent {
-    /// The object that the body is based on. In the file, this is the object's name. [`of`] replaces it with the object's JSON.
+    /// The object that the body is based on. In the file, this is the object's name. [`parse`] replaces it with the object's JSON.
     pub(super) like: Option<String>,
     #[serde(default)]
     pub(super) headers: HashMap<String, String>,
@@ -134,10 +135,16 @@ pub(crate) enum FinalState {
 }
 
 /// Lists the scenarios of a preset.
-pub(crate) fn of(preset: &Preset) -> Vec<Scenario> {
-    let Some((name, text)) = FILES.iter().find(|(name, _)| *name == preset.name) else {
-        return Vec::new();
+pub(crate) fn of(preset: &Preset) -> &'static [Scenario] {
+    static PARSED: [OnceLock<Vec<Scenario>>; FILES.len()] = [const { OnceLock::new() }; _];
+    let Some(index) = FILES.iter().position(|(name, _)| *name == preset.name) else {
+        return &[];
     };
+    let (name, text) = FILES[index];
+    PARSED[index].get_or_init(|| parse(name, text))
+}
+
+fn parse(name: &str, text: &str) -> Vec<Scenario> {
     let mut file: ScenarioFile = toml::from_str(text)
         .unwrap_or_else(|problem| panic!("the scenarios of {name} cannot be read: {problem}"));
     file.scenario.extend(
@@ -157,22 +164,20 @@ pub(crate) fn of(preset: &Preset) -> Vec<Scenario> {
 }
 
 /// Finds the scenario for a table that holds one of the preset's objects.
-pub(crate) fn for_object(preset: &Preset, object: &str) -> Option<Scenario> {
-    of(preset)
-        .into_iter()
-        .find(|scenario| scenario.is_about(object))
+pub(crate) fn for_object(preset: &Preset, object: &str) -> Option<&'static Scenario> {
+    of(preset).iter().find(|scenario| scenario.is_about(object))
 }
 
 /// Lists the objects of a preset whose tables are checked.
 pub(crate) fn checked_objects(preset: &Preset) -> BTreeSet<String> {
     of(preset)
-        .into_iter()
+        .iter()
         .filter(|scenario| scenario.shaped_after.is_some())
-        .flat_map(|scenario| scenario.tests)
+        .flat_map(|scenario| scenario.tests.clone())
         .collect()
 }
 
-pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<Scenario> {
+pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<&'static Scenario> {
     let mut all = preset.into_iter().flat_map(of);
     all.find(|scenario| scenario.name == name)
         .with_context(|| format!("there is no scenario {name}. {}", offer(preset)))
@@ -182,7 +187,7 @@ pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<Scenar
 pub(super) fn offer(preset: Option<&Preset>) -> String {
     match preset.map(|preset| (preset, of(preset))) {
         Some((preset, all)) if !all.is_empty() => {
-            let names: Vec<String> = all.into_iter().map(|scenario| scenario.name).collect();
+            let names: Vec<&str> = all.iter().map(|scenario| &*scenario.name).collect();
             format!("The preset {} has these: {}", preset.name, names.join(", "))
         }
         _ => {
