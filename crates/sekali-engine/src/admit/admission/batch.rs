@@ -352,7 +352,7 @@ impl BatchWriter {
             let queued = new_events
                 .filter(|(delivery, _)| delivery.event.initial_state == InitialState::Due)
                 .filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt));
-            recent.add(queued, Instant::now());
+            recent.add(queued, self.claims.store.clock().now_ms());
         }
 
         // No events are handed over while others of their source are pending. That is marked before the sender is answered, so

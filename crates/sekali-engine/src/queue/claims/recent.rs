@@ -5,7 +5,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
@@ -14,7 +13,7 @@ use super::{QueueConsumer, lock_leases};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
 /// How long a chunk is kept. Workers that keep up claim it much sooner. An older one is in a backlog, or another node has taken it.
-const KEEP_FOR: Duration = Duration::from_secs(1);
+const KEEP_FOR_MS: i64 = 1000;
 /// No chunk is added while the cached chunks take this much memory.
 const MAX_BYTES: usize = 32 << 20;
 
@@ -25,13 +24,13 @@ pub(crate) struct RecentChunks(Arc<Mutex<VecDeque<CachedChunk>>>);
 struct CachedChunk {
     events: Vec<ClaimedEvent>,
     bytes: usize,
-    queued_at: Instant,
+    queued_at_ms: i64,
 }
 
 impl RecentChunks {
     /// Keeps the events that one commit has queued, if there is room.
-    pub(crate) fn add(&self, events: impl Iterator<Item = ClaimedEvent>, now: Instant) {
-        let cached_bytes: usize = self.lock(now).iter().map(|chunk| chunk.bytes).sum();
+    pub(crate) fn add(&self, events: impl Iterator<Item = ClaimedEvent>, now_ms: i64) {
+        let cached_bytes: usize = self.lock(now_ms).iter().map(|chunk| chunk.bytes).sum();
         if cached_bytes >= MAX_BYTES {
             return;
         }
@@ -50,10 +49,10 @@ impl RecentChunks {
 
         for events in chunks {
             let bytes = events.iter().map(memory_of).sum();
-            self.lock(now).push_back(CachedChunk {
+            self.lock(now_ms).push_back(CachedChunk {
                 events,
                 bytes,
-                queued_at: now,
+                queued_at_ms: now_ms,
             });
         }
     }
@@ -61,8 +60,8 @@ impl RecentChunks {
     /// Removes and returns the events of a chunk, if it is cached. `received_at_ms` is when the chunk's first event arrived.
     ///
     /// After a database fail-over, other events may have the same `seqs`. So the arrival time must match too.
-    fn take(&self, seqs: &[i64], received_at_ms: i64, now: Instant) -> Option<Vec<ClaimedEvent>> {
-        let mut chunks = self.lock(now);
+    fn take(&self, seqs: &[i64], received_at_ms: i64, now_ms: i64) -> Option<Vec<ClaimedEvent>> {
+        let mut chunks = self.lock(now_ms);
         let index = chunks.iter().position(|CachedChunk { events, .. }| {
             events.iter().map(|event| &event.seq).eq(seqs)
                 && events.iter().map(|event| event.received_at).min() == Some(received_at_ms)
@@ -71,10 +70,10 @@ impl RecentChunks {
     }
 
     /// Locks the chunks, and drops those that are too old.
-    fn lock(&self, now: Instant) -> MutexGuard<'_, VecDeque<CachedChunk>> {
+    fn lock(&self, now_ms: i64) -> MutexGuard<'_, VecDeque<CachedChunk>> {
         let mut chunks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while chunks
-            .pop_front_if(|chunk| chunk.queued_at + KEEP_FOR < now)
+            .pop_front_if(|chunk| chunk.queued_at_ms + KEEP_FOR_MS < now_ms)
             .is_some()
         {}
         chunks
@@ -114,7 +113,7 @@ impl QueueConsumer {
         unread.chunks.retain(|(id, seqs)| {
             if let Some(recent) = &self.recent
                 && let Some(received_at_ms) = unread.arrivals.get(id)
-                && let Some(events) = recent.take(seqs, *received_at_ms, Instant::now())
+                && let Some(events) = recent.take(seqs, *received_at_ms, unread.claimed_at_ms)
                 && may_skip_read(&events[0].source)
             {
                 cached.extend(events);
