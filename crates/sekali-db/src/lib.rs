@@ -61,6 +61,7 @@ mod sizes;
 mod sql;
 mod sqlite;
 mod statement_batch;
+mod steps;
 mod tables;
 
 pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, TextRows, Value};
@@ -83,6 +84,8 @@ pub use sql::{ChangeKind, DataLossRisk, ParameterKind, RowChoice, Sql, TableChan
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
 pub use statement_batch::StatementBatch;
+#[doc(hidden)]
+pub use steps::StepListener;
 pub use tables::{
     Check, CheckAll, ListTables, ReadTable, ReferredValue, SampleRows, SampleValues, SampledColumn,
     Setup, Table, TableColumn, UniqueIndex,
@@ -430,12 +433,12 @@ impl Store {
         mode: CommitMode,
     ) -> BoxFuture<'_, Result<BoxedOutput>> {
         Box::pin(async move {
+            let is_write = !matches!(priority, Priority::Read | Priority::ReadOnlyQuery);
+            let listener = self.inner.options.step_listener.as_ref();
+            let _running = listener.map(|listener| listener.begin(transaction.step, is_write));
+
             match &self.inner.backend {
-                Backend::Sqlite(store)
-                    if matches!(priority, Priority::Read | Priority::ReadOnlyQuery) =>
-                {
-                    store.read(transaction).await
-                }
+                Backend::Sqlite(store) if !is_write => store.read(transaction).await,
                 Backend::Sqlite(store) => store.run(transaction, priority).await,
                 Backend::Postgres(store) => store.run(&transaction, priority, mode).await,
                 Backend::MySql(store) => store.run(&transaction, priority, mode).await,

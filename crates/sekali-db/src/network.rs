@@ -81,6 +81,8 @@ pub(crate) struct NetworkStore<DB: Driver> {
     read_only: ConnectionPool<DB>,
     shared: DB::Shared,
     clock: Clock,
+    /// Whether a test [wants](crate::StepListener::wants_comments) comments around each transaction.
+    comments_steps: bool,
     pub(crate) warnings: Vec<Warning>,
     /// The migration that was run when the store was opened.
     pub(crate) migration: Option<crate::Migration>,
@@ -179,7 +181,13 @@ impl<DB: Driver> NetworkStore<DB> {
                 Err(error) if is_timeout(error) => pool.abandon(pooled),
                 // Dropping the connection closes it.
                 Err(error) if !leaves_usable(error) => {}
-                _ => pooled.release(),
+                _ => {
+                    if self.comments_steps {
+                        let ended = DB::finds(pooled.connection(), "/* end */".to_owned()).await;
+                        pooled.is_dirty |= ended.is_err();
+                    }
+                    pooled.release();
+                }
             }
 
             return match lock {
@@ -225,6 +233,9 @@ impl<DB: Driver> NetworkStore<DB> {
             }
         }
 
+        if self.comments_steps {
+            DB::finds(db, format!("/* begin {} */", transaction.step)).await?;
+        }
         let begun = if autocommits {
             BeginReply::default()
         } else {

@@ -1,12 +1,13 @@
 //! The settings with which a store is opened.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use serde::Deserialize;
 
-use crate::Database;
+use crate::{Database, StepListener};
 
 /// How a store is opened. Start from [`Self::serving`] or [`Self::beside`], then set fields.
 #[derive(Clone, Debug)]
@@ -40,6 +41,9 @@ pub struct StoreSettings {
     /// What to do if Sekali's tables are in another PostgreSQL schema.
     #[doc(hidden)]
     pub other_tables: OtherTables,
+    /// Is told of each transaction. Only tests set this.
+    #[doc(hidden)]
+    pub step_listener: Option<Arc<dyn StepListener>>,
 }
 
 impl StoreSettings {
@@ -59,6 +63,7 @@ impl StoreSettings {
             compression: Compression::default(),
             postgres_schema: None,
             other_tables: OtherTables::Refuse,
+            step_listener: None,
         }
     }
 

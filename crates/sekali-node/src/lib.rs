@@ -17,7 +17,7 @@
 //! role telemetry
 //! config
 //! destination tls
-//! files
+//! files steps
 //! ```
 
 mod alerts;
@@ -28,5 +28,6 @@ mod http;
 mod node;
 pub mod role;
 pub mod run;
+mod steps;
 pub mod telemetry;
 mod tls;

@@ -35,8 +35,6 @@ use crate::tls::Tls;
 
 /// How often the node checks whether it has something new to report.
 const TICK: Duration = Duration::from_secs(1);
-/// How long a node counts as active after traffic or a change.
-const ACTIVE_FOR: Duration = Duration::from_secs(60);
 
 /// A sender's clock offset is reported again only if it changes by more than this. Each change causes a heartbeat.
 const SAME_OFFSET_SECONDS: u64 = 5;
@@ -169,9 +167,9 @@ impl LocalNode {
         self.is_heartbeat_wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the node had traffic, or a change in its report, within [`ACTIVE_FOR`].
+    /// Returns whether the node had traffic, or a change in its report, within [`timings::ACTIVE_FOR`].
     pub(crate) fn is_active(&self) -> bool {
-        lock(&self.active_at).elapsed() < ACTIVE_FOR
+        lock(&self.active_at).elapsed() < timings::ACTIVE_FOR.get()
     }
 
     /// Sends the first heartbeat, so that `sekali status` knows the node as soon as it is ready.

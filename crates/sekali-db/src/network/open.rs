@@ -117,6 +117,7 @@ impl<DB: Driver> NetworkStore<DB> {
         // An error while closing does not matter.
         let _ = db.close().await;
 
+        let listener = settings.step_listener.as_ref();
         Ok(Self {
             admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
             lookout: ConnectionPool::new(&options, 1, normal.clone()),
@@ -129,6 +130,7 @@ impl<DB: Driver> NetworkStore<DB> {
             normal: ConnectionPool::new(&options, NORMAL_CONNECTIONS, normal),
             shared: DB::Shared::default(),
             clock: settings.clock.clone(),
+            comments_steps: listener.is_some_and(|listener| listener.wants_comments()),
             warnings,
             migration,
             compression,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, anyhow};
 use sekali_db::error::Error;
@@ -10,8 +10,9 @@ use sekali_db::{Compression, Database, Pooler, Safeguard, StoreSettings};
 use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
-use super::{Config, resolve_url};
+use super::{Config, environment, resolve_url};
 use crate::files;
+use crate::steps::StepPrinter;
 
 /// The settings of the database that stores events.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -89,6 +90,12 @@ impl Config {
         settings.compression = self.store.compression;
         if let Some(url) = &self.store.direct_url {
             settings.direct = Some(self.database_at("store.direct_url", url)?);
+        }
+        if cfg!(debug_assertions)
+            && let Some(wanted) = environment("SEKALI_TEST_STEPS")
+        {
+            let wants_comments = wanted == "comments";
+            settings.step_listener = Some(Arc::new(StepPrinter { wants_comments }));
         }
         Ok(settings)
     }
