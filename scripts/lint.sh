@@ -52,7 +52,7 @@ build_typescript() {
 # Debian has no type checker for PHP. Without optimization, this one builds in about three minutes.
 install_mago() {
     [ ! -x target/mago/bin/mago ] || return 0
-    CARGO_PROFILE_DEV_DEBUG=0 env -C / cargo install --quiet --debug --locked --root "$PWD/target/mago" mago@1.29.0
+    CARGO_PROFILE_DEV_DEBUG=0 env -C / -u RUSTC_WORKSPACE_WRAPPER cargo install --quiet --debug --locked --root "$PWD/target/mago" mago@1.29.0
 }
 
 # Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.

@@ -1,79 +1,32 @@
 # shellcheck shell=bash disable=SC2034 # ./test reads the variables
 # The parts of ./test: which tests belong to each, and what each installs.
 
-quick=(sqlite)
-usual=("${quick[@]}" postgres guides)
-all=("${usual[@]}" presets faults mariadb mysql libraries poolers brokers browser packages lints docs scripts released)
-
-# part_of TARGET::NAME: sets `part`. TARGET is `unit`, or the name of the file or folder in a crate's tests/.
-#
-# The first match decides, so every test is in exactly one part.
-part_of() {
-    case $1 in
-    # Each fills an inbox for a minute or more.
-    *_in_a_full_inbox) part=soak ;;
-    *under_kills*on_mysql* | *under_kills*in_p*) part=soak ;;
-    # These start the binary hundreds of times, for code that all presets share.
-    it::providers::startup::secrets_*_for_every_preset | it::storm::itself::each_preset_*) part=soak ;;
-
-    *on_mysql*) part=mysql ;;
-    *on_mariadb*) part=mariadb ;;
-    unit::*on_postgres*) part=postgres ;;
-    unit::*) part=sqlite ;;
-
-    it::handlers::conformance::* | it::handlers::under_kills::* | it::handlers::storm::* | it::handlers::one_handler::*) part=libraries ;;
-    it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::* | it::handlers::released::*) part=libraries ;;
-    it::handlers::round_trips::*) part=libraries ;;
-    *::poolers::*) part=poolers ;;
-    *browser*) part=browser ;;
-
-    # These repeat one check for every preset.
-    it::providers::corrections::* | it::providers::objects::* | it::providers::pairs::*) part=presets ;;
-    it::providers::round_trip::* | it::providers::tables::* | it::vectors::bits::*) part=presets ;;
-    *_for_every_preset | *_for_every_provider | *::each_preset_*) part=presets ;;
-    it::setups::levels::* | it::setups::mistakes::* | it::setups::what_init_writes_*) part=presets ;;
-
+# The parts that share the ignored tests. A test is in the first one that has a piece of its name.
+ignored_parts=(mysql mariadb libraries poolers browser faults brokers guides postgres)
+declare -A names_of=(
+    [mysql]="on_mysql"
+    [mariadb]="on_mariadb"
+    [libraries]=$(echo handlers::{conformance,under_kills,storm,one_handler,libraries,starters,examples,released,round_trips}::)
+    [poolers]="poolers::"
+    [browser]="browser"
     # These load or break a PostgreSQL server, and mostly wait for leases and timeouts.
-    it::nodes::*on_postgres* | it::outages::*on_postgres* | it::incidents::*on_postgres*) part=faults ;;
-    it::table_locks::*on_postgres* | it::queue::*on_postgres* | it::load::*on_postgres* | it::plans::*on_postgres*) part=faults ;;
-    it::reconcile::balance::* | it::deploys::on_postgres::reload_names_*) part=faults ;;
-
-    it::own_store::lock::* | *redis* | *nats* | *rabbitmq* | *sqs*) part=brokers ;;
-    *in_php* | *in_python* | *in_node* | *the_guide*) part=guides ;;
-    it::guide::* | it::examples::* | it::released::*example* | it::switch::handlers::*) part=guides ;;
-    *on_postgres*) part=postgres ;;
-    *) part=sqlite ;;
-    esac
-}
-
-# repeats_a_rule PART CRATE::NAME: succeeds for a test that runs in this part only with --whole-matrix.
-#
-# Rules are the same code on every database, so SQLite and PostgreSQL test them. MariaDB and MySQL test SQL and locks,
-# and the model tests combine the rules on them. A test that is not listed here runs on all four.
-repeats_a_rule() {
-    [[ $1 == mariadb || $1 == mysql ]] || return 1
-    # Such a test was written for this server.
-    [[ $2 != *_on_"$1" ]] || return 1
-    local module modules=("${rules[@]}")
-    if [ "$1" = mysql ]; then modules+=("${alike_on_mariadb[@]}"); fi
-    for module in "${modules[@]}"; do
-        if [[ ${2/::on_$1/} == "$module"* ]]; then return 0; fi
-    done
-    return 1
-}
-
-rules=(
-    sekali::{effect_settings,fairness,mutations,order,panics,partial,permutations,presets,providers,ties,unusable}::
-    sekali::{version_gaps,waking,rows::order,rows::rebuild}::
-    sekali-server::{forwarded,handlers::order,handlers::storm,incidents,load::mixed,onboarding::payments}::
-    sekali-server::{facts::overtaken,retries,storm::itself,test_command::faults}::
-    sekali-server::{ordering::states::every_order,nodes::restarts_of_redis,deploys::reload_names}
+    [faults]="nodes:: outages:: incidents:: table_locks:: queue:: load:: plans:: reconcile::balance::"
+    [brokers]="own_store::lock:: redis nats rabbitmq sqs"
+    [guides]="in_php in_python in_node in_bash the_guide guide:: examples:: example_configurations switch::handlers::"
+    # All others.
+    [postgres]=""
 )
-# Slow scenarios with faults, and libraries, which use one driver and the same statements for both servers.
-alike_on_mariadb=(
-    sekali-server::{alerts,queue,outages,duplicates::shared_database}::
-    sekali-server::nodes::{a_,an_,restarts_}
-    sekali-server::handlers::conformance::{sqlalchemy,async_sqlalchemy,dbapi,drizzle,prisma,laravel}
+
+# What `./test` runs without arguments.
+rest=("${ignored_parts[@]}" packages lints scripts)
+
+# The engine's tests run on each store, except for these modules. `./soak versions` runs `preset_ties` on servers.
+not_on_servers=(own_store:: sqlite:: preset_ties::)
+# Rules are the same code on every database, so SQLite and PostgreSQL test them. MariaDB and MySQL test SQL and locks,
+# and the model tests combine the rules on them. These modules of the engine run there only with --whole-matrix.
+rules=(
+    {effect_settings,fairness,mutations,order,panics,partial,permutations,presets,providers,ties,unusable}::
+    {version_gaps,waking,rows::rebuild}::
 )
 
 # The scenarios that run on every database server use Redis as a lock, and move the clocks of nodes.
@@ -84,10 +37,10 @@ go="golang-go golang-github-lib-pq-dev golang-github-mattn-go-sqlite3-dev"
 rails="ruby ruby-railties ruby-activerecord ruby-pg ruby-sqlite3 puma"
 
 # Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part may use no others.
-declare -A packages_of=(
+declare -A packages_by_part=(
     [postgres]="postgresql $scenarios"
     [faults]="postgresql $scenarios"
-    [guides]="postgresql util-linux $examples php-sqlite3 php-pgsql nginx curl jq openssl"
+    [guides]="postgresql util-linux $examples php-sqlite3 php-pgsql nginx curl jq openssl bash"
     [mariadb]="mariadb-server $scenarios $examples $php_frameworks php-mysql nginx"
     # MariaDB's client also talks to MySQL.
     [mysql]="mysql-server mariadb-server $scenarios $examples $php_frameworks php-mysql"
@@ -98,3 +51,18 @@ declare -A packages_of=(
     [packages]="python3-venv npm dpkg-dev"
     [scripts]="shellcheck script-tools php-codesniffer phpmd phpunit $php_frameworks $go rubocop"
 )
+
+# packages_of PART…: prints the packages of these parts, on one line.
+packages_of() {
+    local part
+    for part; do printf '%s ' "${packages_by_part[$part]:-}"; done
+}
+
+# need_parts PART…: installs what these parts need and is missing.
+need_parts() {
+    local names
+    read -r -a names <<<"$(packages_of "$@")"
+    PIP_COMPILE=false need_packages "${names[@]}"
+    # ./test reports it if MySQL cannot be installed.
+    [[ " $* " != *" mysql "* ]] || find_mysql 2>/dev/null || true
+}

@@ -14,17 +14,17 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Each part of scripts/parts.sh once.
+        # Each part of scripts/parts.sh once. `sqlite` is `cargo test`.
         parts:
           - lints sqlite
           - postgres guides
-          - presets faults
+          - faults
           - mariadb
           - mysql
           - libraries
           - poolers brokers browser
-          - packages docs scripts
-          - released builds
+          - packages scripts
+          - builds
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:

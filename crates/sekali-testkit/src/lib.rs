@@ -1,7 +1,9 @@
 //! Private servers for tests. Each runs an installed program on a free port, in its own temporary folder.
 //!
-//! A test process starts each shared server on first use, and every test gets its own database. The servers end with
-//! the process, even if it crashes. If a program is missing, the test fails and names the package to install.
+//! Most tests get a database of their own on a shared server. `./test` starts each of those once,
+//! with the example `servers`. Without it, a test process starts its own on first use. Every server
+//! ends with the process that started it, even if that crashes. If a program is missing, the test
+//! fails and names the package to install.
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a helper fails the test")]
 
@@ -31,14 +33,18 @@ pub use process::{Process, signal};
 pub use server::Server;
 pub use session::Session;
 
+/// How long a test waits for anything. This only detects a hang, so a slow machine never reaches it.
+pub const PATIENCE: Duration = Duration::from_secs(180);
+
 /// Declares that the test uses a package.
 ///
-/// `./test` lists the packages of the running part in `SEKALI_TEST_PACKAGES`. A test that is in the wrong part thus
-/// fails on every machine, and not only on those that lack the package.
+/// `./test` lists the packages that it has installed in `SEKALI_TEST_PACKAGES`, and `.ci/run` lists
+/// none for `cargo test`. A test that lacks its `#[ignore]`, or is in the wrong part, thus fails on
+/// every machine, and not only on those that lack the package.
 ///
 /// # Panics
 ///
-/// Panics if the running part does not install the package.
+/// Panics if the package is not listed.
 #[expect(
     clippy::disallowed_methods,
     reason = "the part is chosen for a whole run"
@@ -47,7 +53,8 @@ pub fn require(package: &str) {
     if let Ok(packages) = std::env::var("SEKALI_TEST_PACKAGES") {
         assert!(
             packages.split(' ').any(|listed| listed == package),
-            "this test needs {package}, but its name puts it in a part without that package: see scripts/parts.sh"
+            "this test needs {package}: mark it `#[ignore = \"needs …\"]`, and name it so that it \
+             is in a part with that package; see scripts/parts.sh"
         );
     }
 }

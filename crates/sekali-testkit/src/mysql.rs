@@ -4,11 +4,12 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::process::Process;
-use crate::server::{Server, database_name};
+use crate::server::{Server, database_name, name_in};
 
 mod flavor;
 
@@ -20,14 +21,30 @@ pub type MySql = Server<Program>;
 /// Marks a [`Server`] as MySQL or MariaDB.
 pub enum Program {}
 
-/// Returns the server that the tests of this process share. The first call starts it.
+/// Counts the sessions of the current database that wait for a row's lock. See [`lock_waits_pause`].
+pub const LOCK_WAITS: &str = "select count(*) from information_schema.innodb_trx t \
+    join information_schema.processlist p on p.id = t.trx_mysql_thread_id \
+    where p.db = database() and t.trx_state = 'LOCK WAIT'";
+
+/// Returns how long to pause before [`LOCK_WAITS`].
+///
+/// The server refreshes that list only if no session has read it for 100 ms. The pause is random, so
+/// that two tests do not keep each other's list stale.
+pub fn lock_waits_pause() -> Duration {
+    Duration::from_millis(fastrand::u64(110..400))
+}
+
+/// Returns the server that tests share. The first call starts it, unless [`Flavor::variable`] is set.
 ///
 /// # Panics
 ///
 /// A server that cannot be started fails the test.
 pub fn server(flavor: Flavor) -> &'static MySql {
     static SERVERS: [OnceLock<MySql>; 2] = [OnceLock::new(), OnceLock::new()];
-    SERVERS[flavor as usize].get_or_init(|| MySql::start(flavor, flavor.without_durability()))
+    SERVERS[flavor as usize].get_or_init(|| {
+        MySql::named_in(flavor.variable())
+            .unwrap_or_else(|| MySql::start(flavor, flavor.without_durability()))
+    })
 }
 
 impl MySql {
@@ -95,6 +112,13 @@ impl MySql {
         self.url(&name)
     }
 
+    /// Drops the database at a URL in the background. A whole run would otherwise leave gigabytes.
+    pub fn discard(&self, url: &str) {
+        let socket = self.folder().join("sock");
+        let drop = format!("drop database {}", name_in(url));
+        self.run_later(move || root_client(&socket, ""), drop);
+    }
+
     /// Returns the URL of a database.
     pub fn url(&self, name: &str) -> String {
         format!(
@@ -105,7 +129,7 @@ impl MySql {
 
     /// Returns the administrator's command-line client for a database.
     pub fn client(&self, database: &str) -> Command {
-        root_client(&self.process().folder().join("sock"), database)
+        root_client(&self.folder().join("sock"), database)
     }
 
     /// Runs statements in a database and returns their output, with tabs between columns.
@@ -114,7 +138,7 @@ impl MySql {
     ///
     /// Panics if a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> String {
-        let output = client(&self.process().folder().join("sock"), database, sql);
+        let output = client(&self.folder().join("sock"), database, sql);
         let [out, err] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         assert!(output.status.success(), "{sql}: {out}{err}");
         out.into_owned()

@@ -108,7 +108,7 @@ mod tests {
         let port = free_port();
         let start_programs = || {
             for _ in 0..100 {
-                crate::run(&mut Command::new("true"));
+                crate::run(Command::new("/bin/sh").args(["-c", ":"]));
             }
         };
 

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use tempfile::TempDir;
 
 use crate::process::{Process, as_user, copy_of, folder};
-use crate::server::{Server, database_name};
+use crate::server::{Server, database_name, name_in};
 
 mod standby;
 
@@ -19,23 +19,30 @@ pub type Postgres = Server<Program>;
 /// Marks a [`Server`] as PostgreSQL.
 pub enum Program {}
 
-/// Returns the server that the tests of this process share. The first call starts it.
+/// The environment variable with the [address](Server::address) of a shared server that is running.
+pub const VARIABLE: &str = "SEKALI_TEST_POSTGRES";
+
+/// Counts the sessions of the current database that wait for a lock.
+pub const LOCK_WAITS: &str = "select count(*) from pg_stat_activity \
+    where datname = current_database() and wait_event_type = 'Lock'";
+
+/// Returns the server that tests share. The first call starts it, unless [`VARIABLE`] is set.
 ///
 /// # Panics
 ///
 /// A server that cannot be started fails the test.
 pub fn server() -> &'static Postgres {
+    // The data does not outlive the run, so durability is not needed. Autovacuum would visit each
+    // database every minute.
+    const SETTINGS: [&str; 4] = [
+        "fsync=off",
+        "full_page_writes=off",
+        "autovacuum=off",
+        "shared_buffers=32MB",
+    ];
     static SERVER: OnceLock<Postgres> = OnceLock::new();
-    // The data does not outlive the process, so durability is not needed. Autovacuum would visit each of hundreds of
-    // databases every minute.
-    SERVER.get_or_init(|| {
-        Postgres::start(&[
-            "fsync=off",
-            "full_page_writes=off",
-            "autovacuum=off",
-            "shared_buffers=32MB",
-        ])
-    })
+    SERVER
+        .get_or_init(|| Postgres::named_in(VARIABLE).unwrap_or_else(|| Postgres::start(&SETTINGS)))
 }
 
 impl Postgres {
@@ -108,16 +115,16 @@ impl Postgres {
     ///
     /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
-        self.copy_of("template1")
+        self.copy_of(&self.url("template1"))
     }
 
-    /// Creates a copy of a database that has no connections, and returns its URL.
+    /// Copies the database at a URL, which must have no connections. Returns the URL of the copy.
     ///
     /// # Panics
     ///
     /// Panics if the database cannot be created.
-    pub fn copy_of(&self, template: &str) -> String {
-        let name = database_name();
+    pub fn copy_of(&self, url: &str) -> String {
+        let (name, template) = (database_name(), name_in(url));
         let create = format!("create database {name} template {template}");
         let client = || client_of(&self.url("postgres"));
         if self.admin.query(client, &create).is_none() {
@@ -125,6 +132,13 @@ impl Postgres {
             self.sql("postgres", &create);
         }
         self.url(&name)
+    }
+
+    /// Drops the database at a URL in the background. A whole run would otherwise leave gigabytes.
+    pub fn discard(&self, url: &str) {
+        let admin = self.url("postgres");
+        let drop = format!("drop database {} with (force)", name_in(url));
+        self.run_later(move || client_of(&admin), drop);
     }
 
     /// Returns the URL of a database.

@@ -8,10 +8,10 @@ use std::sync::{LazyLock, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
-/// How long a server may take to start or stop.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::PATIENCE;
 
 /// Reads folder names from standard input and removes the folders when the test process exits. It retries, because the
 /// servers may still be writing.
@@ -46,10 +46,21 @@ pub struct Process {
 ///
 /// Panics if the process does not exist.
 pub fn signal(id: u32, name: &str) {
-    crate::run(Command::new("kill").args(["-s", name, &id.to_string()]));
+    let signal = match name {
+        "CONT" => Signal::CONT,
+        "HUP" => Signal::HUP,
+        "INT" => Signal::INT,
+        "KILL" => Signal::KILL,
+        "QUIT" => Signal::QUIT,
+        "STOP" => Signal::STOP,
+        "TERM" => Signal::TERM,
+        other => panic!("no test has sent {other} so far: add it here"),
+    };
+    kill_process(Pid::from_raw(id.cast_signed()).unwrap(), signal).unwrap();
+
     let sent = Instant::now();
     while name == "STOP" && !is_stopped(id) {
-        assert!(sent.elapsed() < TIMEOUT, "the process did not stop");
+        assert!(sent.elapsed() < PATIENCE, "the process did not stop");
         thread::sleep(Duration::from_millis(1));
     }
 }
@@ -107,9 +118,7 @@ fn setpriv() -> PathBuf {
 }
 
 fn is_root() -> bool {
-    static IS_ROOT: LazyLock<bool> =
-        LazyLock::new(|| crate::run(Command::new("id").arg("-u")).trim() == "0");
-    *IS_ROOT
+    geteuid().is_root()
 }
 
 impl Process {
@@ -159,12 +168,12 @@ impl Process {
         let started = Instant::now();
         while !is_ready() {
             let has_ended = process.child.try_wait().unwrap().is_some();
-            let is_late = started.elapsed() > TIMEOUT;
+            let is_late = started.elapsed() > PATIENCE;
             if has_ended || is_late {
                 let log = std::fs::read_to_string(&log).unwrap_or_default();
                 panic!("the server did not start: {log}");
             }
-            thread::sleep(Duration::from_millis(20));
+            thread::sleep(crate::pause_after(started.elapsed()));
         }
         process
     }
@@ -202,7 +211,7 @@ impl Process {
         self.signal(signal);
         let signalled = Instant::now();
         while self.child.try_wait().unwrap().is_none() {
-            assert!(signalled.elapsed() < TIMEOUT, "the server does not stop");
+            assert!(signalled.elapsed() < PATIENCE, "the server does not stop");
             thread::sleep(Duration::from_millis(5));
         }
         self.kill()

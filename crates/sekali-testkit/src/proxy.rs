@@ -10,7 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::wire::{Protocol, Reader, Transcript};
+use crate::wire::{NamedTransaction, Protocol, Reader, Transcript};
 
 /// A network fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +92,11 @@ impl Proxy {
     /// Returns what was recorded since the last call.
     pub fn take_transcript(&self) -> Transcript {
         std::mem::take(&mut self.shared.lock().transcript)
+    }
+
+    /// Returns the named transactions since the last [`Self::take_transcript`].
+    pub fn named_transactions(&self) -> Vec<NamedTransaction> {
+        self.shared.lock().transcript.named.clone()
     }
 
     fn listen(target: u16, protocol: Option<Protocol>) -> Self {
@@ -346,6 +351,7 @@ mod tests {
     use std::io;
 
     use super::*;
+    use crate::PATIENCE;
 
     /// Starts a server that answers each line with the same line.
     fn echo() -> u16 {
@@ -365,8 +371,6 @@ mod tests {
         port
     }
 
-    /// How long an answer may take on a busy machine.
-    const PATIENCE: Duration = Duration::from_secs(30);
     /// How long a test listens before it concludes that no answer comes.
     const SILENCE: Duration = Duration::from_millis(300);
 

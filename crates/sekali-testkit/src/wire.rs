@@ -20,10 +20,26 @@ pub struct Transcript {
     pub round_trips: usize,
     /// The committed transactions, including writes outside of any.
     pub commits: usize,
+    /// The transactions that have begun, if the client has sent their names as comments.
+    pub named: Vec<NamedTransaction>,
+}
+
+/// What a client has sent between the comments `/* begin STEP */` and `/* end */`.
+#[derive(Clone, Debug)]
+pub struct NamedTransaction {
+    /// The name in the first comment.
+    pub step: String,
+    /// The text of each statement.
+    pub statements: Vec<String>,
+    /// Whether the second comment has come.
+    has_ended: bool,
+    /// The connection's [`Reader::id`].
+    reader: u64,
 }
 
 /// Follows one connection.
 pub(crate) struct Reader {
+    id: u64,
     protocol: Protocol,
     unread: Vec<u8>,
     has_started: bool,
@@ -39,6 +55,7 @@ pub(crate) struct Reader {
 impl Reader {
     pub(crate) fn new(protocol: Protocol) -> Self {
         Self {
+            id: fastrand::u64(..),
             protocol,
             unread: Vec::new(),
             has_started: false,
@@ -118,11 +135,19 @@ impl Reader {
 
     /// Records the statements of one request. Sekali's literals have no semicolons.
     fn run(&mut self, sql: &str, transcript: &mut Transcript) {
-        if sql.starts_with("begin not atomic") {
-            transcript.commits += usize::from(sql.contains("COMMIT;"));
-            transcript.statements.push(sql.to_owned());
+        if let Some(comment) = sql
+            .strip_prefix("/* ")
+            .and_then(|sql| sql.strip_suffix(" */"))
+        {
+            self.note_comment(comment, transcript);
             return;
         }
+        if sql.starts_with("begin not atomic") {
+            transcript.commits += usize::from(sql.contains("COMMIT;"));
+            self.record(sql, transcript);
+            return;
+        }
+
         for statement in sql.split(';').map(str::trim) {
             let lower = statement.to_lowercase();
             let starts = |words: &[&str]| words.iter().any(|word| lower.starts_with(word));
@@ -133,8 +158,35 @@ impl Reader {
             }
             let commits = starts(&["commit", "with", "insert", "update", "delete"]);
             transcript.commits += usize::from(commits && !self.is_in_transaction);
-            transcript.statements.push(statement.to_owned());
+            self.record(statement, transcript);
         }
+    }
+
+    fn note_comment(&self, comment: &str, transcript: &mut Transcript) {
+        if let Some(running) = self.running(transcript) {
+            running.has_ended = true;
+        }
+        if let Some(step) = comment.strip_prefix("begin ") {
+            transcript.named.push(NamedTransaction {
+                step: step.to_owned(),
+                statements: Vec::new(),
+                has_ended: false,
+                reader: self.id,
+            });
+        }
+    }
+
+    fn record(&self, statement: &str, transcript: &mut Transcript) {
+        transcript.statements.push(statement.to_owned());
+        if let Some(running) = self.running(transcript) {
+            running.statements.push(statement.to_owned());
+        }
+    }
+
+    /// Returns this connection's transaction, unless it began before the transcript did.
+    fn running<'t>(&self, transcript: &'t mut Transcript) -> Option<&'t mut NamedTransaction> {
+        let mut named = transcript.named.iter_mut();
+        named.rfind(|named| named.reader == self.id && !named.has_ended)
     }
 }
 

@@ -398,6 +398,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs MariaDB"]
     async fn a_savepoint_rollback_does_not_hide_a_lost_transaction_on_mariadb() {
         let url = sekali_testkit::mysql::server(sekali_testkit::mysql::Flavor::MariaDb).database();
         let store = Store::open(StoreSettings {

@@ -618,6 +618,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs PostgreSQL"]
     async fn bounds_include_the_newest_open_transaction_on_postgres() {
         let url = sekali_testkit::postgres::server().database();
         let mut settings = StoreSettings::serving(Database::parse(&url).unwrap());

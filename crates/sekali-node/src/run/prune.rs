@@ -104,11 +104,12 @@ mod tests {
     async fn assert_tries_once(url: &str) {
         let config = Config::parse("", "empty").unwrap();
         let pruning = prune(open(url).await, config, Duration::ZERO);
-        let ended = tokio::time::timeout(Duration::from_secs(20), pruning).await;
+        let ended = tokio::time::timeout(sekali_testkit::PATIENCE, pruning).await;
         assert!(ended.is_ok(), "it goes on trying");
     }
 
     #[tokio::test]
+    #[ignore = "needs PostgreSQL"]
     async fn a_role_that_may_not_remove_rows_tries_once_on_postgres() {
         let url = postgres::server().database();
         open(&url).await;
@@ -119,6 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs MariaDB"]
     async fn a_role_that_may_not_remove_rows_tries_once_on_mariadb() {
         let url = mysql::server(Flavor::MariaDb).database();
         open(&url).await;

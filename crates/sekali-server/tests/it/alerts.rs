@@ -201,11 +201,11 @@ fn many_nodes_send_an_alert_once(kind: Kind) {
         );
     }
     let sent = "select count(*) from webhook_outbox where processing_status = 'processed'";
-    pair.until("it is told", || pair.database.count(sent) == 1);
+    eventually("it is told", || pair.database.count(sent) == 1);
 
     // Only the node that did not raise the alert goes on, so the next check is certainly its own.
     let has_raised = |node: &Server| node.log().contains("alert.sent");
-    pair.until("a node has logged it", || pair.nodes.iter().any(has_raised));
+    eventually("a node has logged it", || pair.nodes.iter().any(has_raised));
     let first = pair.nodes.iter().position(has_raised).unwrap();
     pair.nodes[first].terminate();
     pair.nodes[first].wait_ended();
@@ -222,5 +222,5 @@ fn many_nodes_send_an_alert_once(kind: Kind) {
 }
 
 on_each_server! {
-    many_nodes_send_an_alert_once;
+    many_nodes_send_an_alert_once: as_on_mariadb;
 }

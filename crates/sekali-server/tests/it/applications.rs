@@ -134,16 +134,19 @@ fn credits_once(language: &'static str) {
 }
 
 #[test]
+#[ignore = "needs Node"]
 fn the_application_in_node_credits_each_payment_once() {
     credits_once("node");
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_application_in_python_credits_each_payment_once() {
     credits_once("python");
 }
 
 #[test]
+#[ignore = "needs PHP"]
 fn the_application_in_php_credits_each_payment_once() {
     credits_once("php");
 }

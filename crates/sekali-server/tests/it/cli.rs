@@ -69,13 +69,9 @@ fn at_terminal(server: &Server, arguments: &str) -> Ran {
 }
 
 fn at_terminal_of(server: &Server, arguments: &str, columns: usize) -> Ran {
-    let line = format!("'{}' {arguments}", env!("CARGO_BIN_EXE_sekali"));
-    let mut script = Command::new("script");
-    script
-        .args(["--quiet", "--return", "--command", &line, "/dev/null"])
-        .envs([("COLUMNS", &*columns.to_string()), ("SHELL", "/bin/sh")])
-        .current_dir(server.folder());
-    script.output().unwrap().into()
+    let mut command = server.start.command(&Vec::from_iter(arguments.split(' ')));
+    command.env("COLUMNS", columns.to_string());
+    super::support::at_terminal(command, "").into()
 }
 
 /// Runs a command in a folder without a server.

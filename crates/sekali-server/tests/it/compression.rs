@@ -228,6 +228,7 @@ fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn bodies_without_the_setting_are_compressed_with_lz4_on_postgres() {
     let (store, application) = (
         TestStore::on(Kind::Postgres),

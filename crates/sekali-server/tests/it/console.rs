@@ -329,6 +329,7 @@ fn a_page_needs_a_session_and_a_form_its_csrf_token() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_browser_can_navigate_and_runs_no_injected_script() {
     let handlers = format!(
         "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'\n \

@@ -93,6 +93,7 @@ fn undecodable_origins_fail_only_their_events() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn undecodable_origins_fail_only_their_events_on_postgres() {
     a_late_event_fails_until_the_repair(
         &TestStore::on(Kind::Postgres),

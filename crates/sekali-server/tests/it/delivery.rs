@@ -1,6 +1,7 @@
 //! Delivery to real destinations, including brokers that restart, lack a queue or reject messages.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqprs::channel::{
@@ -18,7 +19,7 @@ use sekali_testkit::redis::Redis;
 use sha2::Sha256;
 
 use crate::support::{
-    Application, ORDERS, Server, Start, assert_has, at_once, eventually, hook, order, within,
+    Application, ORDERS, Server, Start, assert_has, at_once, eventually, hook, order,
 };
 
 mod ordered;
@@ -27,8 +28,6 @@ mod settings;
 mod sqs;
 
 const SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
-/// Time for a broker to restart and receive the pending messages.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts a receiver that delivers every order to a destination.
 fn start(destination: &str) -> Server {
@@ -58,7 +57,7 @@ fn count(server: &Server, status: &str) -> i64 {
 }
 
 fn wait_sent(server: &Server, messages: i64) {
-    within(PATIENCE, "every message is sent", || {
+    eventually("every message is sent", || {
         count(server, "processed") == messages
     });
 }
@@ -71,7 +70,12 @@ fn http(port: u16) -> String {
 
 #[test]
 fn an_application_gets_signed_messages_and_the_same_one_after_a_crash() {
-    let application = Application::start(Duration::from_millis(500));
+    let gate = Arc::new(Mutex::new(()));
+    let closed = gate.lock().unwrap();
+    let application = Application::answering(0, {
+        let gate = gate.clone();
+        move |_| gate.lock().map_or(500, |_| 204)
+    });
     let mut server = start(&http(application.port()));
     send(&server, 0..1);
     eventually("the application was asked", || {
@@ -79,6 +83,7 @@ fn an_application_gets_signed_messages_and_the_same_one_after_a_crash() {
     });
     // The application has the message but has not answered yet.
     server.kill9();
+    drop(closed);
     server.restart();
     wait_sent(&server, 1);
     let asked = application.asked();
@@ -171,6 +176,7 @@ fn a_file_has_a_line_for_each_message() {
 }
 
 #[test]
+#[ignore = "needs RabbitMQ"]
 fn messages_wait_for_rabbitmq_and_for_a_queue() {
     let broker = RabbitMq::start();
     let destination = format!(
@@ -209,6 +215,7 @@ fn messages_wait_for_rabbitmq_and_for_a_queue() {
 }
 
 #[test]
+#[ignore = "needs RabbitMQ"]
 fn silently_dropped_rabbitmq_connections_are_replaced() {
     let broker = RabbitMq::start();
     let proxy = Proxy::start(broker.port());
@@ -308,6 +315,7 @@ async fn stored(url: String) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs NATS"]
 fn a_replay_passes_nats_deduplication_and_runs_once_if_requested_repeatedly() {
     let nats = Nats::start();
     stored(nats.url());
@@ -330,6 +338,7 @@ fn a_replay_passes_nats_deduplication_and_runs_once_if_requested_repeatedly() {
 }
 
 #[test]
+#[ignore = "needs NATS"]
 fn a_message_that_nats_rejects_is_given_up_and_the_rest_outlast_an_outage() {
     let nats = Nats::start();
     let destination = format!(
@@ -358,6 +367,7 @@ fn a_message_that_nats_rejects_is_given_up_and_the_rest_outlast_an_outage() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_gets_an_entry_for_each_message() {
     let redis = Redis::start(&["--appendonly", "yes", "--appendfsync", "always"]);
     let destination = format!(

@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use crate::support::{
-    Background, Kind, PATIENCE, Server, Start, TestStore, assert_has, eventually, hook,
-    on_each_server, on_each_store, within,
+    Background, Kind, Server, Start, TestStore, assert_has, eventually, hook, on_each_server,
+    on_each_store,
 };
 
 const SOURCE: &str = "
@@ -42,7 +42,7 @@ on_each_store! {
 }
 
 on_each_server! {
-    reload_names_the_node_that_has_another_file;
+    reload_names_the_node_that_has_another_file: rule;
     an_altered_column_converts_by_its_new_type_for_every_kind_of_effect;
     a_statement_compares_by_the_new_type_of_a_table_that_it_reads;
 }
@@ -288,7 +288,7 @@ fn a_changed_file_is_a_problem_until_it_is_loaded() {
     let server = serve(&store);
     edit_file(&server, "['paid']", "['paid', 'shipped']");
     server.start.succeeds(&["status"]);
-    within(PATIENCE * 2, "it is overdue", || {
+    eventually("it is overdue", || {
         !server.run(&["status"]).status.success()
     });
     assert_has(&server.start.fails(&["status"]), "sekali reload");

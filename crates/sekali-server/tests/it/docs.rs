@@ -154,5 +154,5 @@ fn the_examples_of_effects_pass_a_strict_check() {
 fn the_readme_starts_with_the_demo_and_the_tests() {
     let readme = read("README.md");
     let blocks: Vec<_> = readme.split("```").skip(1).step_by(2).collect();
-    assert_eq!(blocks[..2], ["sh\ncargo run -- demo\n", "sh\n./test\n"]);
+    assert_eq!(blocks[..2], ["sh\ncargo run -- demo\n", "sh\ncargo test\n"]);
 }

@@ -8,6 +8,7 @@ use crate::support::{Server, TestStore, at_once, on_each_store};
 pub(crate) const CURRENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
 
 on_each_store! {
+    #[ignore = "needs PHP"]
     the_examples_work;
 }
 

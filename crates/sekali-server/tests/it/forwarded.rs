@@ -100,6 +100,7 @@ pub(crate) fn event(id: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs PHP"]
 fn the_application_in_php_answers_each_event_once() {
     let mut application = Application::start();
     let server = start_before(application.port, "");
@@ -334,7 +335,10 @@ fn an_application_that_hangs_holds_up_no_other_source() {
     let port = broken(&TAKES_MS, &ASKED);
     let again = "retry = { base = \"1s\", cap = \"1s\", max_attempts = 100 }";
     let server = start_with(port, again, |config| {
-        let config = config.replace("[store]", "[worker]\ncount = 1\n\n[store]");
+        let config = config.replace(
+            "[store]",
+            "[worker]\ncount = 1\neffect_timeout = '1s'\n[store]",
+        );
         let (_, gateway) = config.split_at(config.find("[[source]]").unwrap());
         let other = &gateway[..gateway.find("[source.forward]").unwrap()];
         let other = other.replace("\"gateway\"", "\"other\"");
@@ -355,10 +359,12 @@ fn an_application_that_hangs_holds_up_no_other_source() {
     });
     // Then it turns slow, with all of them due at once.
     let lock = server.lock();
-    std::thread::sleep(Duration::from_millis(1500));
+    let all_due = "update webhook_inbox set next_attempt_at = received_at \
+        where processing_status = 'failed'";
+    lock.execute_batch(all_due).unwrap();
     TAKES_MS.store(1000, Ordering::Relaxed);
     let before = ASKED.load(Ordering::Relaxed);
-    drop(lock);
+    lock.execute_batch("commit").unwrap();
     eventually("the application hangs", || {
         ASKED.load(Ordering::Relaxed) > before
     });

@@ -122,7 +122,7 @@ impl Page {
                     break;
                 }
                 let goes_on = shell.process().try_wait().unwrap().is_none();
-                let is_late = began.elapsed() > PATIENCE * 10;
+                let is_late = began.elapsed() > PATIENCE * 2;
                 assert!(goes_on && !is_late, "{what}: not done in\n{read}");
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -224,26 +224,31 @@ fn broker_walkthrough(title: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn the_first_event() {
     Page::new(APPLICATION, free_port()).play(&manual("start/first-event"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn mapping_a_table() {
     play_on_postgres(&manual("use/table"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn paid_stays_paid() {
     Page::new(APPLICATION, free_port()).play(&manual("use/payments"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn repairing_emptied_rows() {
     play_on_postgres(section(&manual("reference/columns"), "Missing fields"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn billing_with_django() {
     let server = Postgres::start(&[]);
     let mut page = with_python(APPLICATION);
@@ -252,19 +257,15 @@ fn billing_with_django() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn changing_tables_while_events_arrive() {
     play_on_postgres(&manual("run/change"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn handlers_in_django() {
     with_python("127.0.0.1:8000").play(&handlers_walkthrough());
-}
-
-#[test]
-#[ignore = "./soak storms runs it"]
-fn handlers_in_django_pass_a_whole_storm() {
-    with_python("127.0.0.1:8000").play(&handlers_walkthrough().replace(" --only duplicates", ""));
 }
 
 fn handlers_walkthrough() -> String {
@@ -295,16 +296,19 @@ fn the_code_of_the_guides_is_what_init_writes() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn answering_the_sender() {
     with_python(APPLICATION).play(&manual("use/answer"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn a_secret_for_each_tenant() {
     with_python(APPLICATION).play(&manual("use/tenants"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn the_file_for_platforms_has_no_warning() {
     let server = Postgres::start(&[]);
     let (_, config) = blocks(&manual("run/platforms")).next().unwrap();
@@ -324,6 +328,7 @@ fn the_file_for_platforms_has_no_warning() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn redrive_rebuild_and_replay() {
     let text = manual("run/repair");
     let titles = ["Redrive dead letters", "Rebuild a table", "Replay events"];
@@ -331,6 +336,7 @@ fn redrive_rebuild_and_replay() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn finding_webhooks_that_never_came() {
     const TABLE: &str = "\n[source.api]\n";
     let repair = manual("run/repair");
@@ -348,6 +354,7 @@ fn finding_webhooks_that_never_came() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn importing_an_account() {
     const INIT: &str = "sekali init --add --api-key env:STRIPE_API_KEY\n";
     let text = manual("use/import");
@@ -369,24 +376,28 @@ fn importing_an_account() {
 }
 
 #[test]
+#[ignore = "needs RabbitMQ and the programs of the guide"]
 fn rabbitmq() {
     let broker = RabbitMq::start();
     Page::of_broker("127.0.0.1:5672", broker.port()).play(&broker_walkthrough("RabbitMQ"));
 }
 
 #[test]
+#[ignore = "needs NATS and the programs of the guide"]
 fn nats() {
     let broker = Nats::start();
     Page::of_broker("127.0.0.1:4222", broker.port()).play(&broker_walkthrough("NATS"));
 }
 
 #[test]
+#[ignore = "needs Redis and the programs of the guide"]
 fn redis_streams() {
     let broker = Redis::start(&[]);
     Page::of_broker("127.0.0.1:6379", broker.port()).play(&broker_walkthrough("Redis Streams"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn testing_in_ci() {
     let mut page = Page::new(APPLICATION, free_port());
     let folder = page.folder.path().display().to_string();
@@ -395,11 +406,13 @@ fn testing_in_ci() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn sending_to_a_file() {
     Page::new(APPLICATION, free_port()).play(&manual("use/send"));
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn an_application() {
     const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/handing-on");
     let port = free_port();
@@ -414,6 +427,7 @@ fn an_application() {
 
 #[cfg(feature = "sqs")]
 #[test]
+#[ignore = "needs a stand-in for SQS and the programs of the guide"]
 fn sqs() {
     let sqs = sekali_testkit::sqs::Sqs::start();
     let mut page = Page::of_broker(APPLICATION, free_port());
@@ -425,4 +439,15 @@ fn sqs() {
     let login = sekali_testkit::sqs::LOGIN.map(|(name, value)| (name, value.into()));
     page.env.extend(login);
     page.play(&broker_walkthrough("Amazon SQS"));
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn handlers_in_django_pass_a_whole_storm() {
+        with_python("127.0.0.1:8000")
+            .play(&handlers_walkthrough().replace(" --only duplicates", ""));
+    }
 }

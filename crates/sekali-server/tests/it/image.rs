@@ -77,6 +77,7 @@ fn set_mode(path: &Path, mode: u32) {
 }
 
 #[test]
+#[ignore = "needs unshare, and root or user namespaces"]
 fn the_guide_works_in_a_chroot_without_tmp() {
     let project = Start::new("");
     project.succeeds(&["init", "image.toml", "--preset", "stripe", "--docker"]);

@@ -83,8 +83,8 @@ fn a_source_is_silent() {
 }
 
 on_each_server! {
-    a_column_is_dropped;
-    no_server_runs;
+    a_column_is_dropped: rule;
+    no_server_runs: rule;
 }
 
 fn a_column_is_dropped(kind: Kind) {
@@ -131,6 +131,7 @@ fn a_stopped_or_crashed_server_is_seen_at_once_on_sqlite() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_database_restarts_on_postgres() {
     let mut database = Database::borrow(Kind::Postgres, &["receiver"]);
     let mut watched = Watched::start_with(
@@ -173,7 +174,7 @@ fn the_database_restarts_on_postgres() {
 }
 
 on_each_store! {
-    one_failed_write_is_no_problem_once_the_database_works;
+    one_failed_write_is_no_problem_once_the_database_works: rule;
 }
 
 fn one_failed_write_is_no_problem_once_the_database_works(store: &TestStore) {
@@ -197,6 +198,7 @@ fn one_failed_write_is_no_problem_once_the_database_works(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_disk_is_full_on_postgres() {
     let database = Database::start(Kind::Postgres, &["receiver"], &[]);
     let disk = SmallDisk::under(&database);
@@ -211,6 +213,7 @@ fn the_disk_is_full_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
 fn the_disk_of_a_sqlite_file_is_full() {
     let store = TestStore::sqlite();
     let folder = std::path::Path::new(store.url.trim_start_matches("sqlite:"))
@@ -304,6 +307,7 @@ fn events_that_keep_failing_are_a_problem_before_they_are_dead_letters() {
 
 /// `./soak healthy` runs this for an hour.
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn healthy_traffic_with_deploys_and_single_retries_raises_no_alarm_on_postgres() {
     let seen = std::sync::Mutex::new(std::collections::HashSet::new());
     let application = Application::answering(0, move |asked| {

@@ -1,10 +1,8 @@
 //! Hostile input and exhausted resources neither hang nor crash the process.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use crate::support::{Connection, Server, Start};
+use crate::support::{Connection, Server};
 
 mod bodies;
 mod connections;
@@ -28,29 +26,13 @@ condition = 'def deep: 1 + deep; if .slow then any(range(1e15); false) elif .dee
 statements = ["delete from orders where 1 = 0"]
 "#;
 
-/// Wraps the binary in a shell line, in which `"$@"` is the command.
-fn wrapped(start: Start, line: &str) -> Start {
-    let script = format!(
-        "#!/bin/sh\nset -- '{}' \"$@\"\n{line}\n",
-        start.program.display()
-    );
-    let mut start = start.file("wrapper.txt", script);
-    let [text, path] = ["wrapper.txt", "wrapper"].map(|name| start.folder.path().join(name));
-    // If this process wrote the program, a child of another test could still have it open when it is run.
-    sekali_testkit::run(Command::new("cp").arg(text).arg(&path));
-    std::fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
-    start.program = path.into();
-    start
-}
-
 /// Simulates a full disk by failing every file write, or ends the simulation.
 fn fill_disk(pid: u32, is_full: bool) {
-    let limit = if is_full {
-        "--fsize=1:"
-    } else {
-        "--fsize=unlimited:"
+    let limit = Rlimit {
+        current: if is_full { Some(1) } else { None },
+        maximum: None,
     };
-    sekali_testkit::run(Command::new("prlimit").args(["--pid", &pid.to_string(), limit]));
+    prlimit(Pid::from_raw(pid.cast_signed()), Resource::Fsize, limit).unwrap();
 }
 
 fn unfinished_head(server: &Server, bytes: usize) -> Connection {

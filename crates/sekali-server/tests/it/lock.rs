@@ -4,6 +4,9 @@ use sekali_testkit::redis::Redis;
 
 use crate::support::{ORDERS, Server, Start, at_once, eventually, hook, order};
 
+/// The longest timeout that a lock may have.
+const PATIENT: &str = "ttl = '30s'\ntimeout = '6s'";
+
 fn with_lock(url: &str, more: &str) -> String {
     // Indent `url`, or `Start` would replace it as the store's.
     format!("{ORDERS}\n[lock]\n  url = \"{url}\"\n{more}\n")
@@ -18,9 +21,10 @@ fn is_up(server: &Server) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_redis_outage_is_reported_and_fails_no_delivery() {
     let redis = Redis::start(&[]);
-    let server = Start::new(&with_lock("env:REDIS_URL", ""))
+    let server = Start::new(&with_lock("env:REDIS_URL", PATIENT))
         .env("REDIS_URL", &redis.url())
         .serve();
     eventually("Redis is seen", || is_up(&server));
@@ -88,10 +92,11 @@ fn a_lock_that_cannot_work_is_refused_at_the_start() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn concurrent_synchronous_duplicates_meet_at_the_redis_lock() {
     let redis = Redis::start(&[]);
-    let synchronous =
-        with_lock(&redis.url(), "").replace("id = \"orders\"", "id = \"orders\"\nmode = \"sync\"");
+    let synchronous = with_lock(&redis.url(), PATIENT)
+        .replace("id = \"orders\"", "id = \"orders\"\nmode = \"sync\"");
     let server = Server::start(&synchronous);
     eventually("Redis is seen", || is_up(&server));
     let says = at_once(8, |_| send(&server, "twin"));

@@ -31,6 +31,7 @@ mod import;
 mod incidents;
 mod kill;
 mod layers;
+#[cfg(target_os = "linux")]
 mod limits;
 mod lists;
 mod load;

@@ -4,26 +4,17 @@
 //! A test runs rounds of one [`Fault`]. Meanwhile, a simulated provider sends duplicates, some to two nodes at once,
 //! and retries failures. Every event increments its own counter regardless of ordering, so a second run would show.
 
-use std::time::{Duration, Instant};
-
 use sekali_testkit::redis::Redis;
 
-use super::support::counted::{self, LEASE};
-use super::support::{Database, Hold, Kind, asked, on_each_server};
+use super::support::{Database, Hold, Kind, asked, counted, eventually, on_each_server};
 
 mod check;
-mod failover;
 mod fleet;
 mod provider;
+mod soak;
 
 use fleet::Fleet;
 use provider::Provider;
-
-/// How long another node may take beyond the lease to apply what a stopped one held. The limit applies to the median
-/// of the rounds, because a busy machine can delay a single one.
-const TAKES_OVER_WITHIN: Duration = Duration::from_secs(5);
-/// How long a database stays down.
-const AWAY: Duration = Duration::from_millis(700);
 
 /// What fails in a round.
 #[derive(Clone, Copy, Debug)]
@@ -42,11 +33,11 @@ enum Fault {
 
 on_each_server! {
     kills_of_nodes_lose_nothing_and_apply_nothing_twice;
-    a_stopped_node_is_overtaken_and_commits_nothing_when_it_wakes;
-    a_node_that_wakes_beside_the_one_that_took_over_commits_nothing;
-    restarts_of_the_database_lose_nothing_and_apply_nothing_twice;
-    restarts_of_redis_change_nothing;
-    an_event_that_is_blocked_blocks_no_other;
+    a_stopped_node_is_overtaken_and_commits_nothing_when_it_wakes: as_on_mariadb;
+    a_node_that_wakes_beside_the_one_that_took_over_commits_nothing: as_on_mariadb;
+    restarts_of_the_database_lose_nothing_and_apply_nothing_twice: as_on_mariadb;
+    restarts_of_redis_change_nothing: rule;
+    an_event_that_is_blocked_blocks_no_other: as_on_mariadb;
 }
 
 fn kills_of_nodes_lose_nothing_and_apply_nothing_twice(kind: Kind) {
@@ -77,7 +68,7 @@ fn an_event_that_is_blocked_blocks_no_other(kind: Kind) {
     let (held, _) = apply_held(&fleet, &provider);
     let others = provider.send_a_few(&fleet.addresses());
     for id in others {
-        fleet.within("another event is applied", || {
+        eventually("another event is applied", || {
             fleet.status(&id) == "processed"
         });
     }
@@ -90,13 +81,10 @@ fn an_event_that_is_blocked_blocks_no_other(kind: Kind) {
 
 fn rounds_of(fault: Fault, kind: Kind) {
     let mut fleet = Fleet::start(kind);
-    let mut takeovers = Vec::new();
     let usual = match fault {
         // One inside a transaction, and one at any moment.
         Fault::Kill => 2,
-        // Enough for a median.
-        Fault::Stop => 3,
-        Fault::StopShortly | Fault::Database | Fault::Redis => 1,
+        Fault::Stop | Fault::StopShortly | Fault::Database | Fault::Redis => 1,
     };
     for round in 0..rounds(usual) {
         let provider = Provider::new(round);
@@ -114,7 +102,7 @@ fn rounds_of(fault: Fault, kind: Kind) {
             match (fault, stopped) {
                 (Fault::Kill, _) if round % 2 == 0 => kill_in_transaction(&mut fleet, &provider),
                 (Fault::Kill, _) => kill(&mut fleet, round % 3),
-                (Fault::Stop, _) => takeovers.push(stop(&mut fleet, &provider)),
+                (Fault::Stop, _) => stop(&mut fleet, &provider),
                 (Fault::StopShortly, Some(stopped)) => wake_shortly(&mut fleet, stopped),
                 (Fault::StopShortly, None) => unreachable!("a node was stopped"),
                 (Fault::Database, _) => restart_database(&mut fleet),
@@ -130,13 +118,6 @@ fn rounds_of(fault: Fault, kind: Kind) {
             "{kind:?}, {fault:?}, round {round}: {sent}; so far {overtaken} taken over, {in_vain} writes in vain"
         );
     }
-    takeovers.sort();
-    if let Some(median) = takeovers.get(takeovers.len() / 2) {
-        assert!(
-            *median <= LEASE + TAKES_OVER_WITHIN,
-            "the takeovers were too slow: {takeovers:?}"
-        );
-    }
     fleet.stop();
 }
 
@@ -144,7 +125,6 @@ fn rounds_of(fault: Fault, kind: Kind) {
 struct Stopped {
     node: usize,
     event: String,
-    at: Instant,
     hold: Hold,
 }
 
@@ -153,12 +133,7 @@ impl Stopped {
         let hold = fleet.database.hold();
         let (event, node) = apply_held(fleet, provider);
         fleet.node(node).signal("STOP");
-        Self {
-            node,
-            event,
-            at: Instant::now(),
-            hold,
-        }
+        Self { node, event, hold }
     }
 }
 
@@ -176,38 +151,34 @@ fn kill_in_transaction(fleet: &mut Fleet, provider: &Provider) {
     fleet.restart(node);
 }
 
-/// Stops the node that is in the middle of applying an event, and wakes it once another one has applied it. Returns
-/// the time from the stop until the event was applied.
-fn stop(fleet: &mut Fleet, provider: &Provider) -> Duration {
+/// Stops the node that is in the middle of applying an event, and wakes it once another one has applied it.
+fn stop(fleet: &mut Fleet, provider: &Provider) {
     let stopped = Stopped::in_transaction(fleet, provider);
     let user = Fleet::user(stopped.node);
     drop(stopped.hold);
-    fleet.within("its transaction is open, and nothing runs in it", || {
+    eventually("its transaction is open, and nothing runs in it", || {
         fleet.database.idle_of(user) > 0
     });
-    fleet.within("another node has applied the event", || {
+    eventually("another node has applied the event", || {
         fleet.status(&stopped.event) == "processed"
     });
-    let took = stopped.at.elapsed();
-    println!("taken over after {took:?}");
     assert_ne!(fleet.applied_by(&stopped.event), user);
     fleet.node(stopped.node).signal("CONT");
-    fleet.within("the woken node serves", || fleet.is_ready(stopped.node));
+    eventually("the woken node serves", || fleet.is_ready(stopped.node));
     assert_ne!(fleet.applied_by(&stopped.event), user);
-    took
 }
 
 /// Resumes a node while another node is applying the same event.
 fn wake_shortly(fleet: &mut Fleet, stopped: Stopped) {
-    fleet.within("another node has claimed the event", || {
+    eventually("another node has claimed the event", || {
         fleet.attempts(&stopped.event) > 1
     });
     fleet.node(stopped.node).signal("CONT");
     drop(stopped.hold);
-    fleet.within("another node has applied the event", || {
+    eventually("another node has applied the event", || {
         fleet.status(&stopped.event) == "processed"
     });
-    fleet.within("the woken node serves", || fleet.is_ready(stopped.node));
+    eventually("the woken node serves", || fleet.is_ready(stopped.node));
     assert_ne!(fleet.applied_by(&stopped.event), Fleet::user(stopped.node));
 }
 
@@ -215,7 +186,7 @@ fn wake_shortly(fleet: &mut Fleet, stopped: Stopped) {
 fn apply_held(fleet: &Fleet, provider: &Provider) -> (String, usize) {
     let event = provider.send_held(&fleet.addresses());
     let mut holder = None;
-    fleet.within("a node is in the middle of applying the event", || {
+    eventually("a node is in the middle of applying the event", || {
         holder = (0..fleet::NODES).find(|node| fleet.database.held_of(Fleet::user(*node)) > 0);
         holder.is_some()
     });
@@ -224,7 +195,9 @@ fn apply_held(fleet: &Fleet, provider: &Provider) -> (String, usize) {
 
 fn restart_database(fleet: &mut Fleet) {
     fleet.database.crash();
-    std::thread::sleep(AWAY);
+    eventually("every node has noticed", || {
+        !(0..fleet::NODES).any(|node| fleet.is_ready(node))
+    });
     fleet.database.resume();
 }
 

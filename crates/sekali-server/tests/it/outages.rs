@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use sekali_testkit::proxy::Fault;
 
-use super::support::{Kind, on_each_server};
+use super::support::steps::{APPLY, POLL};
+use super::support::{Kind, eventually, on_each_server};
 
 mod connections;
 pub(crate) mod disk;
@@ -18,17 +19,15 @@ use harness::Harness;
 
 /// Identifies a commit on the wire: the keyword, or the body of an order that is stored in one statement.
 const COMMIT: &[&str] = &["COMMIT", "{\"entity_id\":"];
-/// How long an outage continues after the refused deliveries.
-const LASTS: Duration = Duration::from_millis(500);
 
 on_each_server! {
-    a_database_that_stops_is_waited_for;
-    a_database_without_a_free_connection_is_waited_for;
-    a_read_only_database_is_waited_for;
-    a_full_disk_is_waited_for;
-    a_slow_or_silent_network_does_not_delay_answers_past_their_limit;
-    cut_or_silently_dropped_connections_are_replaced;
-    a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice;
+    a_database_that_stops_is_waited_for: as_on_mariadb;
+    a_database_without_a_free_connection_is_waited_for: as_on_mariadb;
+    a_read_only_database_is_waited_for: as_on_mariadb;
+    a_full_disk_is_waited_for: as_on_mariadb;
+    a_slow_or_silent_network_does_not_delay_answers_past_their_limit: as_on_mariadb;
+    cut_or_silently_dropped_connections_are_replaced: as_on_mariadb;
+    a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice: as_on_mariadb;
 }
 
 fn a_database_that_stops_is_waited_for(kind: Kind) {
@@ -37,7 +36,7 @@ fn a_database_that_stops_is_waited_for(kind: Kind) {
         harness.take_some();
         harness.database.crash();
         harness.refuse_all("the database is down");
-        std::thread::sleep(LASTS);
+        harness.server.steps.wait_for_next(POLL);
         harness.database.resume();
         harness.recover();
     }
@@ -106,8 +105,11 @@ fn cut_or_silently_dropped_connections_are_replaced(kind: Kind) {
     harness.take_some();
     harness.send_while(|harness| {
         for _ in 0..10 {
+            let came = harness.proxy.came();
             harness.proxy.cut();
-            std::thread::sleep(Duration::from_millis(50));
+            eventually("the node has connected again", || {
+                harness.proxy.came() > came
+            });
         }
     });
     harness.recover();
@@ -122,7 +124,7 @@ fn cut_or_silently_dropped_connections_are_replaced(kind: Kind) {
     harness.recover();
     // Existing connections stay open but silent, even in the middle of a transaction.
     harness.send_while(|harness| {
-        std::thread::sleep(LASTS);
+        harness.server.steps.wait_for_next(APPLY);
         harness.proxy.spoil(Fault::BlackHole);
     });
     harness.refuse_all("the network forgets connections");
@@ -142,7 +144,7 @@ fn a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice(kind: Ki
     assert!(stored > 0, "no commit reached the database");
     // Workers lose answers, too; what they applied stays applied.
     let lost = harness.proxy.lost();
-    harness.within("workers lose answers", || harness.proxy.lost() > lost + 3);
+    eventually("workers lose answers", || harness.proxy.lost() > lost + 3);
     harness.proxy.resume();
     harness.recover();
     harness.check();

@@ -2,15 +2,12 @@
 //!
 //! PostgreSQL caches plans made while the tables are empty, and gathers no statistics for a minute. Such a plan could
 //! scan a growing table for every batch. The tests read the plans from the server's log.
-//!
-//! Tests whose names end in `_in_a_full_inbox` take a minute or more, so `./test` leaves them to `./soak plans`.
 
 use super::support::{
     Connection, Database, Kind, Server, Start, at_once, counted, eventually, hook, order,
 };
 
-mod customers;
-mod statements;
+mod soak;
 
 const USER: &str = "receiver";
 /// Enough executions for PostgreSQL to switch to a generic plan.
@@ -26,6 +23,7 @@ const GROWING: [&str; 7] = [
 ];
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_new_table_is_never_scanned_in_full_on_postgres() {
     let settings = [
         "autovacuum=off",
@@ -131,22 +129,6 @@ fn for_an_event(server: &Server, database: &Database, round: usize) -> i64 {
     (touched(database) - before) / EVENTS as i64
 }
 
-/// Nothing is vacuumed, so every old row version and its index entries remain.
-#[test]
-fn postgres_touches_no_more_pages_in_a_full_inbox() {
-    for mode in MODES {
-        let (database, server) = counting(mode);
-        // An open snapshot keeps old rows from being marked dead.
-        let _snapshot = database.snapshot();
-        let rounds: Vec<i64> = (0..8)
-            .map(|round| for_an_event(&server, &database, round))
-            .collect();
-        println!("{mode}: pages an event, by round: {rounds:?}");
-        let (early, late) = (rounds[1], rounds[7]);
-        assert!(late < early + early / 2, "{mode}: {rounds:?}");
-    }
-}
-
 /// Inserts a backlog for another source as a node would, and gathers statistics at that point.
 const ANOTHER: &str = "
     insert into webhook_parcels (source, seqs, events, bytes, received_at)
@@ -158,6 +140,7 @@ const ANOTHER: &str = "
     analyze;";
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_backlog_of_one_source_costs_another_nothing_on_postgres() {
     let (database, server) = counting("async");
     let before = for_an_event(&server, &database, 0);
@@ -174,23 +157,4 @@ fn the_backlog_of_one_source_costs_another_nothing_on_postgres() {
     let beside = for_an_event(&server, &database, 1);
     println!("pages an event: {before}, beside another's backlog {beside}");
     assert!(beside < before + before / 4, "{before} {beside}");
-}
-
-#[test]
-fn mariadb_reads_no_more_rows_in_a_full_inbox() {
-    for mode in MODES {
-        let database = Database::start(Kind::MARIADB, &[USER], &[]);
-        database.sql(&counted::tables(Kind::MARIADB));
-        let server = Start::new("")
-            .file("sekali.toml", config(&database, mode))
-            .serve();
-        let _snapshot = database.snapshot();
-        let rounds: Vec<i64> = (0..8)
-            .map(|round| for_an_event(&server, &database, round))
-            .collect();
-        println!("{mode}: rows an event, by round: {rounds:?}");
-        let (early, late) = (rounds[1], rounds[7]);
-        // The size of a claim depends on the machine. Reading finished rows would add a thousand each round.
-        assert!(late < 2 * early + 20, "{mode}: {rounds:?}");
-    }
 }

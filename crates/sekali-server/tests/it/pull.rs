@@ -59,6 +59,7 @@ fn start_program(server: &Server, language: &str, program: &[&str]) -> Group {
 }
 
 #[test]
+#[ignore = "needs Node, PHP and Python"]
 fn the_programs_of_the_guide_work() {
     let server = start("").serve();
     for (language, program, messages) in [
@@ -83,16 +84,17 @@ fn the_programs_of_the_guide_work() {
 fn a_lease_is_extended_lost_and_answered_over_http() {
     let server = start("retry = { base = \"100ms\", cap = \"100ms\", max_attempts = 3 }").serve();
     send(&server, "e");
-    let lease = |wait| ask(&server, "lease", &json!({ "hold": "1s", "wait": wait })).json();
-    let first = lease("10s")["messages"][0].take();
+    let lease = |wait| ask(&server, "lease", &json!({ "hold": "1h", "wait": wait })).json();
+    let first = lease("60s")["messages"][0].take();
     assert_eq!(first["body"]["status"], "paid");
     assert_eq!(first["attempt"], 1);
-    let shown = json!({ "lease": first["lease"], "hold": "2s" });
+    let shown = json!({ "lease": first["lease"], "hold": "2h" });
     let extended = ask(&server, "extend", &shown);
     assert!(extended.json()["until"].as_i64() > first["until"].as_i64());
     assert_eq!(lease("0s"), json!({ "messages": [] }));
     // The first worker goes silent.
-    let second = lease("10s")["messages"][0].take();
+    server.edit("update webhook_outbox set lease_until = created_at, next_attempt_at = created_at");
+    let second = lease("60s")["messages"][0].take();
     assert_eq!(second["id"], first["id"]);
     assert!(second["fence"].as_i64() > first["fence"].as_i64());
     let late = ask(&server, "ack", &json!({ "lease": first["lease"] }));
@@ -105,7 +107,7 @@ fn a_lease_is_extended_lost_and_answered_over_http() {
     let listed = server.run(&["events", "show", "e"]).stdout;
     let listed = String::from_utf8(listed).unwrap();
     assert!(listed.contains("no paper"), "{listed}");
-    let third = lease("10s")["messages"][0].take();
+    let third = lease("60s")["messages"][0].take();
     let dead = json!({ "lease": third["lease"], "dead": true });
     assert_eq!(ask(&server, "fail", &dead).status, 204);
     let sql = "select processing_status from webhook_outbox";

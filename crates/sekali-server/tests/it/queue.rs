@@ -2,22 +2,22 @@
 
 mod leases;
 
-use std::time::{Duration, Instant};
-
+use crate::support::steps::POLL;
 use crate::support::{
-    Connection, Database, Kind, Pair, asked, at_once, counted, hook, on_each_server, order,
+    Connection, Database, Kind, Pair, asked, at_once, counted, eventually, hook, on_each_server,
+    order,
 };
 
 on_each_server! {
-    adjacent_ids_and_shared_entities_cause_no_failures;
-    slow_effects_use_up_no_attempts;
-    an_effect_may_have_more_time_than_others;
-    a_source_with_a_backlog_holds_up_no_other;
-    a_chunk_that_commits_late_is_never_skipped;
-    an_event_that_is_woken_late_is_not_skipped;
-    released_events_keep_their_place;
-    a_dead_node_does_not_delay_unclaimed_events;
-    a_row_that_is_not_visible_yet_is_read_again;
+    adjacent_ids_and_shared_entities_cause_no_failures: as_on_mariadb;
+    slow_effects_use_up_no_attempts: as_on_mariadb;
+    an_effect_may_have_more_time_than_others: as_on_mariadb;
+    a_source_with_a_backlog_holds_up_no_other: as_on_mariadb;
+    a_chunk_that_commits_late_is_never_skipped: as_on_mariadb;
+    an_event_that_is_woken_late_is_not_skipped: as_on_mariadb;
+    released_events_keep_their_place: as_on_mariadb;
+    a_dead_node_does_not_delay_unclaimed_events: as_on_mariadb;
+    a_row_that_is_not_visible_yet_is_read_again: as_on_mariadb;
 }
 
 /// Returns the factor by which the long queues are scaled.
@@ -36,72 +36,67 @@ fn send(pair: &Pair, prefix: &str, events: usize) {
     }
 }
 
-/// Restarts the first node with `workers` workers, and with more effects after the usual ones.
-fn set_to_work(pair: &mut Pair, workers: usize, effects: &str) {
-    let config = counted::config(&pair.database.url(Pair::USERS[0])) + effects;
-    let config = config.replace("[worker]", &format!("[worker]\ncount = {workers}"));
-    std::fs::write(pair.nodes[0].folder().join("sekali.toml"), config).unwrap();
-    pair.nodes[0].restart();
+/// Starts two nodes that store events, and apply none. `configure` changes their file.
+fn without_workers(kind: Kind, configure: impl Fn(&str) -> String) -> Pair {
+    let idle = |config: &str| configure(config).replace("[worker]", "[worker]\ncount = 0");
+    Pair::configured(kind, |_| {}, idle)
 }
 
+/// Restarts the first of those nodes with this many workers.
+fn set_to_work(pair: &mut Pair, workers: usize) {
+    let node = &mut pair.nodes[0];
+    let config = node.start.read("sekali.toml");
+    let config = config.replace("count = 0", &format!("count = {workers}"));
+    std::fs::write(node.folder().join("sekali.toml"), config).unwrap();
+    node.restart();
+}
+
+/// In one claim, these events would take four times as long as the timeout or the lease allows.
 fn slow_effects_use_up_no_attempts(kind: Kind) {
-    /// Two on each of the two nodes.
-    const WORKERS: u32 = 4;
-    /// Slack for a busy machine, and for the first claims, which take only one event each.
-    const BESIDE: Duration = Duration::from_secs(20);
-    for (lease, effect, events) in [("30s", 700, 24), ("3s", 200, 60)] {
-        let events = events * times();
-        let settings = format!("lease = \"{lease}\"\neffect_timeout = \"1s\"\n");
-        let usual = "lease = \"3s\"\neffect_timeout = \"9s\"\n";
-        let pair = Pair::configured(kind, |_| {}, |config| config.replace(usual, &settings));
-        send(&pair, &format!("slow{effect}"), events);
-        let all = Duration::from_millis(effect) * u32::try_from(events).unwrap();
-        pair.wait_applied_within(all / WORKERS * 2 + BESIDE);
+    let short_timeout = |config: &str| config.replace("timeout = \"4m\"", "timeout = \"3s\"");
+    for configure in [short_timeout, counted::with_short_lease] {
+        let events = 60 * times();
+        let pair = Pair::configured(kind, |_| {}, configure);
+        send(&pair, "slow200", events);
+        pair.wait_applied();
         pair.assert_first_attempts(events);
-        let in_vain = counted::rolled_back_writes(&pair.database);
-        assert!(
-            in_vain <= i64::try_from(events / 20).unwrap(),
-            "{in_vain} writes were rolled back"
-        );
+        assert_eq!(counted::rolled_back_writes(&pair.database), 0);
     }
 }
 
 fn an_effect_may_have_more_time_than_others(kind: Kind) {
-    let more = |config: &str| {
-        let short = config.replace("effect_timeout = \"9s\"", "effect_timeout = \"500ms\"");
-        short.replace("table = \"runs\"", "table = \"runs\"\ntimeout = \"5s\"")
-    };
-    let pair = Pair::configured(kind, |_| {}, more);
+    let pair = Pair::configured(kind, |_| {}, counted::with_short_claims);
     send(&pair, "slow1500", 2);
     pair.wait_applied();
     pair.assert_first_attempts(2);
 }
 
 fn a_source_with_a_backlog_holds_up_no_other(kind: Kind) {
-    const BACKLOG: usize = 80;
+    const BACKLOG: usize = 40;
     let second = |config: &str| {
         let (head, source) = config.split_at(config.find("[[source]]").unwrap());
         let other = source.replacen("\"orders\"", "\"others\"", 1);
-        format!("{head}{source}{other}")
+        counted::with_short_claims(&format!("{head}{source}{other}"))
     };
-    let pair = Pair::configured(kind, |_| {}, second);
+    let mut pair = without_workers(kind, second);
     send(&pair, "slow200", BACKLOG);
     for number in 0..20 {
         let id = format!("quick-{number}");
         let sent = hook(&id, order(&id, 1, "paid")).to("others");
         assert_eq!(sent.send(&pair.nodes[number % 2]).says(), "202 accepted");
     }
-    let quick = "select count(*) from runs where event_id like 'quick%'";
-    pair.until("the quick ones are applied", || {
-        pair.database.count(quick) == 20
-    });
-    let left = pair.pending();
-    assert!(
-        left > 20,
-        "the backlog was done first: {left} are left of it"
-    );
+
+    set_to_work(&mut pair, 4);
     pair.wait_applied();
     pair.assert_first_attempts(BACKLOG + 20);
+    let overtaken = pair.database.count(
+        "select count(*) from order_writes \
+         where id > (select max(id) from order_writes where entity_id like 'quick%')",
+    );
+    assert!(
+        overtaken >= BACKLOG as i64 / 2,
+        "only {overtaken} came later"
+    );
 }
 
 fn a_chunk_that_commits_late_is_never_skipped(kind: Kind) {
@@ -131,7 +126,7 @@ fn commit_late(kind: Kind, seed: usize) {
         for number in 0..EACH {
             let id = format!("e-{sender}-{number}");
             // Retry after a timeout, as real senders do.
-            pair.until("it is taken", || {
+            eventually("it is taken", || {
                 let said = pair.send(sender, &id, order(&id, 1, "paid"));
                 let is_taken = ["202 accepted", "200 duplicate"].contains(&said.as_str());
                 assert!(is_taken || said.starts_with("503 "), "{id}: {said}");
@@ -162,7 +157,6 @@ fn commit_delay(kind: Kind, seed: usize) -> String {
 fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
     let ordered = |config: &str| {
         let order = "order = { contiguous = true, gap_wait = \"1h\", first_version = 1 }";
-        let config = config.replace("lease = \"3s\"", "lease = \"30s\"");
         config.replace("scheme = ", &format!("{order}\nscheme = "))
     };
     let pair = Pair::configured(kind, |_| {}, ordered);
@@ -174,15 +168,17 @@ fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
     send("held", 1);
     pair.wait_applied();
     send("held", 3);
-    pair.until("the third waits for the second", || {
+    eventually("the third waits for the second", || {
         let waits =
             "select count(*) from webhook_inbox where status_reason = 'waiting_for_version'";
         pair.database.count(waits) == 1
     });
     let lock = pair.database.lock("webhook_entities");
     send("held", 2);
-    // Meanwhile, the other workers advance the queue's low-water mark. It is only in their memory, so no condition shows that.
-    std::thread::sleep(Duration::from_millis(2_600));
+    // Meanwhile, the other workers may advance the queue's low-water mark, which is only in their memory.
+    for node in &pair.nodes {
+        node.steps.wait_for_next(POLL);
+    }
     drop(lock);
     pair.wait_applied();
     assert_eq!(pair.runs("held-3"), 1);
@@ -197,8 +193,8 @@ kind = 'sql'
 statements = ['update runs set runs = runs where event_id = :id']
 parameters = { id = 'event:id' }
 ";
-    let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
-    let mut pair = Pair::configured(kind, |_| {}, idle);
+    let configure = |config: &str| counted::with_short_claims(&format!("{config}{STATEMENT}"));
+    let mut pair = without_workers(kind, configure);
     for (prefix, events) in [("early", 100), ("slow300", 8), ("late", 300)] {
         send(&pair, prefix, events);
     }
@@ -206,7 +202,7 @@ parameters = { id = 'event:id' }
         "delete from webhook_parcels; \
          update webhook_inbox set processing_status = 'failed', attempts = 1, next_attempt_at = seq",
     );
-    set_to_work(&mut pair, 1, STATEMENT);
+    set_to_work(&mut pair, 1);
     pair.wait_applied();
     let ids = |sql: &str| pair.database.lines(sql);
     assert_eq!(
@@ -218,11 +214,10 @@ parameters = { id = 'event:id' }
 fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
     let events = 400 * times();
     let middle = events / 2;
-    let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
-    let mut pair = Pair::configured(kind, |_| {}, idle);
+    let mut pair = without_workers(kind, counted::with_short_lease);
     for number in 0..events {
         let id = if number == middle {
-            "slow2000-0".to_owned()
+            "held-0".to_owned()
         } else {
             format!("e-{number}")
         };
@@ -231,18 +226,14 @@ fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
             "202 accepted"
         );
     }
-    set_to_work(&mut pair, 1, "");
-    // The node stalls for two seconds, holding the slow event and those claimed with it.
-    let nearly = i64::try_from(middle).unwrap() - 100;
-    let (mut last, mut changed) = (0, Instant::now());
-    pair.until("it is in the middle", || {
-        let runs = pair.database.count("select count(*) from runs");
-        if runs != last {
-            (last, changed) = (runs, Instant::now());
-        }
-        runs > nearly && changed.elapsed() > Duration::from_millis(400)
-    });
+
+    // The node dies while it holds the event in the middle, and those that were claimed with it.
+    let hold = pair.database.hold();
+    set_to_work(&mut pair, 1);
+    pair.wait_until_held();
     pair.nodes[0].kill9();
+    drop(hold);
+
     let claimed = "select count(*) from webhook_parcels where lease_token is not null";
     let claimed = pair.database.count(claimed);
     assert!((1..200).contains(&claimed), "{claimed} chunks are claimed");
@@ -259,18 +250,17 @@ fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
 }
 
 fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
-    let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
     // MySQL shows a row to locking reads a moment before plain reads. This prolongs that moment for each of the two
     // rows.
     for table in ["webhook_payloads", "webhook_inbox"] {
-        let mut pair = Pair::configured(kind, |_| {}, idle);
+        let mut pair = without_workers(kind, counted::with_short_lease);
         send(&pair, "e", 4);
         let database = &pair.database;
         database.sql(&format!(
             "create table hidden as select * from {table}; delete from {table}"
         ));
-        set_to_work(&mut pair, 2, "");
-        pair.until("the events are claimed", || {
+        set_to_work(&mut pair, 2);
+        eventually("the events are claimed", || {
             let claimed = "select count(*) from webhook_parcels where lease_token is not null";
             pair.database.count(claimed) > 0
         });
@@ -325,9 +315,7 @@ fn adjacent_ids_and_shared_entities_cause_no_failures(kind: Kind) {
         pair.database.count(runs),
         i64::try_from(SENDERS * EACH).unwrap()
     );
-    // A lease that expired on a slow machine does not count as a failure.
-    let failed = "select message from webhook_attempts where status in ('failed', 'dead_letter') \
-        and reason <> 'lease_expired'";
+    let failed = "select message from webhook_attempts where status in ('failed', 'dead_letter')";
     assert_eq!(
         pair.database.lines(failed),
         [""; 0],

@@ -12,10 +12,10 @@ use crate::support::{
     CA, Connection, ORDERS, Server, Start, TestStore, eventually, hook, order, orders_with,
 };
 
-mod beside;
 pub(crate) mod databases;
 mod files;
 mod rows;
+mod soak;
 
 /// The folders of `fixtures/released`.
 const RELEASES: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
@@ -341,6 +341,7 @@ fn json_fields(value: &Value, at: &str, lines: &mut Lines) {
 }
 
 #[test]
+#[ignore = "needs PHP"]
 fn the_example_configurations_still_work() {
     // Today's examples have a test of their own.
     let mut tested = BTreeSet::from([examples::lines_in(examples::CURRENT)]);

@@ -1,10 +1,6 @@
 //! Old rows are pruned, but deduplication keys outlive the timestamp window and the payloads.
 
-use std::time::{Duration, Instant};
-
-use crate::support::{
-    Connection, ORDERS, Server, Start, eventually, hook, now, order, orders_with,
-};
+use crate::support::{ORDERS, Server, Start, eventually, hook, now, order, orders_with};
 
 #[test]
 fn a_known_event_is_a_duplicate_long_after_its_window() {
@@ -107,36 +103,26 @@ fn audit_rows_and_payloads_end_with_their_retention() {
     );
 }
 
+/// On SQLite, a delivery has to wait for the transaction that is running.
 #[test]
-fn pruning_does_not_delay_answers() {
-    let short = "[retention]\npayloads = \"1s\"\naudit = \"1s\"\nkeys = \"400d\"\n";
-    let server = Server::start(&format!("{short}{ORDERS}"));
-    let mut connection = Connection::open(server.address());
-    let mut send = |number: usize| {
-        let id = format!("e{number}");
-        let started = Instant::now();
-        let reply = hook(&id, order(&id, 1, "paid")).send_on(&mut connection);
-        assert_eq!(reply.expect("an answer").says(), "202 accepted");
-        started.elapsed()
-    };
-    for number in 0..1500 {
-        send(number);
-    }
-    std::thread::sleep(Duration::from_millis(1100));
-    let longest = std::thread::scope(|scope| {
-        let prune = scope.spawn(|| server.run(&["prune", "--json"]));
-        let longest = (1500..2000).map(&mut send).max();
-        assert!(prune.join().unwrap().status.success());
-        longest.unwrap()
+fn pruning_takes_short_transactions() {
+    const ROWS: i64 = 5_000;
+    let start = Start::new(ORDERS).env("SEKALI_TEST_STEPS", "print");
+    start.succeeds(&["migrate"]);
+    let db = rusqlite::Connection::open(start.folder.path().join("sekali.db")).unwrap();
+    db.execute_batch(&format!(
+        "with recursive n(i) as (select 1 union all select i + 1 from n where i < {ROWS}) \
+         insert into webhook_deliveries (received_at, source, outcome, http_status, duration_us) \
+         select i, 'orders', 'accepted', 202, 1 from n"
+    ))
+    .unwrap();
+
+    let transactions = start.succeeds(&["prune"]).matches(" write prune\n").count();
+    assert!(transactions as i64 >= ROWS / 500, "{transactions}");
+    let left = db.query_row("select count(*) from webhook_deliveries", [], |row| {
+        row.get(0)
     });
-    assert!(
-        longest < Duration::from_secs(1),
-        "an answer took {longest:?}"
-    );
-    assert!(
-        server.count("select count(*) from webhook_payloads", &[]) < 2000,
-        "nothing was removed"
-    );
+    assert_eq!(left, Ok(0));
 }
 
 #[test]

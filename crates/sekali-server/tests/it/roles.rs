@@ -255,11 +255,13 @@ fn skips_an_overtaken_event(db: &RoleDatabase) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_overtaken_event_is_skipped_with_the_grants_on_postgres() {
     skips_an_overtaken_event(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
     skips_an_overtaken_event(&RoleDatabase::mysql(Flavor::MariaDb));
 }
@@ -325,16 +327,19 @@ fn redrives_and_prunes_keys(db: &RoleDatabase) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn unusable_events_and_pruned_keys_work_with_the_grants_on_postgres() {
     redrives_and_prunes_keys(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn unusable_events_and_pruned_keys_work_with_the_grants_on_mariadb() {
     redrives_and_prunes_keys(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn handlers_that_follow_states_name_a_missing_grant_on_postgres() {
     let db = RoleDatabase::postgres();
     let grant = |sql: &str| db.owned(&format!("{sql} {}", db.receiver_name()));
@@ -364,6 +369,7 @@ fn handlers_that_follow_states_name_a_missing_grant_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_detail_names_a_missing_grant_and_is_left_out_without_its_own_on_postgres() {
     let db = RoleDatabase::postgres();
     let revoke = |what: &str| db.owned(&format!("revoke {what} from {}", db.receiver_name()));
@@ -431,11 +437,13 @@ fn watches_handlers(db: &RoleDatabase) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn handlers_are_watched_with_the_grants_and_run_without_them_on_postgres() {
     watches_handlers(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn handlers_are_watched_with_the_grants_and_run_without_them_on_mariadb() {
     watches_handlers(&RoleDatabase::mysql(Flavor::MariaDb));
 }
@@ -572,36 +580,43 @@ fn erases_a_customer(db: &RoleDatabase) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_keeper_erases_a_customer_on_postgres() {
     erases_a_customer(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn the_keeper_erases_a_customer_on_mariadb() {
     erases_a_customer(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_keeper_erases_a_person_on_postgres() {
     erases_a_person(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn the_keeper_erases_a_person_on_mariadb() {
     erases_a_person(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_grants_of_the_last_release_still_serve_on_postgres() {
     orders_by_entity_without_the_grants_for_rows(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn the_grants_of_the_last_release_still_serve_on_mariadb() {
     orders_by_entity_without_the_grants_for_rows(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_command_works_without_the_grant_for_the_audit_log_on_postgres() {
     let db = RoleDatabase::postgres();
     let role = db.receiver_name();
@@ -618,26 +633,31 @@ fn a_command_works_without_the_grant_for_the_audit_log_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_receiver_serves_and_cannot_rewrite_what_it_received_on_postgres() {
     serves_and_cannot_rewrite(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn the_receiver_serves_and_cannot_rewrite_what_it_received_on_mariadb() {
     serves_and_cannot_rewrite(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_keeper_removes_and_the_reader_looks_on_postgres() {
     keeps(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn the_keeper_removes_and_the_reader_looks_on_mariadb() {
     keeps(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_receiver_without_tables_says_how_to_create_them_on_postgres() {
     let url = postgres::server().database();
     let role = "create role tableless login; revoke create on schema public from public";
@@ -646,6 +666,7 @@ fn a_receiver_without_tables_says_how_to_create_them_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_receiver_without_tables_says_how_to_create_them_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let user =
@@ -695,11 +716,13 @@ fn secrets_need_a_grant(db: &RoleDatabase) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn secrets_need_a_grant_on_postgres() {
     secrets_need_a_grant(&RoleDatabase::postgres());
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn secrets_need_a_grant_on_mariadb() {
     secrets_need_a_grant(&RoleDatabase::mysql(Flavor::MariaDb));
 }
@@ -713,6 +736,7 @@ fn assert_asks_for_migrate(url: &str) {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn the_roles_of_the_guide_work_on_mysql() {
     serves_and_cannot_rewrite(&RoleDatabase::mysql(Flavor::MySql));
     keeps(&RoleDatabase::mysql(Flavor::MySql));

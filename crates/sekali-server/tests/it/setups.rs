@@ -105,7 +105,7 @@ fn for_each<T: Sync>(items: &[T], run: impl Fn(&T) + Sync) {
 
 impl Case {
     fn play(&self) {
-        let store = TestStore::sqlite();
+        let store = TestStore::migrated_sqlite();
         let setup = Setup::new(&store, &self.schema);
         let mut options = vec!["--json --before before.sql".to_owned()];
         options.extend(

@@ -132,9 +132,11 @@ fn a_slow_effect_does_not_slow_the_answers_of_others() {
         "{}\ncreate table if not exists other_orders (entity_id text primary key, status text, version bigint, last_event_id text);\n{SLOW}",
         super::support::SCHEMA
     );
-    let server = Start::new(&format!("{ORDERS}\n{other}"))
-        .file("schema.sql", schema)
-        .serve();
+    let server = Start::new(&format!(
+        "{ORDERS}\n{other}\n[worker]\napply_budget = '20ms'"
+    ))
+    .file("schema.sql", schema)
+    .serve();
     for id in ["slow-1", "slow-2", "slow-3", "slow-4"] {
         assert_eq!(hook(id, order(id, 1, "paid")).send(&server).status, 202);
     }

@@ -30,18 +30,11 @@ struct Handler {
     _process: Group,
 }
 
-/// Returns a folder with the events, in which a storm also keeps its cache.
+/// Returns a folder with the events.
 fn folder() -> Start {
-    with_cache(
-        Start::new("")
-            .file("events.jsonl", EVENTS)
-            .env("SECRET", SECRET),
-    )
-}
-
-pub(crate) fn with_cache(start: Start) -> Start {
-    let cache = start.folder.path().display().to_string();
-    start.env("XDG_CACHE_HOME", &cache)
+    Start::new("")
+        .file("events.jsonl", EVENTS)
+        .env("SECRET", SECRET)
 }
 
 fn runs() -> std::ops::Range<usize> {
@@ -118,6 +111,7 @@ pub(crate) fn faults(ended: &Ended) -> String {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn each_planted_fault_is_found_in_python() {
     let planted = [
         (
@@ -153,6 +147,7 @@ fn each_planted_fault_is_found_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_unanswered_attack_is_a_fault_and_the_storm_goes_on_in_python() {
     let handler = Handler::start("silent-if-wrongly-signed");
     let only = "--within 2s --only forged --only unsigned --only expired";
@@ -170,6 +165,7 @@ fn an_unanswered_attack_is_a_fault_and_the_storm_goes_on_in_python() {
 
 /// A busy machine can hide this race. The storm then has to say so, and gets more tries.
 #[test]
+#[ignore = "needs Python"]
 fn a_check_before_an_insert_is_found_in_python() {
     let handler = Handler::start("check-then-insert");
     for _ in runs() {
@@ -183,6 +179,7 @@ fn a_check_before_an_insert_is_found_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_right_handler_passes_in_python() {
     let handler = Handler::start("none");
     for _ in runs() {
@@ -200,6 +197,7 @@ fn a_right_handler_passes_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_handler_that_answers_first_is_waited_for_in_python() {
     Handler::start("queued")
         .storm(&["--only", "duplicates", "--only", "forged"])
@@ -210,6 +208,7 @@ fn a_handler_that_answers_first_is_waited_for_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_handler_that_applies_one_part_later_is_waited_for_in_python() {
     let handlers = [
         ("partly-later", 0, "credits = 100"),
@@ -224,6 +223,7 @@ fn a_handler_that_applies_one_part_later_is_waited_for_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_update_that_another_event_overwrites_is_found_in_python() {
     let mut handler = Handler::start("lost-update");
     let payment = EVENTS.lines().nth(2).unwrap();
@@ -242,6 +242,7 @@ fn an_update_that_another_event_overwrites_is_found_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_document_that_holds_times_is_still_compared_in_python() {
     let handler = Handler::start("last-arrival-wins");
     handler.store.run(
@@ -278,6 +279,7 @@ fn a_document_that_holds_times_is_still_compared_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn keys_that_restart_and_times_in_a_local_zone_are_no_fault_in_python() {
     let handler = Handler::start("none");
     handler.store.run(
@@ -306,6 +308,7 @@ fn keys_that_restart_and_times_in_a_local_zone_are_no_fault_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_fault_has_a_command_that_repeats_it_and_a_timeline_in_python() {
     let handler = Handler::start("last-arrival-wins");
     let options = [
@@ -348,6 +351,7 @@ fn a_fault_has_a_command_that_repeats_it_and_a_timeline_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn commands_reset_and_check_in_python() {
     let handler = Handler::start("no-deduplication");
     let python = |code: &str| {
@@ -390,6 +394,7 @@ fn commands_reset_and_check_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn what_cannot_be_tested_is_an_error_in_python() {
     let mut handler = Handler::start("none");
     let sql = |handler: &Handler, reset, check| {

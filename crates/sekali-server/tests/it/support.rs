@@ -20,6 +20,9 @@ mod server;
 mod shared;
 mod shop;
 mod start;
+pub(crate) mod steps;
+mod stores;
+mod terminal;
 mod tls;
 
 pub(crate) use application::Application;
@@ -27,20 +30,20 @@ pub(crate) use config::{
     ORDERS, ORDERS_SECRET, RESEARCH, RESEARCH_SECRET, SCHEMA, order, orders_with,
 };
 pub(crate) use connection::{Connection, Reply};
-pub(crate) use database::{Database, Hold, Kind, on_each_server};
+pub(crate) use database::{Database, Hold, Kind};
 pub(crate) use faults::{break_writes, mend_writes};
 pub(crate) use group::Group;
 pub(crate) use hook::{Hook, hook, research_hook, sign};
 pub(crate) use language::{Language, ROOT, installed, link_go_drivers, pdo_dsn, require_rails};
 pub(crate) use pair::Pair;
+pub(crate) use sekali_testkit::PATIENCE;
 pub(crate) use server::{Background, Server};
-pub(crate) use shared::{TestStore, on_each_store};
+pub(crate) use shared::TestStore;
 pub(crate) use shop::Shop;
 pub(crate) use start::Start;
+pub(crate) use stores::{on_each_server, on_each_store, tests_on_servers};
+pub(crate) use terminal::at_terminal;
 pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};
-
-/// How long anything may take before a test gives up on it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(28);
 
 /// Returns the present time in milliseconds UTC.
 pub(crate) fn now_ms() -> i64 {
@@ -65,25 +68,28 @@ pub(crate) fn asked(name: &str, usual: usize) -> usize {
     })
 }
 
-/// Waits until a condition holds. Panics with `what` on timeout.
+/// Waits until a condition holds. Panics with `what` if it never does.
 pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
     within(PATIENCE, what, holds);
 }
 
 /// Waits until nothing is pending. A busy machine may take as long as it needs, provided that the count keeps falling.
-fn until_drained(pending: impl Fn() -> i64) {
+fn until_drained(pending: impl Fn() -> i64, wait: impl Fn(&str, &mut dyn FnMut() -> bool)) {
     let mut left = pending();
     while left > 0 {
         let before = left;
-        eventually("nothing is pending", || {
+        wait("nothing is pending", &mut || {
             left = pending();
             left < before
         });
     }
 }
 
-/// Waits up to `limit` until a condition holds, and returns how long that took.
+/// Like [`eventually`], for work that `./soak` makes longer. Returns how long the wait took.
+///
+/// The limit only detects a hang, so it is never below [`PATIENCE`].
 pub(crate) fn within(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Duration {
+    assert!(limit >= PATIENCE, "a test does not assert a speed");
     let began = Instant::now();
     while !holds() {
         assert!(began.elapsed() < limit, "not true in {limit:?}: {what}");

@@ -77,12 +77,13 @@ fn guide_block(part: &str) -> &'static str {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn the_guide_works() {
     let port = free_port();
     let mut page = Page::new("127.0.0.1:8001", port);
     page.env.push(("PORT", port.to_string()));
-    page.env
-        .push(("DATABASE_URL", TestStore::on(Kind::Postgres).url));
+    let store = TestStore::on(Kind::Postgres);
+    page.env.push(("DATABASE_URL", store.url.clone()));
     copy_example(page.folder.path());
     page.play(GUIDE);
 }

@@ -178,7 +178,7 @@ fn a_resend_revives_a_dead_letter() {
 
 #[test]
 fn each_situation_has_its_answer() {
-    let limits = "[server]\nanswer_within = \"500ms\"\nmax_body = \"1KiB\"\n";
+    let limits = "[server]\nmax_body = \"1KiB\"\n";
     let server = Server::start(&format!("{limits}{}", waiting(ORDERS)));
     server.edit(
         "create trigger never before insert on orders when new.status = 'never' \
@@ -229,6 +229,12 @@ fn each_situation_has_its_answer() {
         let says = sent.send(&server).says();
         assert!(says.starts_with(expected), "{what}: {says}");
     }
+}
+
+#[test]
+fn an_event_that_cannot_be_stored_in_time_is_refused() {
+    let limit = "[server]\nanswer_within = \"100ms\"\n";
+    let server = Server::start(&format!("{limit}{}", waiting(ORDERS)));
     let lock = server.lock();
     let reply = hook("m", order("o-4", 1, "paid")).send(&server);
     assert_eq!(reply.says(), "503 unavailable store_unavailable");

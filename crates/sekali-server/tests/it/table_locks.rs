@@ -1,9 +1,8 @@
 //! Another session's lock holds up only the events that need it, uses up no attempt, and is named by the verdict.
 
-use std::time::Duration;
-
+use crate::support::steps::APPLY;
 use crate::support::{
-    Database, Kind, Server, Start, assert_has, eventually, hook, on_each_server, within,
+    Database, Kind, Server, Start, assert_has, eventually, hook, now_ms, on_each_server,
 };
 
 const CONFIG: &str = "
@@ -167,12 +166,14 @@ impl LockScenario {
              create trigger keep after insert on logins for each row insert into trail values (new.id)",
         ));
         let lock = self.database.lock("trail");
+        let locked_ms = now_ms();
         for number in 0..60 {
             self.send("login", &format!("l{number}"));
         }
-        // If each of those waited for its turn, this would take longer than the test waits.
         self.send("note", "behind-the-logins");
         self.wait_for("select count(*) from notes", 17);
+        let tries = self.server.steps.count_after(locked_ms, APPLY);
+        assert!(tries < 30, "each login waited for its turn: {tries}");
         self.expect("is locked by");
         drop(lock);
         self.wait_for_all();
@@ -197,8 +198,7 @@ impl LockScenario {
     /// Waits until `status` has a text, and returns all of it.
     fn expect(&self, text: &str) -> String {
         let mut said = String::new();
-        within(Duration::from_secs(60), text, || {
-            std::thread::sleep(Duration::from_millis(200));
+        eventually(text, || {
             said = String::from_utf8(self.server.run(&["status"]).stdout).unwrap();
             said.contains(text)
         });

@@ -33,6 +33,15 @@ impl Flavor {
         }
     }
 
+    /// Returns the environment variable with the [address](crate::Server::address) of a shared
+    /// server that is running.
+    pub fn variable(self) -> &'static str {
+        match self {
+            Self::MariaDb => "SEKALI_TEST_MARIADB",
+            Self::MySql => "SEKALI_TEST_MYSQL",
+        }
+    }
+
     /// Returns the user that runs the server if the tests run as root.
     pub(super) fn user(self) -> &'static str {
         match self {

@@ -4,7 +4,7 @@ use sekali::event::{Receipt, Rejected};
 use sekali::{Error, Limits, Outcome, Reason, Result};
 use tokio::task::JoinSet;
 
-use super::support::{Options, Rig, START_MS, docs, source, sources, update};
+use super::support::{self, Options, Rig, START_MS, docs, source, sources, update};
 
 /// Queues the bodies behind a blocked writer, so that they share a batch. Returns the receipts in order.
 async fn admit_together(rig: &Rig, bodies: Vec<String>) -> Vec<Result<Receipt>> {
@@ -131,7 +131,7 @@ async fn ids_are_compared_as_bytes() {
 async fn rejections_past_the_row_limit_are_only_counted() {
     let limits = Limits {
         rejected_rows_per_minute: 5,
-        ..Limits::default()
+        ..support::limits()
     };
     let options = Options {
         limits,

@@ -61,11 +61,10 @@ columns.parent = { from = "item:/1", lookup = { table = "folders", by = "id" } }
 "#;
 
 async fn start() -> Rig {
-    let mut options = Options {
+    let options = Options {
         setup: TABLES,
         ..Options::default()
     };
-    options.limits.effect_timeout *= 20;
     Rig::with(sources(SHOP), options).await
 }
 

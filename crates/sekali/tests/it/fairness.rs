@@ -1,15 +1,17 @@
 //! Fairness and isolation. Slow or failing events do not hold up other sources or the rest of their batch.
 
 use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sekali::Source;
 use sekali::event::StoredAnswer;
 use sekali::handler::{Event, Handled, Handler, HandlerError, Tx};
+use sekali::{Limits, Source};
 
 use super::faults::{REFUSES_POISON, SLOW};
 use super::outbox::{self, FakePublisher, accept_all, destination, sent};
-use super::support::{Options, Rig, docs, sources, titled, update};
+use super::support::steps::APPLY;
+use super::support::{NEVER, Options, Rig, docs, limits, sources, titled, update};
 
 const SOURCES: &str = r#"
 [[source]]
@@ -33,18 +35,28 @@ event_type = "/type"
 
 #[derive(serde::Deserialize)]
 struct Work {
+    id: String,
     takes_ms: u64,
     #[serde(default)]
     fails: bool,
 }
 
-/// Sleeps for as long as the event says, then fails if the event says so.
-struct SleepingHandler;
+/// Records each event, sleeps for as long as the event says, then fails if the event says so.
+#[derive(Clone, Default)]
+struct SleepingHandler(Arc<Mutex<Vec<String>>>);
+
+impl SleepingHandler {
+    /// Returns the ids of the events that have begun, in order.
+    fn begun(&self) -> Vec<String> {
+        self.0.lock().unwrap().clone()
+    }
+}
 
 impl Handler for SleepingHandler {
     type Payload = Work;
 
     async fn handle(&self, event: Event<Work>, _: &mut Tx<'_>) -> Handled {
+        self.0.lock().unwrap().push(event.payload.id);
         // On SQLite, a handler may only await its transaction, so this blocks instead.
         std::thread::sleep(Duration::from_millis(event.payload.takes_ms));
         if event.payload.fails {
@@ -63,86 +75,119 @@ fn failing(id: &str) -> String {
     format!(r#"{{"id":"{id}","type":"work","takes_ms":0,"fails":true}}"#)
 }
 
+/// Returns the bodies of this many events that take no time.
+fn quick(prefix: &str, len: usize) -> Vec<String> {
+    let body = |number| work(&format!("{prefix}-{number}"), 0);
+    (0..len).map(body).collect()
+}
+
 /// Starts an engine and warms it up, so that the scheduler considers both sources fast.
-async fn rig() -> Rig {
-    let handled = |source: Source| source.handled_by(&["work"], SleepingHandler);
-    let sources = sources(SOURCES).into_iter().map(handled).collect();
-    let rig = Rig::with(sources, Options::default()).await;
-    for round in ["a", "b", "c", "d", "e"] {
+///
+/// It never polls. A retry that is due is thus claimed together with the next events that are queued.
+async fn rig(lease: Duration) -> (Rig, SleepingHandler) {
+    let handler = SleepingHandler::default();
+    let handled = |source: Source| source.handled_by(&["work"], handler.clone());
+    let limits = Limits {
+        lease,
+        poll: NEVER,
+        ..limits()
+    };
+    let options = Options {
+        limits,
+        ..Options::default()
+    };
+    let rig = Rig::with(sources(SOURCES).into_iter().map(handled).collect(), options).await;
+
+    for round in 0..5 {
         for source in ["changing", "other"] {
-            let quick = (0..50).map(|number| work(&format!("{source}-{round}{number}"), 0));
-            send(&rig, source, quick).await;
+            send(&rig, &[(source, quick(&format!("{source}{round}"), 50))]).await;
         }
         rig.drain().await;
     }
-    rig
+    rig.steps.idle().await;
+    (rig, handler)
 }
 
 /// Waits until every event has been tried.
 async fn tried(rig: &Rig) {
-    rig.until("all were tried", async || {
-        let open = "select count(*) from webhook_inbox where processing_status in ('received', 'processing')";
-        rig.column(open).await == "0"
-    })
-    .await;
+    let open = "select count(*) from webhook_inbox \
+        where processing_status in ('received', 'processing')";
+    rig.until_stored("all were tried", async || rig.column(open).await == "0")
+        .await;
 }
 
-/// Sends events in one request, so that they are queued together.
-async fn send(rig: &Rig, source: &str, events: impl IntoIterator<Item = String>) {
-    let events: Vec<String> = events.into_iter().collect();
-    let request = rig.sign(source, format!("[{}]", events.join(",")));
-    let group = rig.deliveries(source, request).unwrap();
+/// Stores events of one or more sources in one transaction, so that a worker finds them together.
+async fn send(rig: &Rig, requests: &[(&str, Vec<String>)]) {
+    let mut group = Vec::new();
+    for (source, events) in requests {
+        let request = rig.sign(source, format!("[{}]", events.join(",")));
+        group.extend(rig.deliveries(source, request).unwrap());
+    }
     rig.engine.admission().admit_all(group).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_source_whose_effects_turn_slow_yields_to_others() {
-    const SLOW_ONES: usize = 60;
-    let rig = rig().await;
-    let slow = (0..SLOW_ONES).map(|number| work(&format!("slow{number}"), 100));
-    send(&rig, "changing", slow).await;
-    send(&rig, "other", [work("quick", 0)]).await;
-    rig.settled("quick", "processed").await;
-    let left = "select count(*) from webhook_inbox where processing_status = 'received'";
-    let left: usize = rig.column(left).await.parse().unwrap();
-    assert!(
-        left > SLOW_ONES / 3,
-        "the slow ones were done first: {left} are left"
-    );
+    // A claim ends after a third of a lease, and so after five slow events at most. On a slow
+    // machine, it ends after fewer.
+    const TAKES_MS: u64 = 50;
+    const IN_ONE_CLAIM: usize = 5;
+    let (rig, handler) = rig(Duration::from_millis(12 * TAKES_MS)).await;
+    let slow = (0..20).map(|number| work(&format!("slow{number}"), TAKES_MS));
+    send(&rig, &[("changing", slow.collect())]).await;
+    rig.steps.running(APPLY).await;
+
+    send(&rig, &[("other", vec![work("quick", 0)])]).await;
+    let begun_before = handler.begun().len();
     rig.drain().await;
+
+    // The handler of the quick event may have run before its sender had the answer.
+    let order = handler.begun();
+    let place = order.iter().position(|id| id == "quick").unwrap();
+    let waited_for = place.saturating_sub(begun_before);
+    assert!(waited_for <= IN_ONE_CLAIM, "it waited for {waited_for}");
     let again = "select count(*) from webhook_inbox where attempts > 1";
     assert_eq!(rig.column(again).await, "0");
 }
 
-/// Applies updates until the scheduler has learned their cost.
+/// Applies updates until the scheduler has learned their cost, and waits until the worker is idle.
 async fn warm_up(rig: &Rig) {
     for round in ["a", "b", "c", "d", "e"] {
-        let quick = (0..50).map(|number| format!("{round}{number}"));
-        send(rig, "docs", quick.map(|id| update(&id, &id, 1))).await;
+        let ids = (0..50).map(|number| format!("{round}{number}"));
+        send(
+            rig,
+            &[("docs", ids.map(|id| update(&id, &id, 1)).collect())],
+        )
+        .await;
         rig.drain().await;
     }
+    rig.steps.idle().await;
 }
 
-/// Returns updates of 40 documents. The document `last20` gets `title`.
-fn last(title: &str) -> impl Iterator<Item = String> {
-    (0..40)
-        .map(|number| format!("last{number}"))
-        .map(move |id| match id.as_str() {
-            "last20" => titled(&id, &id, 1, title),
-            _ => update(&id, &id, 1),
-        })
+/// Returns updates of 40 documents. The one in the middle, `last20`, has the body `faulty`.
+fn last(faulty: String) -> Vec<String> {
+    let ids = (0..40).map(|number| format!("last{number}"));
+    let mut bodies = Vec::from_iter(ids.map(|id| update(&id, &id, 1)));
+    bodies[20] = faulty;
+    bodies
 }
 
 #[tokio::test]
 async fn a_hanging_event_rolls_its_batch_back_at_most_once() {
-    let rig = Rig::start(&docs("batch = [\"/*\"]")).await;
+    // Only the hanging event has a timeout that it can reach.
+    const IMPATIENT: &str = "[[source.effect]]\nkind = 'upsert'\nwhen = ['doc.hangs']\n\
+        timeout = '100ms'\ntable = 'docs'\nkey.entity = '/entity'\ncolumns.title = '/title'\n";
+    let rig = Rig::start(&(docs("batch = [\"/*\"]") + IMPATIENT)).await;
     warm_up(&rig).await;
     rig.script(SLOW).await.unwrap();
-    send(&rig, "docs", last("slow")).await;
-    rig.settled("last20", "failed").await;
-    rig.settled("last39", "processed").await;
-    let rollbacks = rig.batches.rolled_back();
-    assert!(rollbacks.len() <= 1, "rolled back: {rollbacks:?}");
+
+    let hanging = titled("last20", "last20", 1, "slow").replace("doc.updated", "doc.hangs");
+    send(&rig, &[("docs", last(hanging))]).await;
+    tried(&rig).await;
+
+    assert_eq!(rig.status_and_reason("last20").await.1, "effect_timeout");
+    assert_eq!(rig.status_and_reason("last39").await.0, "processed");
+    assert_eq!(rig.batches.rolled_back(), [40]);
 }
 
 #[tokio::test]
@@ -154,24 +199,16 @@ async fn a_failing_event_is_rolled_back_without_splitting_its_batch() {
     let rig = outbox::rig(&source, vec![destination("there", publisher.clone())]).await;
     warm_up(&rig).await;
     rig.script(REFUSES_POISON).await.unwrap();
-    // A worker reports a batch only after its commit.
-    let reported = async |events| {
-        let has_all = async || rig.batches.applied().iter().sum::<usize>() >= events;
-        rig.until("the batches are reported", has_all).await;
-    };
-    reported(5 * 50).await;
+
     let before = rig.batches.applied().len();
-    send(&rig, "docs", last("poison")).await;
+    let poison = titled("last20", "last20", 1, "poison");
+    send(&rig, &[("docs", last(poison))]).await;
     sent(&rig).await;
-    reported(5 * 50 + 39).await;
+    rig.steps.idle().await;
+
     assert_eq!(rig.status_and_reason("last20").await.0, "dead_letter");
-    let rollbacks = rig.batches.rolled_back();
-    assert!(rollbacks.len() <= 1, "rolled back: {rollbacks:?}");
-    let applied = &rig.batches.applied()[before..];
-    // Transactions have a time limit, so their number depends on the machine's load. A split batch would have 39 alone.
-    let alone = applied.iter().filter(|size| **size == 1).count();
-    assert!(alone < 20, "applied one by one: {applied:?}");
-    assert_eq!(applied.iter().sum::<usize>(), 39);
+    assert_eq!(rig.batches.rolled_back(), [40]);
+    assert_eq!(rig.batches.applied()[before..], [39]);
     let delivered: HashSet<String> = publisher
         .taken()
         .into_iter()
@@ -183,37 +220,42 @@ async fn a_failing_event_is_rolled_back_without_splitting_its_batch() {
 
 #[tokio::test]
 async fn a_source_that_fails_costs_others_nothing() {
-    let rig = rig().await;
-    send(&rig, "changing", [failing("first")]).await;
+    let (rig, _) = rig(limits().lease).await;
+    send(&rig, &[("changing", vec![failing("first")])]).await;
     rig.settled("first", "failed").await;
+
     for round in 0..5 {
-        // Keep the worker busy while the other events arrive, so that it finds them together.
-        send(&rig, "other", [work(&format!("long{round}"), 50)]).await;
-        let quick = (0..30).map(|number| work(&format!("quick{round}-{number}"), 0));
-        let failing = [failing(&format!("failing{round}"))];
-        tokio::join!(send(&rig, "changing", failing), send(&rig, "other", quick));
+        let failing = ("changing", vec![failing(&format!("failing{round}"))]);
+        let others = ("other", quick(&format!("quick{round}"), 30));
+        send(&rig, &[failing, others]).await;
         tried(&rig).await;
     }
-    assert_eq!(rig.batches.rolled_back(), Vec::<usize>::new());
+    assert_eq!(rig.batches.rolled_back(), [0; 0]);
 }
 
 #[tokio::test]
 async fn a_retried_event_runs_separately_from_new_ones() {
     const DAY_MS: i64 = 24 * 3_600_000;
-    let rig = rig().await;
-    send(&rig, "changing", [failing("failing")]).await;
+    let (rig, _) = rig(limits().lease).await;
+    send(&rig, &[("changing", vec![failing("failing")])]).await;
     rig.settled("failing", "failed").await;
+
     for attempt in 2..6 {
-        let (long, quick) = (format!("long{attempt}"), 0..30);
-        send(&rig, "other", [work(&long, 50)]).await;
-        let quick = quick.map(|number| work(&format!("quick{attempt}-{number}"), 0));
-        rig.advance(DAY_MS);
-        send(&rig, "changing", quick).await;
-        rig.until("it was tried again", async || {
+        rig.steps.idle().await;
+        rig.clock.advance(DAY_MS);
+
+        // Events of two sources are not handed to the worker in memory, so a claim follows.
+        let new = ("changing", quick(&format!("quick{attempt}"), 30));
+        send(
+            &rig,
+            &[new, ("other", quick(&format!("other{attempt}"), 1))],
+        )
+        .await;
+        rig.until_stored("it was tried again", async || {
             rig.event("failing").await.attempts == attempt
         })
         .await;
         tried(&rig).await;
     }
-    assert_eq!(rig.batches.rolled_back(), Vec::<usize>::new());
+    assert_eq!(rig.batches.rolled_back(), [0; 0]);
 }

@@ -1,10 +1,15 @@
 //! Failures while applying. Only the faulty event fails, and it is retried or becomes a dead letter.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sekali::Limits;
+use sekali_testkit::PATIENCE;
+use tokio::time::timeout;
 
-use super::support::{Options, Rig, START_MS, docs, source, sources, store_name, titled, update};
+use super::support::steps::APPLY;
+use super::support::{
+    Options, Rig, START_MS, docs, limits, source, sources, store_name, titled, update,
+};
 
 /// A trigger that refuses to insert a row titled `poison`.
 pub(crate) const REFUSES_POISON: &str = "create trigger poison before insert on docs when new.title = 'poison' begin \
@@ -193,30 +198,27 @@ async fn a_damaged_or_lost_payload_is_a_dead_letter() {
 pub(crate) const SLOW: &str =
     "create trigger slow after insert on docs when new.title = 'slow' begin select busy(); end";
 
-fn limited(effect_timeout: Duration, apply_budget: Duration) -> Options {
-    let limits = Limits {
-        effect_timeout,
-        apply_budget,
-        poll: Duration::from_millis(20),
-        ..Limits::default()
-    };
-    Options {
-        limits,
-        ..Options::default()
-    }
-}
-
 #[tokio::test]
 async fn a_slow_effect_times_out_and_becomes_a_dead_letter() {
-    // The timeout also applies to the quick event, so it must be long enough for a busy machine.
-    let options = limited(Duration::from_secs(2), Duration::from_millis(20));
-    let rig = Rig::with(sources(&docs("retry = { max_attempts = 2 }")), options).await;
+    let limits = Limits {
+        effect_timeout: Duration::from_millis(100),
+        ..limits()
+    };
+    let options = Options {
+        limits,
+        ..Options::default()
+    };
+    // The quick event has a timeout of its own, which it never reaches.
+    let patient = source("other", "").replace("table = ", "timeout = '1h'\ntable = ");
+    let both = docs("retry = { max_attempts = 2 }") + &patient;
+    let rig = Rig::with(sources(&both), options).await;
     rig.script(SLOW).await.unwrap();
-    rig.accept("docs", update("quick", "q", 1)).await;
-    // It comes last, because a delivery that waits would interrupt it before its timeout.
+
+    rig.accept("other", update("quick", "q", 1)).await;
     rig.accept("docs", titled("slow", "s", 1, "slow")).await;
     rig.settled("slow", "failed").await;
     rig.settled("quick", "processed").await;
+
     rig.advance(3_600_000);
     let slow = rig.settled("slow", "dead_letter").await;
     assert_eq!(
@@ -226,50 +228,44 @@ async fn a_slow_effect_times_out_and_becomes_a_dead_letter() {
     assert_eq!(rig.column("select event from writes").await, "quick");
 }
 
-/// Sends updates to the source `other` and returns their p99 latency.
-async fn p99_of_others(rig: &Rig, versions: std::ops::Range<i64>) -> Duration {
-    let mut times = Vec::new();
-    for version in versions {
-        let started = Instant::now();
-        rig.accept("other", update(&format!("o-{version}"), "o", version))
-            .await;
-        times.push(started.elapsed());
-        let sum: Duration = times.iter().sum();
-        assert!(
-            sum < Duration::from_secs(20),
-            "answers wait for effects: {times:?}"
-        );
-        rig.advance(10);
-    }
-    times.sort();
-    times[times.len() * 99 / 100]
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// The effect never ends and never times out. So a delivery that waited for it would hang.
+#[tokio::test]
 async fn slow_effects_do_not_slow_the_answers_of_other_sources() {
-    let retry = "retry = { base = \"100ms\", cap = \"200ms\", max_attempts = 1000 }";
-    let both = format!("{}{}", docs(retry), source("other", ""));
-    let options = limited(Duration::from_secs(1), Duration::from_millis(10));
-    let rig = Rig::with(sources(&both), options).await;
+    let limits = Limits {
+        apply_budget: Duration::from_millis(10),
+        ..limits()
+    };
+    let options = Options {
+        limits,
+        ..Options::default()
+    };
+    let rig = Rig::with(sources(&(docs("") + &source("other", ""))), options).await;
     rig.script(SLOW).await.unwrap();
-    for number in 0..20 {
-        let id = format!("s-{number}");
-        rig.accept("docs", titled(&id, &id, 1, "slow")).await;
-    }
-    // Other load on the machine may disturb one round. Waiting for an effect would cost a second in every round.
-    let mut rounds = Vec::new();
-    for round in 0..4 {
-        rounds.push(p99_of_others(&rig, round * 100..(round + 1) * 100).await);
-    }
-    let best = rounds.iter().min().unwrap();
-    assert!(
-        *best < Duration::from_millis(300),
-        "p99 by round: {rounds:?}"
-    );
-    let preempted = rig
-        .query("select count(*) from webhook_attempts where reason = 'preempted'")
+    rig.accept("docs", titled("slow", "s", 1, "slow")).await;
+    rig.steps.running(APPLY).await;
+
+    let mut version = 0;
+    let mut deliver = async || {
+        version += 1;
+        let body = update(&format!("o-{version}"), "o", version);
+        let answer = timeout(PATIENCE, rig.accept("other", body)).await;
+        answer.expect("the answer waits for the effect");
+    };
+    let attempts = "select a.reason from webhook_attempts a \
+        join webhook_inbox i on i.seq = a.inbox_seq where i.event_id = 'slow'";
+
+    if store_name() == "sqlite" {
+        // SQLite has one writer, so the effect has to give way.
+        rig.until("the effect has given way", async || {
+            deliver().await;
+            rig.column(attempts).await == "preempted"
+        })
         .await;
-    // Effects block admission only on SQLite, which has a single writer.
-    let is_in_the_way = store_name() == "sqlite";
-    assert_eq!(preempted[0][0] != "0", is_in_the_way, "{preempted:?}");
+    } else {
+        for _ in 0..20 {
+            deliver().await;
+        }
+        assert!(rig.steps.is_running(APPLY));
+        assert_eq!(rig.column(attempts).await, "");
+    }
 }

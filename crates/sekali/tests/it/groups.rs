@@ -4,7 +4,7 @@ use sekali::event::{Delivery, Receipt};
 use sekali::{Error, Limits, Outcome, Reason, Result};
 use tokio::task::JoinHandle;
 
-use super::support::{Options, Request, Rig, docs, settle, sources, titled, update};
+use super::support::{self, Options, Request, Rig, docs, settle, sources, titled, update};
 
 /// A source whose requests are arrays of events.
 fn batches() -> String {
@@ -12,11 +12,6 @@ fn batches() -> String {
 }
 
 async fn limited(limits: Limits) -> Rig {
-    // One transaction at a time makes the batch sizes predictable.
-    let limits = Limits {
-        admission_batches_at_once: 1,
-        ..limits
-    };
     let options = Options {
         limits,
         ..Options::default()
@@ -279,7 +274,7 @@ async fn a_repeated_group_is_all_duplicates() {
 async fn a_group_over_the_row_limit_gets_its_own_transaction() {
     let rig = limited(Limits {
         admission_batch_len: 4,
-        ..Limits::default()
+        ..support::limits()
     })
     .await;
     let lens = [1, 10, 1, 2, 1, 3, 4, 1];
@@ -303,7 +298,7 @@ async fn a_group_over_the_row_limit_gets_its_own_transaction() {
 async fn a_group_over_the_byte_limit_gets_its_own_transaction() {
     let rig = limited(Limits {
         admission_batch_bytes: 2 * updates("a", 1)[0].len(),
-        ..Limits::default()
+        ..support::limits()
     })
     .await;
     let groups = [("a", 1), ("b", 1), ("c", 5), ("d", 1), ("e", 2), ("f", 1)];
@@ -317,7 +312,7 @@ async fn a_group_over_the_byte_limit_gets_its_own_transaction() {
 async fn the_queue_counts_groups_and_an_empty_one_does_not_enter_it() {
     let rig = limited(Limits {
         admission_queue_len: 2,
-        ..Limits::default()
+        ..support::limits()
     })
     .await;
     let admission = rig.engine.admission();

@@ -133,7 +133,7 @@ async fn a_failed_handler_is_rolled_back() {
     assert_eq!(balance(&rig).await, "5");
     // The retry happens after the delay that the handler asked for, and not before.
     rig.advance(80_000);
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    rig.steps.after_polls().await;
     assert_eq!(rig.event("late").await.status, "failed");
     rig.advance(10_001);
     rig.settled("late", "processed").await;

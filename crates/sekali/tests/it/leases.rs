@@ -1,6 +1,13 @@
 //! Leases. A dead process's work is taken over, and work done under a lost lease is rolled back.
 
-use super::support::{Rig, START_MS, docs, sources, update};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use sekali::event::StoredAnswer;
+use sekali::handler::{Event, Handled, Handler, HandlerError, Tx};
+use sekali::{Clock, Limits, Source};
+
+use super::support::{LEASE, Options, Rig, START_MS, docs, limits, sources, update};
 
 /// Stores the scheduled event `e` as if a dead worker had leased it for the next 30 s.
 pub(super) async fn claim_by_a_dead_worker(rig: &Rig) {
@@ -92,11 +99,61 @@ async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
     let positions = "select count(last_event_id) from webhook_entities where entity_id = 'stolen'";
     assert_eq!(rig.column(positions).await, "0");
     rig.script("drop trigger steals").await.unwrap();
-    rig.advance(31_000);
+    rig.advance(LEASE.as_millis().try_into().unwrap());
     assert_eq!(rig.settled("s", "processed").await.attempts, 2);
     assert_eq!(
         rig.column("select event from writes where entity = 'stolen'")
             .await,
         "s"
     );
+}
+
+/// Takes 50 ms by the test's clock, and at least as long in real time. Fails if its lease is over.
+struct Ticking(Clock);
+
+impl Handler for Ticking {
+    type Payload = serde_json::Value;
+
+    async fn handle(&self, _: Event<Self::Payload>, tx: &mut Tx<'_>) -> Handled {
+        std::thread::sleep(Duration::from_millis(50));
+        self.0.advance(50);
+
+        let expired = "select seqs from webhook_parcels where lease_until < ?";
+        let now_ms = self.0.now_ms();
+        if tx
+            .fetch(expired, &[now_ms.into()], |_| Ok(()))
+            .await?
+            .is_empty()
+        {
+            Ok(StoredAnswer::ok())
+        } else {
+            Err(HandlerError::dead("a lease has expired"))
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lease_does_not_expire_while_its_worker_is_busy() {
+    let limits = Limits {
+        lease: Duration::from_millis(600),
+        ..limits()
+    };
+    let only_receives = Options {
+        workers: 0,
+        limits,
+        ..Options::default()
+    };
+    let mut rig = Rig::with(sources(&docs("")), only_receives).await;
+
+    // Together, the events take more than two leases.
+    let ids = Vec::from_iter((0..30).map(|number| format!("e{number}")));
+    join_all(ids.iter().map(|id| rig.accept("docs", update(id, id, 1)))).await;
+    let ticking = |source: Source| source.handled_by(&[], Ticking(rig.clock.clone()));
+    let sources = sources(&docs("")).into_iter().map(ticking).collect();
+    rig.workers = 1;
+    let rig = rig.restart(sources, &[]).await.unwrap();
+    rig.drain().await;
+
+    let results = "select distinct processing_status, attempts from webhook_inbox";
+    assert_eq!(rig.column(results).await, "processed 1");
 }

@@ -1,14 +1,13 @@
 //! Operator actions (redrive, replay, erase, prune, accept a variant, retire a source) and startup checks.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use sekali::event::Delivery;
 use sekali::store::{
     AcceptVariant, Cursor, DatabaseWarning, Erase, Prune, Pruned, ReadDatabaseWarnings, Redrive,
     Retention,
 };
-use sekali::{Error, Limits, Outcome, Result};
+use sekali::{Error, Outcome, Result};
 
 use super::support::{Options, Rig, docs, source, sources, titled, update};
 
@@ -357,13 +356,6 @@ async fn a_failing_source_does_not_split_the_batches_of_others() {
         setup: "create table docs (entity text primary key, version bigint, title text, event text); \
             create table strict (entity text primary key, version bigint check (version < 0), title text, event text);",
         workers: 0,
-        // A transaction that runs out of time would also be split.
-        limits: Limits {
-            apply_budget: Duration::from_secs(60),
-            effect_timeout: Duration::from_secs(60),
-            lease: Duration::from_secs(600),
-            ..Options::default().limits
-        },
         ..Options::default()
     };
     let failing = source("failing", "").replace("table = \"docs\"", "table = \"strict\"");

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use sekali::outbox::{Answer, Message, Publisher, Sending};
@@ -80,12 +80,10 @@ pub(super) fn delivering_source(more: &str) -> String {
 }
 
 pub(super) async fn rig(text: &str, destinations: Vec<Destination>) -> Rig {
-    let mut options = Options {
+    let options = Options {
         destinations,
         ..Options::default()
     };
-    // `sent` moves the clock much faster than leases are renewed, and a message whose lease expires is sent twice.
-    options.limits.lease = Duration::from_secs(24 * 3600);
     Rig::with(sources(text), options).await
 }
 
@@ -352,14 +350,14 @@ async fn a_dead_letter_blocks_later_messages_only_if_configured() {
                 .map(|message| message.event_id)
         };
         if blocks {
+            rig.drain().await;
             rig.until("the second is given up", async || {
                 rig.advance(200);
-                publisher.calls() == 2
+                rig.story("v2").await.messages[0].status == "dead_letter"
             })
             .await;
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            rig.advance(10_000);
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            rig.advance(3_600_000);
+            rig.steps.after_polls().await;
             assert_eq!(ids().collect::<Vec<_>>(), ["v1"]);
             assert_eq!(change(&rig, MessageAct::Discard).await.unwrap(), 1);
         }
@@ -402,10 +400,14 @@ async fn a_hanging_destination_does_not_block_others() {
 #[tokio::test]
 async fn an_outage_uses_up_few_attempts() {
     const EVENTS: usize = 200;
-    let began = Instant::now();
-    let publisher = FakePublisher::new(move |_: &Message| match began.elapsed() {
-        elapsed if elapsed < Duration::from_secs(4) => Answer::unavailable("nobody is there"),
-        _ => Answer::taken(None),
+    // The outage outlasts the first two pauses. On a slow machine there are only fewer tries.
+    let began = LazyLock::new(Instant::now);
+    let publisher = FakePublisher::new(move |_: &Message| {
+        if began.elapsed() < Duration::from_secs(2) {
+            Answer::unavailable("nobody is there")
+        } else {
+            Answer::taken(None)
+        }
     });
     let rig = rig(
         &delivering_source(""),
@@ -434,11 +436,10 @@ async fn a_paused_destination_gets_nothing_until_it_is_resumed() {
     let reason = Some("they move".to_owned());
     let pause = PauseDestination { id: id(), reason };
     store.write(pause).await.unwrap();
-    // The relay only notices the pause at its next poll.
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    rig.steps.next("list paused destinations").await;
     rig.accept("docs", update("e", "d", 1)).await;
     rig.drain().await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    rig.steps.after_polls().await;
     assert_eq!(publisher.calls(), 0);
     store.write(ResumeDestination { id: id() }).await.unwrap();
     sent(&rig).await;

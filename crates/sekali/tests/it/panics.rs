@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sekali::{Engine, EngineOptions, Observer, Sources};
 
-use crate::support::{Options, Rig, docs, sources, update};
+use crate::support::{Options, Rig, docs, limits, sources, update};
 
 /// Panics once in admission, and once in a worker.
 #[derive(Default)]
@@ -23,7 +23,7 @@ impl Observer for Faulty {
 
 fn panic_once(has_panicked: &AtomicBool) {
     if !has_panicked.swap(true, Ordering::Relaxed) {
-        // `panic!` may print a backtrace, which can block the only thread until the worker's statement times out.
+        // `panic!` would print a backtrace, which takes seconds.
         std::panic::resume_unwind(Box::new("a faulty observer"));
     }
 }
@@ -42,7 +42,7 @@ async fn admission_and_workers_recover_from_a_panic() {
         observer: Arc::new(Faulty::default()),
         workers: 1,
         clock: rig.clock.clone(),
-        limits: Options::default().limits,
+        limits: limits(),
         ..EngineOptions::new(Sources::new(sources(&docs(""))).unwrap())
     };
     rig.engine = Engine::start(rig.engine.store().clone(), options)

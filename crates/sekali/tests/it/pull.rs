@@ -12,6 +12,7 @@ use sekali::outbox::Answer;
 use sekali::retry::Retry;
 use sekali::store::{PauseDestination, ResumeDestination};
 use sekali::{Ask, Destination, Error, Lent, Pull};
+use sekali_testkit::PATIENCE;
 use tokio::time::timeout;
 
 use super::support::{Options, Rig, docs, sources, update};
@@ -53,10 +54,12 @@ fn pull(rig: &Rig) -> &Pull {
     rig.engine.pull().unwrap()
 }
 
-/// Fetches messages, waiting up to ten seconds for the first.
+/// Fetches messages, and waits for the first.
 async fn fetch(rig: &Rig, most: usize) -> Vec<Lent> {
-    let wait = Duration::from_secs(10);
-    let ask = Ask { wait, ..ask(most) };
+    let ask = Ask {
+        wait: PATIENCE,
+        ..ask(most)
+    };
     pull(rig).fetch("workers", ask).await.unwrap()
 }
 
@@ -221,14 +224,13 @@ async fn a_failed_message_is_retried_until_it_is_a_dead_letter() {
 #[tokio::test]
 async fn a_long_poll_gets_new_messages_and_a_paused_destination_has_none() {
     let rig = rig(false, 5).await;
-    let wait = Duration::from_secs(10);
-    let waiting = pull(&rig).fetch("workers", Ask { wait, ..ask(1) });
     let sending = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        // By then the fetch has found nothing.
+        rig.steps.idle().await;
         rig.accept("docs", update("e", "d", 1)).await;
     };
-    let (lent, ()) = tokio::join!(waiting, sending);
-    assert_eq!(lent.unwrap().len(), 1);
+    let (lent, ()) = tokio::join!(biased; fetch(&rig, 1), sending);
+    assert_eq!(lent.len(), 1);
     let id = || "workers".to_owned();
     let pause = PauseDestination {
         id: id(),
@@ -326,7 +328,7 @@ async fn entity_order_survives_crashing_and_failing_workers() {
     let work = async |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         while finished.lock().unwrap().len() < ENTITIES * EACH as usize {
-            assert!(began.elapsed() < Duration::from_secs(120), "{finished:?}");
+            assert!(began.elapsed() < PATIENCE, "{finished:?}");
             let most = rng.usize(1..8);
             let lent = pull(&rig).fetch("workers", ask(most)).await.unwrap();
             assert!(lent.len() <= most, "{} instead of {most}", lent.len());

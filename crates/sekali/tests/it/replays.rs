@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use sekali::reason::ReplayStatus;
 use sekali::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow, StartReplay};
 use sekali::{Engine, EngineOptions, Error, Limits, Sources};
+use sekali_testkit::PATIENCE;
 
 use super::outbox::{FakePublisher, accept_all, delivering_source, destination, rig, sent};
-use super::support::{Rig, docs, sources, titled, update};
+use super::support::{Rig, docs, limits, sources, titled, update};
 
 fn replay(filter: EventFilter) -> StartReplay {
     StartReplay {
@@ -175,7 +176,7 @@ async fn a_replay_is_paused_resumed_and_cancelled() {
         Err(Error::Conflict { .. })
     ));
     rig.advance(10_000);
-    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    rig.steps.after_polls().await;
     assert_eq!(row(&rig, &id).await.replayed, 5);
     change(ReplayStatus::Running).await.unwrap();
     rig.until("it goes on", async || replayed(10).await).await;
@@ -195,7 +196,7 @@ async fn two_processes_replay_each_event_once() {
     let others = EngineOptions {
         limits: Limits {
             poll: std::time::Duration::from_millis(1),
-            ..Limits::default()
+            ..limits()
         },
         clock: rig.engine.clock().clone(),
         ..EngineOptions::new(Sources::new(sources(&docs(""))).unwrap())
@@ -208,5 +209,5 @@ async fn two_processes_replay_each_event_once() {
     assert_eq!((row.replayed, row.passed_over), (700, 0), "{row:?}");
     let replayed = "select count(*) from webhook_attempts where reason = 'replayed'";
     assert_eq!(rig.column(replayed).await, "700");
-    other.stop(std::time::Duration::from_secs(10)).await;
+    other.stop(PATIENCE).await;
 }

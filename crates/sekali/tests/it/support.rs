@@ -1,6 +1,7 @@
 //! The test rig: an engine with its own database and a manual clock.
 
-use std::sync::{Arc, LazyLock, Mutex, Once};
+use std::path::Path;
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use sekali::db::{Pooler, Setup};
@@ -12,24 +13,54 @@ use sekali::{
 };
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::pgbouncer::PgBouncer;
-use sekali_testkit::postgres;
+use sekali_testkit::{PATIENCE, pause_after, postgres};
 use tempfile::TempDir;
 
 mod dialect;
 mod hold;
 mod sql;
+pub(crate) mod steps;
 mod table;
 mod wire;
 
 pub(crate) use hold::settle;
 pub(crate) use sql::{query, script};
+use steps::Steps;
 pub(crate) use table::{DOCS, docs, source, sources, titled, update};
 pub(crate) use wire::{Refused, Request};
 
 /// 2026-12-01T00:00:00Z.
 pub(crate) const START_MS: i64 = 1_796_083_200_000;
-/// The timeout for every wait in a test. Other tests may load the machine meanwhile.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// A limit that no test reaches, however slow the machine is.
+pub(crate) const NEVER: Duration = Duration::from_hours(1);
+/// The rig's lease. It also outlasts the jumps of a test's clock.
+pub(crate) const LEASE: Duration = Duration::from_hours(14 * 24);
+
+/// Returns the limits of a test's engine.
+///
+/// Budgets, timeouts and the renewal of leases follow real time, and not the test's clock. On a slow
+/// machine they would split batches, or fail an event whose retry then waits for a clock that stands
+/// still. So they are out of reach here. A test that is about one of them sets it.
+pub(crate) fn limits() -> Limits {
+    Limits {
+        apply_budget: NEVER,
+        effect_timeout: NEVER,
+        lease: LEASE,
+        poll: Duration::from_millis(20),
+        // One transaction at a time makes the batch sizes predictable.
+        admission_batches_at_once: 1,
+        ..Limits::default()
+    }
+}
+
+/// Waits until `holds` returns true, in a test that has no [`Rig`].
+pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let started = Instant::now();
+    while !holds().await {
+        assert!(started.elapsed() < PATIENCE, "never came true: {what}");
+        tokio::time::sleep(pause_after(started.elapsed())).await;
+    }
+}
 
 /// A rig's settings, apart from its sources.
 pub(crate) struct Options {
@@ -41,16 +72,10 @@ pub(crate) struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        let poll = Duration::from_millis(20);
         Self {
             setup: DOCS,
             workers: 1,
-            limits: Limits {
-                // One transaction at a time makes the batch sizes predictable.
-                admission_batches_at_once: 1,
-                poll,
-                ..Limits::default()
-            },
+            limits: limits(),
             destinations: Vec::new(),
         }
     }
@@ -110,6 +135,7 @@ pub(crate) struct Rig {
     pub(crate) engine: Engine,
     pub(crate) clock: Clock,
     pub(crate) batches: Arc<Batches>,
+    pub(crate) steps: Arc<Steps>,
     limits: Limits,
     pub(crate) workers: usize,
     pub(crate) destinations: Vec<Destination>,
@@ -129,7 +155,9 @@ impl TestDatabase {
         let (database, dir) = match store_name().as_str() {
             "sqlite" => {
                 let dir = TempDir::new().unwrap();
-                (Database::Sqlite(dir.path().join("test.db")), Some(dir))
+                let file = dir.path().join("test.db");
+                copy_migrated_sqlite(&file);
+                (Database::Sqlite(file), Some(dir))
             }
             "postgres" => (Database::Postgres(migrated_postgres()), None),
             "mariadb" => (
@@ -149,23 +177,49 @@ impl TestDatabase {
     }
 }
 
-/// Returns the URL of a new database that has Sekali's tables. Copying them is cheaper than running the migrations.
-fn migrated_postgres() -> String {
-    const TEMPLATE: &str = "migrated";
-    static CREATE: Once = Once::new();
-    let server = postgres::server();
-    CREATE.call_once(|| {
-        server.sql("postgres", &format!("create database {TEMPLATE}"));
-        let mut settings = StoreSettings::serving(Database::Postgres(server.url(TEMPLATE)));
-        settings.allow_unsafe_durability = true;
-        // The connections end with their runtime, which cannot run inside the test's.
-        let migrate = || {
-            let runtime = tokio::runtime::Runtime::new().unwrap();
-            runtime.block_on(async { drop(Store::open(settings).await.unwrap()) });
-        };
-        std::thread::spawn(migrate).join().unwrap();
+impl Drop for TestDatabase {
+    fn drop(&mut self) {
+        match (&self.database, store_name().as_str()) {
+            (Database::Sqlite(_), _) => {}
+            (Database::Postgres(url), _) => postgres::server().discard(url),
+            (Database::MySql(url), "mariadb") => mysql::server(Flavor::MariaDb).discard(url),
+            (Database::MySql(url), _) => mysql::server(Flavor::MySql).discard(url),
+        }
+    }
+}
+
+/// Writes a file that has Sekali's tables. Copying them is cheaper than running the migrations.
+fn copy_migrated_sqlite(file: &Path) {
+    static TEMPLATE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let folder = TempDir::new().unwrap();
+        let file = folder.path().join("template.db");
+        migrate(Database::Sqlite(file.clone()));
+        std::fs::read(file).unwrap()
     });
-    server.copy_of(TEMPLATE)
+    std::fs::write(file, &*TEMPLATE).unwrap();
+}
+
+/// Returns the URL of a new database that has Sekali's tables.
+fn migrated_postgres() -> String {
+    static TEMPLATE: LazyLock<String> = LazyLock::new(|| {
+        let url = postgres::server().database();
+        migrate(Database::Postgres(url.clone()));
+        url
+    });
+    postgres::server().copy_of(&TEMPLATE)
+}
+
+/// Migrates a database, and closes its connections.
+fn migrate(database: Database) {
+    let mut settings = StoreSettings::serving(database);
+    settings.allow_unsafe_durability = true;
+
+    // The connections end with their runtime, which cannot run inside the test's.
+    let open_and_close = || {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(async { drop(Store::open(settings).await.unwrap()) });
+    };
+    std::thread::spawn(open_and_close).join().unwrap();
 }
 
 /// Returns the name of the store under test.
@@ -185,7 +239,8 @@ impl Rig {
 
     pub(crate) async fn with(sources: Vec<Source>, options: Options) -> Self {
         let (test_db, clock) = (TestDatabase::new(), Clock::manual(START_MS));
-        let store = open(&test_db, &clock).await;
+        let steps = Arc::default();
+        let store = open(&test_db, &clock, &steps).await;
         for sql in dialect::translated(options.setup) {
             store.write(Setup { sql }).await.unwrap();
         }
@@ -208,6 +263,7 @@ impl Rig {
             engine: engine.await.unwrap(),
             clock,
             batches,
+            steps,
             limits,
             workers,
             destinations,
@@ -218,14 +274,15 @@ impl Rig {
     /// Stops the engine and starts a new one on the same database.
     pub(crate) async fn restart(self, sources: Vec<Source>, retired: &[&str]) -> Result<Self> {
         let options = self.engine_options(sources, retired);
-        self.engine.stop(TIMEOUT).await;
-        let engine = Engine::start(open(&self.test_db, &self.clock).await, options).await?;
+        self.engine.stop(PATIENCE).await;
+        let store = open(&self.test_db, &self.clock, &self.steps).await;
+        let engine = Engine::start(store, options).await?;
         Ok(Self { engine, ..self })
     }
 
     /// Starts another engine on the same database.
     pub(crate) async fn second_node(&self, sources: Vec<Source>) -> Engine {
-        let store = open(&self.test_db, &self.clock).await;
+        let store = open(&self.test_db, &self.clock, &self.steps).await;
         Engine::start(store, self.engine_options(sources, &[]))
             .await
             .unwrap()
@@ -246,7 +303,7 @@ impl Rig {
 
     /// Waits until nothing is pending.
     pub(crate) async fn drain(&self) {
-        self.until("nothing is pending", async || {
+        self.until_stored("nothing is pending", async || {
             self.engine.store().read(ReadDepth).await.unwrap().pending() == 0
         })
         .await;
@@ -259,39 +316,56 @@ impl Rig {
              or (processing_status in ('received', 'failed') and coalesce(next_attempt_at, 0) <= {}) limit 1",
             self.clock.now_ms()
         );
-        self.until("nothing is due", async || self.query(&due).await.is_empty())
+        self.until_stored("nothing is due", async || self.query(&due).await.is_empty())
             .await;
     }
 
     /// Waits until an event has `status`.
     pub(crate) async fn settled(&self, id: &str, status: &str) -> EventRow {
-        self.until(&format!("{id} is {status}"), async || {
+        self.until_stored(&format!("{id} is {status}"), async || {
             self.event(id).await.status == status
         })
         .await;
         self.event(id).await
     }
 
-    /// Waits until `holds` returns true. Panics after the timeout.
+    /// Waits until the database has a state. `holds` is asked again whenever a write has ended.
+    pub(crate) async fn until_stored(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
+        let started = Instant::now();
+        loop {
+            let written = self.steps.next_write();
+            if holds().await {
+                return;
+            }
+            let left = PATIENCE.saturating_sub(started.elapsed());
+            if left.is_zero() || tokio::time::timeout(left, written).await.is_err() {
+                self.give_up(what).await;
+            }
+        }
+    }
+
+    /// Waits until `holds` returns true. It may look at anything, and may advance the clock.
     pub(crate) async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
         let (started, clock_at_start) = (Instant::now(), self.clock.now_ms());
         while !holds().await {
-            if started.elapsed() > TIMEOUT {
-                let sql = "select event_id, processing_status, status_reason, attempts, next_attempt_at, error_message \
-                    from webhook_inbox order by seq desc limit 20";
-                panic!(
-                    "not within {TIMEOUT:?}: {what}; {:?}",
-                    self.query(sql).await
-                );
+            if started.elapsed() > PATIENCE {
+                self.give_up(what).await;
             }
+
             // If `holds` advances the clock, longer pauses would slow down the work itself.
             let waited = if self.clock.now_ms() == clock_at_start {
                 started.elapsed()
             } else {
                 Duration::ZERO
             };
-            tokio::time::sleep(sekali_testkit::pause_after(waited)).await;
+            tokio::time::sleep(pause_after(waited)).await;
         }
+    }
+
+    async fn give_up(&self, what: &str) {
+        let sql = "select event_id, processing_status, status_reason, attempts, next_attempt_at, \
+            error_message from webhook_inbox order by seq desc limit 20";
+        panic!("never came true: {what}; {:?}", self.query(sql).await);
     }
 
     /// Queues events again. With `force`, also those that are finished.
@@ -331,7 +405,7 @@ impl Rig {
     }
 }
 
-async fn open(test_db: &TestDatabase, clock: &Clock) -> Store {
+async fn open(test_db: &TestDatabase, clock: &Clock, steps: &Arc<Steps>) -> Store {
     static POOLER: LazyLock<PgBouncer> = LazyLock::new(|| {
         // Each test has its own database, whose idle sessions would fill the server.
         PgBouncer::start(
@@ -341,6 +415,8 @@ async fn open(test_db: &TestDatabase, clock: &Clock) -> Store {
     });
     let mut settings = StoreSettings::serving(test_db.database.clone());
     settings.clock = clock.clone();
+    settings.lease = NEVER;
+    settings.step_listener = Some(steps.clone());
     // Test servers do not sync to disk.
     settings.allow_unsafe_durability = true;
     if is_pooled()

@@ -121,14 +121,22 @@ fn completions_know_the_sources_of_the_config_file() {
     let start = Start::new(ORDERS);
     alone(&start, &["completions", "zsh"]).assert(0, ":SOURCE:(orders)");
     alone(&start, &["completions", "fish"]).assert(0, r#"-a "orders\t''""#);
-    // Simulates pressing Tab in bash.
+}
+
+#[test]
+#[ignore = "needs bash"]
+fn tab_completes_a_source_in_bash() {
+    let start = Start::new(ORDERS);
     let press = r#"
         COMP_WORDS=(sekali events list --source "")
         COMP_CWORD=4
         _sekali sekali "" --source
         echo "${COMPREPLY[@]}""#;
     let script = alone(&start, &["completions", "bash"]).out + press;
-    let pressed = Command::new("bash").arg("-c").arg(script).output();
+    let pressed = Command::new(sekali_testkit::program("bash", "bash", &[]))
+        .arg("-c")
+        .arg(script)
+        .output();
     let ran = Ran::from(pressed.unwrap());
     assert_eq!(ran.out, "orders\n", "{}", ran.err);
 }

@@ -37,7 +37,9 @@ fn with_files() -> Start {
 
 fn replace_with_pipe(path: &std::path::Path) {
     std::fs::remove_file(path).unwrap();
-    assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
+    // `command -p` finds a POSIX utility whatever the PATH is.
+    let mut shell = Command::new("/bin/sh");
+    sekali_testkit::run(shell.args(["-c", "command -p mkfifo \"$0\""]).arg(path));
 }
 
 #[test]

@@ -288,6 +288,7 @@ fn a_private_path_must_be_able_to_match() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_driver_checks_no_demand_of_libpq_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     for (parameter, mark) in [

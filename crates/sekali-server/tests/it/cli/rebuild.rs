@@ -51,6 +51,7 @@ fn a_swap_names_the_views_and_triggers_that_stay_behind(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_swap_waits_for_grants_and_row_level_security_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let server = with_two_tables(&store);
@@ -77,6 +78,7 @@ fn a_swap_waits_for_grants_and_row_level_security_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_swap_does_not_open_a_table_to_default_privileges_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     store.run("alter default privileges in schema public grant all on tables to pg_monitor");
@@ -96,6 +98,7 @@ fn a_swap_does_not_open_a_table_to_default_privileges_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_old_table_can_be_dropped_although_it_had_the_sequence_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let server = with_two_tables(&store);

@@ -1,12 +1,9 @@
 //! What `rebuild` writes with `--columns` and `--ask`, what it prints, and the rows that no list knows.
 
-use std::io::Write as _;
-use std::process::{Command, Stdio};
-
 use serde_json::{Value, json};
 
 use super::Ran;
-use crate::support::{ORDERS, Shop, TestStore, assert_has, hook, on_each_store};
+use crate::support::{ORDERS, Shop, TestStore, assert_has, at_terminal, hook, on_each_store};
 
 on_each_store! {
     columns_fills_only_those_and_every_rebuild_says_what_it_changed;
@@ -35,24 +32,8 @@ impl<'s> Shop<'s> {
 
     /// Runs a command at a terminal, and types an answer.
     fn answer(&self, line: &str, answer: &str) -> Ran {
-        let line = format!("'{}' {line}", env!("CARGO_BIN_EXE_sekali"));
-        let environment = self.server.start.command(&[]);
-        let mut script = Command::new("script")
-            .args(["--quiet", "--return", "--command", &line, "/dev/null"])
-            .envs(
-                environment
-                    .get_envs()
-                    .filter_map(|(name, value)| Some((name, value?))),
-            )
-            .env("SHELL", "/bin/sh")
-            .current_dir(self.server.folder())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut keyboard = script.stdin.take().unwrap();
-        writeln!(keyboard, "{answer}").unwrap();
-        script.wait_with_output().unwrap().into()
+        let command = self.server.start.command(&Vec::from_iter(line.split(' ')));
+        at_terminal(command, &format!("{answer}\n")).into()
     }
 }
 

@@ -132,6 +132,7 @@ fn a_transition_for_an_order_with_payment_attempts_is_named() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_merge_that_adds_under_latest_wins_is_named_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     if store.query("select current_setting('server_version_num')::int >= 150000") != "t" {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
 
 use super::{ADMIN, Console};
 use crate::support::{
-    Application, ORDERS, TestStore, assert_has, eventually, hook, on_each_store, order, within,
+    Application, ORDERS, TestStore, assert_has, eventually, hook, now_ms, on_each_store, order,
 };
 
 const SCHEMA: &str = "create table if not exists orders (entity_id varchar(50) primary key, status varchar(50), \
@@ -195,12 +194,14 @@ fn try_now_does_not_wait_for_the_circuit_breaker() {
     }
     ada.answer.store(204, Ordering::SeqCst);
     ada.press(&ada.wait_for("/destinations/there", "Try now"), "Try now");
+    let pressed_ms = now_ms();
     let delivered = "select count(*) from webhook_outbox where processing_status = 'processed'";
-    within(
-        Duration::from_millis(3500),
-        "the message is delivered",
-        || store.query(delivered) != "0",
-    );
+    eventually("the message is delivered", || store.query(delivered) != "0");
+
+    // For as long as it pauses, the relay looks for a redrive once a second. The first look ends the pause.
+    let steps = &ada.console.server.steps;
+    let looks = steps.count_after(pressed_ms, "look for redriven messages");
+    assert!(looks <= 1, "the pause went on for {looks} looks");
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! A receiver that stores events and applies none says so everywhere.
 
-use std::time::Duration;
-
 use super::Console;
-use crate::support::{ORDERS, assert_has, eventually, hook, order, within};
+use crate::support::{ORDERS, assert_has, eventually, hook, order};
 
 #[test]
 fn a_stall_is_shown_with_the_databases_error_within_a_minute() {
@@ -13,9 +11,7 @@ fn a_stall_is_shown_with_the_databases_error_within_a_minute() {
     let server = &console.server;
     server.edit("alter table webhook_entities rename to hidden");
     assert_eq!(hook("e", order("o-1", 1, "paid")).send(server).status, 202);
-    within(Duration::from_secs(60), "the stall is logged", || {
-        server.log().contains(STALL)
-    });
+    eventually("the stall is logged", || server.log().contains(STALL));
     let cookie = console.log_in(&console.token("ops", "operator"));
     for shown in [
         server.log(),

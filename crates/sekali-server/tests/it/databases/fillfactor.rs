@@ -40,6 +40,7 @@ fn lock_inbox(store: &TestStore, mode: &str) -> Child {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_migration_waits_for_no_writer_rewrites_nothing_and_keeps_the_version_on_postgres() {
     const UNCHANGED: &str =
         "select pg_relation_filenode('webhook_inbox'), (select max(version) from webhook_schema)";
@@ -70,6 +71,7 @@ fn the_migration_waits_for_no_writer_rewrites_nothing_and_keeps_the_version_on_p
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_long_vacuum_only_postpones_it_on_postgres() {
     let (store, start) = released();
     let mut vacuum = lock_inbox(&store, "share update exclusive");
@@ -86,6 +88,7 @@ fn a_long_vacuum_only_postpones_it_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_role_that_does_not_own_the_tables_leaves_them_alone_on_postgres() {
     let (store, _) = released();
     let role = format!("user_{}", fastrand::u32(..));
@@ -104,6 +107,7 @@ fn a_role_that_does_not_own_the_tables_leaves_them_alone_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn events_that_arrive_alone_fill_the_pages_of_a_schema_of_their_own_on_postgres() {
     const TABLE: &str = "create table if not exists orders (entity_id text primary key, status text, version bigint, last_event_id text)";
     let mut store = TestStore::on(Kind::Postgres);

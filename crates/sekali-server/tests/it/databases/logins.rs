@@ -16,6 +16,7 @@ fn receiver(url: &str, settings: &str) -> Start {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn the_default_login_works_with_and_without_tls_on_mysql() {
     let server = MySql::start(Flavor::MySql, &["--innodb-doublewrite=DETECT_ONLY"]);
     let url = server.database();
@@ -38,6 +39,7 @@ fn the_default_login_works_with_and_without_tls_on_mysql() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn sslmode_behaves_as_in_libpq_on_postgres() {
     let server = Postgres::start(&[]);
     let url = server.database();
@@ -97,12 +99,14 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_server_that_is_durable_in_another_way_is_accepted_on_postgres() {
     let neon = Postgres::start(&["fsync=off", "neon.timeline_id=fake"]);
     receiver(&neon.database(), "").succeeds(&["check"]);
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_server_that_is_durable_in_another_way_is_accepted_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let one = "durable_without = ['innodb_flush_log_at_trx_commit']";

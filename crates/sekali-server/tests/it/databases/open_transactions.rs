@@ -16,6 +16,7 @@ end $$;
 create table notes (n int)";
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn doctor_warns_of_an_idle_transaction_only_if_it_blocks_vacuum_on_postgres() {
     let database = Database::borrow(Kind::Postgres, &[]);
     database.sql(AGED_SESSIONS);

@@ -30,11 +30,13 @@ fn assert_nothing_leaked(pooler: &PgBouncer, store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn session_pooling_needs_no_setting() {
     the_examples_work(&behind(&PgBouncer::start(postgres::server(), &[]), ""));
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn transaction_pooling_works_and_leaves_nothing_for_other_clients() {
     let pooler = PgBouncer::start(
         postgres::server(),
@@ -50,6 +52,7 @@ fn transaction_pooling_works_and_leaves_nothing_for_other_clients() {
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn tables_move_to_their_own_schema_and_the_search_path_does_not_leak() {
     let pooler = PgBouncer::start(
         postgres::server(),
@@ -65,6 +68,7 @@ fn tables_move_to_their_own_schema_and_the_search_path_does_not_leak() {
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn a_transaction_pooler_is_recognised_before_anything_leaks() {
     let pooler = PgBouncer::start(postgres::server(), &[TRANSACTIONS]);
     let store = behind(&pooler, "");
@@ -88,6 +92,7 @@ fn a_transaction_pooler_is_recognised_before_anything_leaks() {
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn a_wait_for_a_row_is_recognised_and_uses_up_no_attempt() {
     const COUNTS: &str = r#"
         [[source]]
@@ -126,6 +131,7 @@ fn a_wait_for_a_row_is_recognised_and_uses_up_no_attempt() {
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn a_slow_effect_is_stopped_without_ending_a_session_by_its_pid() {
     const SLOW: &str = r#"
         [[source]]
@@ -161,6 +167,7 @@ fn a_slow_effect_is_stopped_without_ending_a_session_by_its_pid() {
 }
 
 #[test]
+#[ignore = "needs PgBouncer"]
 fn a_query_for_secrets_leaves_no_session_read_only() {
     let pooler = PgBouncer::start(postgres::server(), &[TRANSACTIONS]);
     let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");

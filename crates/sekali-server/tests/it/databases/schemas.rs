@@ -96,11 +96,13 @@ pub(super) fn moves_there_and_back(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn tables_move_there_and_back_on_postgres() {
     moves_there_and_back(&TestStore::on(Kind::Postgres));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn commands_follow_the_key_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let own = node(store, OWN)
@@ -139,6 +141,7 @@ fn commands_follow_the_key_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_second_set_does_not_take_over_a_node_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let running = node(store, OWN).serve();
@@ -162,6 +165,7 @@ fn a_second_set_does_not_take_over_a_node_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn only_one_of_two_racing_keys_creates_tables_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let created = at_once(2, |index| {
@@ -176,6 +180,7 @@ fn only_one_of_two_racing_keys_creates_tables_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn sets_that_search_paths_keep_apart_need_no_flag_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     store.run("create schema staging");
@@ -186,6 +191,7 @@ fn sets_that_search_paths_keep_apart_need_no_flag_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_users_table_may_have_the_name_of_one_of_sekalis_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     store.run("create table webhook_deliveries (url text)");
@@ -203,6 +209,7 @@ fn a_users_table_may_have_the_name_of_one_of_sekalis_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_schema_with_the_roles_name_gets_no_table_of_the_user_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let role = role_name();
@@ -221,6 +228,7 @@ fn a_schema_with_the_roles_name_gets_no_table_of_the_user_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn grants_follow_the_key_and_survive_a_move_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     node(store, OWN).succeeds(&["migrate"]);
@@ -258,6 +266,7 @@ fn grants_follow_the_key_and_survive_a_move_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_move_that_cannot_be_meant_is_refused_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let refusal = |key, from| node(store, key).fails(&["migrate", "--move-from", from]);
@@ -270,6 +279,7 @@ fn a_move_that_cannot_be_meant_is_refused_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn init_writes_the_key_only_if_it_will_work_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let init = |url: &str, more: &[&str]| {
@@ -324,6 +334,7 @@ fn unusable_settings_are_refused_before_connecting() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_namesake_that_appears_later_gets_none_of_its_statements_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let server = node(&store, OWN).serve();

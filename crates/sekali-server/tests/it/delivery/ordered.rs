@@ -9,7 +9,7 @@ use sekali_testkit::proxy::Proxy;
 use sekali_testkit::rabbitmq::RabbitMq;
 
 use super::{SECRET, http, listen, stored, take};
-use crate::support::{Application, ORDERS, Server, Start, asked, within};
+use crate::support::{Application, ORDERS, PATIENCE, Server, Start, asked, within};
 
 const ENTITIES: usize = 200;
 
@@ -56,7 +56,7 @@ fn run(server: &Server, mut now_and_then: impl FnMut()) {
     ];
     let sending = server.spawn(&[&arguments[..], &["events.jsonl"]].concat());
     let open = "select count(*) from webhook_outbox where processing_status in ('processed', 'dead_letter')";
-    let patience = Duration::from_secs(60 + messages() as u64 / 50);
+    let patience = PATIENCE + Duration::from_secs(messages() as u64 / 50);
     within(patience, "all messages are done", || {
         now_and_then();
         std::thread::sleep(Duration::from_millis(100));
@@ -119,6 +119,7 @@ fn a_flaky_application_gets_messages_in_order() {
 }
 
 #[test]
+#[ignore = "needs RabbitMQ"]
 fn rabbitmq_gets_messages_in_order_over_connections_that_break() {
     let broker = RabbitMq::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -135,6 +136,7 @@ fn rabbitmq_gets_messages_in_order_over_connections_that_break() {
 }
 
 #[test]
+#[ignore = "needs NATS"]
 fn nats_gets_messages_in_order_over_connections_that_break() {
     let nats = Nats::start();
     stored(nats.url());

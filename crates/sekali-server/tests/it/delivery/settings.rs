@@ -56,6 +56,7 @@ pub(super) fn rabbitmq_takes_encoded_logins_over_tls(broker: &RabbitMq) {
 }
 
 #[test]
+#[ignore = "needs NATS"]
 fn nats_takes_a_token_over_tls() {
     let tls = TlsFiles::new();
     let open = Nats::start();
@@ -85,6 +86,7 @@ fn nats_takes_a_token_over_tls() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_is_reached_over_tls_and_its_replica_is_waited_for() {
     let (tls, port) = (TlsFiles::new(), free_port().to_string());
     let primary = Redis::start(&[
@@ -116,6 +118,7 @@ fn redis_is_reached_over_tls_and_its_replica_is_waited_for() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_node_of_a_redis_cluster_that_has_the_stream_is_named() {
     let buses = [(); 2].map(|()| free_port().to_string());
     let [owner, other] = buses

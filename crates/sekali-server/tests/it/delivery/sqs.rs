@@ -30,6 +30,7 @@ fn start(queue: &str, settings: &str) -> Server {
 }
 
 #[test]
+#[ignore = "needs a stand-in for SQS"]
 fn messages_wait_until_the_queue_exists() {
     let sqs = Sqs::start();
     let server = start(&queue(sqs.port(), "orders"), PINGS);
@@ -55,6 +56,7 @@ fn messages_wait_until_the_queue_exists() {
 }
 
 #[test]
+#[ignore = "needs a stand-in for SQS"]
 fn a_fifo_queue_drops_duplicates_and_accepts_a_replay() {
     let sqs = Sqs::start();
     sqs.create("orders.fifo");

@@ -125,7 +125,7 @@ fn a_retry_after_503_is_accepted() {
     let lock = server.lock();
     assert_eq!(hook.send(&server).status, 503);
     drop(lock);
-    crate::support::eventually("the retry is taken", || {
+    eventually("the retry is taken", || {
         matches!(hook.send(&server).status, 200 | 202)
     });
     server.wait_applied();
@@ -134,30 +134,17 @@ fn a_retry_after_503_is_accepted() {
 
 #[test]
 fn no_duplicate_is_answered_before_the_first_is_stored() {
-    let server = Server::start(ORDERS);
+    let server = Server::start(&format!("[server]\nanswer_within = \"200ms\"\n{ORDERS}"));
     let hook = hook("e", order("o-1", 1, "paid"));
     let lock = server.lock();
-    let answers = crate::support::at_once(3, |lane| match lane {
-        0 => {
-            std::thread::sleep(std::time::Duration::from_millis(300));
-            let stored = server.status("e");
-            drop(server.db());
-            format!("while locked: {stored}")
-        }
-        _ => {
-            let mut connection = Connection::open(server.address());
-            connection.write(&[hook.head(), hook.content()].concat());
-            connection.set_patience(std::time::Duration::from_millis(250));
-            connection
-                .read()
-                .map_or_else(|| "nothing".into(), |reply| reply.says())
-        }
-    });
-    assert_eq!(answers, ["while locked: ", "nothing", "nothing"]);
+    let answers = at_once(2, |_| hook.send(&server).says());
+    assert_eq!(answers, ["503 unavailable store_unavailable"; 2]);
+    assert_eq!(server.status("e"), "");
+
     drop(lock);
-    crate::support::eventually("both are stored as one", || {
-        server.status("e") == "processed"
-    });
+    eventually("a retry is taken", || hook.send(&server).status < 300);
+    server.wait_applied();
+    assert_eq!(server.writes("e"), 1);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Deduplication by two nodes that share a database server.
 
-use crate::support::{Kind, Pair, at_once, hook, now, on_each_server, order};
+use crate::support::{Kind, Pair, at_once, eventually, hook, now, on_each_server, order};
 
 on_each_server! {
-    concurrent_duplicates_on_two_nodes_all_succeed_and_one_is_applied;
-    a_resend_to_another_node_neither_repeats_nor_cancels_a_retry;
-    ids_and_bodies_are_stored_unchanged;
-    a_known_event_is_a_duplicate_long_after_its_window_on_any_node;
+    concurrent_duplicates_on_two_nodes_all_succeed_and_one_is_applied: as_on_mariadb;
+    a_resend_to_another_node_neither_repeats_nor_cancels_a_retry: as_on_mariadb;
+    ids_and_bodies_are_stored_unchanged: as_on_mariadb;
+    a_known_event_is_a_duplicate_long_after_its_window_on_any_node: as_on_mariadb;
 }
 
 fn concurrent_duplicates_on_two_nodes_all_succeed_and_one_is_applied(kind: Kind) {
@@ -33,7 +33,7 @@ fn a_resend_to_another_node_neither_repeats_nor_cancels_a_retry(kind: Kind) {
     let body = order("o", 1, "paid");
     assert_eq!(pair.send(0, "e", &body), "202 accepted");
     for attempt in 1..=3 {
-        pair.until("the attempt failed", || {
+        eventually("the attempt failed", || {
             pair.database
                 .count("select max(attempts) from webhook_inbox")
                 >= attempt

@@ -81,16 +81,19 @@ fn the_inbox_stays_usable_and_in_place(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_inbox_stays_usable_and_in_place_on_postgres() {
     the_inbox_stays_usable_and_in_place(Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn the_inbox_stays_usable_and_in_place_on_mariadb() {
     the_inbox_stays_usable_and_in_place(Kind::MARIADB);
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn the_inbox_stays_usable_and_in_place_on_mysql() {
     the_inbox_stays_usable_and_in_place(Kind::MYSQL);
 }

@@ -27,9 +27,9 @@ pub(crate) const NOTE: &str = "A bulk retry skips 1 overtaken event";
 const ADMIN: &str = "[admin]\n listen = '127.0.0.1:0'\n";
 
 on_each_store! {
-    only_a_redrive_by_id_takes_it;
-    the_mark_ends_with_its_dead_letter;
-    only_a_forced_replay_takes_it;
+    only_a_redrive_by_id_takes_it: rule;
+    the_mark_ends_with_its_dead_letter: rule;
+    only_a_forced_replay_takes_it: rule;
 }
 
 fn send(server: &Server, id: &str, entity: &str, parent: &str) {

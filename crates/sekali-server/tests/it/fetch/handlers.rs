@@ -14,6 +14,7 @@ use crate::support::{
 };
 
 #[test]
+#[ignore = "needs Python"]
 fn each_handlers_need_accept_fetched_in_python() {
     let (folder, port) = (TempDir::new().unwrap(), free_port());
     let deploy = |handlers| std::fs::write(folder.path().join("deployed"), handlers).unwrap();

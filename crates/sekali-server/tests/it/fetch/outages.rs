@@ -61,6 +61,7 @@ fn a_fetch_is_repeated_after_a_stop_and_after_a_kill() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn two_nodes_run_each_event_once_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let shop = start(&store);

@@ -5,9 +5,9 @@ use crate::payments::{SECRET, send};
 use crate::support::{Server, TestStore, assert_has, on_each_store};
 
 on_each_store! {
-    only_listed_refusals_are_final_and_those_can_be_redriven;
-    a_success_is_kept_although_effects_fail;
-    a_final_refusal_is_not_asked_again_while_its_event_waits;
+    only_listed_refusals_are_final_and_those_can_be_redriven: rule;
+    a_success_is_kept_although_effects_fail: rule;
+    a_final_refusal_is_not_asked_again_while_its_event_waits: rule;
 }
 
 fn serve(store: &TestStore, port: u16, finals: &str) -> Server {

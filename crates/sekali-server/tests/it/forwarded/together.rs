@@ -8,7 +8,7 @@ use crate::support::{
 };
 
 on_each_store! {
-    a_call_that_hangs_and_an_effect_that_fails_affect_no_other_event;
+    a_call_that_hangs_and_an_effect_that_fails_affect_no_other_event: rule;
 }
 
 const EVENTS: usize = 24;

@@ -1,7 +1,6 @@
 //! One list of cases for every library, database layer and database. `libraries/conformance` has the application.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sekali_testkit::proxy::{Fault, Proxy};
@@ -24,24 +23,32 @@ mod waits;
 macro_rules! stacks {
     ($($name:ident: $language:ident $stack:literal $($store:ident)*;)*) => {
         $(mod $name {
-            $(#[test] fn $store() { super::conforms(super::Stack(super::Language::$language, $stack), &super::$store()); })*
+            use super::{Language, Stack, conforms};
+            $(
+                #[test]
+                #[ignore = "needs the framework and the database in its name"]
+                fn $store() {
+                    conforms(Stack(Language::$language, $stack), &super::$store());
+                }
+            )*
         })*
     };
 }
 
+// A driver sends the same statements to MariaDB and to MySQL, so one stack of each language is enough there.
 stacks! {
     django: Python "django" on_sqlite on_postgres on_mariadb on_mysql;
-    sqlalchemy_in_flask: Python "sqlalchemy" on_sqlite on_postgres on_mariadb on_mysql;
-    async_sqlalchemy_in_fastapi: Python "sqlalchemy-async" on_sqlite on_postgres on_mariadb on_mysql;
-    dbapi_in_fastapi: Python "dbapi" on_sqlite on_postgres on_mariadb on_mysql;
+    sqlalchemy_in_flask: Python "sqlalchemy" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
+    async_sqlalchemy_in_fastapi: Python "sqlalchemy-async" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
+    dbapi_in_fastapi: Python "dbapi" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
     pg_in_express: Node "pg" on_postgres;
     pipelined_pg_in_express: Node "pg-pipeline" on_postgres;
     mysql2_in_express: Node "mysql2" on_mariadb on_mysql;
-    prisma_in_hono: Node "prisma" on_sqlite on_postgres on_mariadb on_mysql;
-    drizzle_in_hono: Node "drizzle" on_sqlite on_postgres on_mariadb on_mysql;
+    prisma_in_hono: Node "prisma" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
+    drizzle_in_hono: Node "drizzle" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
     pdo: Php "pdo" on_sqlite on_postgres on_mariadb on_mysql;
     pdo_with_psr7: Php "psr7" on_sqlite;
-    laravel: Php "laravel" on_sqlite on_postgres on_mariadb on_mysql;
+    laravel: Php "laravel" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
 }
 
 fn on_sqlite() -> TestStore {
@@ -58,6 +65,10 @@ fn on_mariadb() -> TestStore {
 
 fn on_mysql() -> TestStore {
     TestStore::on(Kind::MYSQL)
+}
+
+fn on_mysql_in_the_whole_matrix() -> TestStore {
+    on_mysql()
 }
 
 fn conforms(stack: Stack, database: &TestStore) {
@@ -499,9 +510,11 @@ impl Setup<'_> {
             self.send(&state(point, 2));
             if point == "prepare" {
                 self.done("prepare-2");
+            } else if self.database.kind.is_some() {
+                self.database.wait_until_blocked();
             } else {
-                // Lets the successor reach the lock.
-                std::thread::sleep(Duration::from_millis(200));
+                // SQLite does not show who waits. The relay has begun to send the successor, though.
+                message(&self.sekali, &format!("{point}-2"), "processing");
             }
             drop(held);
             self.done(&format!("{point}-1"));

@@ -29,32 +29,32 @@ fn play(example: &str, env: &[(&'static str, String)]) -> Page {
 }
 
 #[test]
+#[ignore = "needs Node and PostgreSQL"]
 fn payments_in_express() {
-    play(
-        "payments",
-        &[("DATABASE_URL", TestStore::on(Kind::Postgres).url)],
-    );
+    let store = TestStore::on(Kind::Postgres);
+    play("payments", &[("DATABASE_URL", store.url.clone())]);
 }
 
 fn stored_answers(kind: Kind) {
+    let store = TestStore::on(kind);
     require("composer");
-    play(
-        "stored-answers",
-        &[("DATABASE_DSN", pdo_dsn(&TestStore::on(kind).url))],
-    );
+    play("stored-answers", &[("DATABASE_DSN", pdo_dsn(&store.url))]);
 }
 
 #[test]
+#[ignore = "needs PHP and MariaDB"]
 fn stored_answers_on_mariadb() {
     stored_answers(Kind::MARIADB);
 }
 
 #[test]
+#[ignore = "needs PHP and MySQL"]
 fn stored_answers_on_mysql() {
     stored_answers(Kind::MYSQL);
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn research_sync_in_django() {
     let page = play("research-sync", &[]);
     let database = rusqlite::Connection::open(page.folder.path().join("research.db")).unwrap();

@@ -25,6 +25,7 @@ fn passes(language: Language, library: &str, arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn with_pytest() {
     passes(
         Language::Python,
@@ -41,6 +42,7 @@ const VITEST: [&str; 4] = [
 ];
 
 #[test]
+#[ignore = "needs Node"]
 fn with_vitest() {
     passes(Language::Node, "typescript", &VITEST);
 }
@@ -54,21 +56,25 @@ fn the_own_client_is_the_transaction(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and PostgreSQL"]
 fn the_own_client_is_the_transaction_on_postgres() {
     the_own_client_is_the_transaction(Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and MariaDB"]
 fn the_own_client_is_the_transaction_on_mariadb() {
     the_own_client_is_the_transaction(Kind::MARIADB);
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and MySQL"]
 fn the_own_client_is_the_transaction_on_mysql() {
     the_own_client_is_the_transaction(Kind::MYSQL);
 }
 
 #[test]
+#[ignore = "needs PHP"]
 fn with_plain_php() {
     require("php-sqlite3");
     passes(Language::Php, "php", &["handlers.php"]);
@@ -83,16 +89,19 @@ fn laravel_survives_lost_connections(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs PHP and PostgreSQL"]
 fn laravel_survives_lost_connections_on_postgres() {
     laravel_survives_lost_connections(Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs PHP and MariaDB"]
 fn laravel_survives_lost_connections_on_mariadb() {
     laravel_survives_lost_connections(Kind::MARIADB);
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and MariaDB"]
 fn a_persistent_connection_commits_again_after_a_handler_died_on_mariadb() {
     require("php-mysql");
     let (folder, database) = (copy("php"), TestStore::on(Kind::MARIADB));

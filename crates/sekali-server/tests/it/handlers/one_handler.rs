@@ -17,6 +17,7 @@ use crate::support::{
 };
 
 on_each_store! {
+    #[ignore = "needs Python"]
     a_new_handler_runs_alone_and_once;
 }
 
@@ -181,6 +182,7 @@ fn a_new_handler_runs_alone_and_once(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_handler_that_is_gone_must_be_explained() {
     for route in [Route::Message, Route::Forward] {
         let store = TestStore::sqlite();
@@ -216,6 +218,7 @@ fn a_handler_that_is_gone_must_be_explained() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_forced_replay_under_an_old_library_counts_as_a_run() {
     for route in [Route::Message, Route::Forward] {
         let store = TestStore::sqlite();
@@ -245,6 +248,7 @@ fn a_forced_replay_under_an_old_library_counts_as_a_run() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_damaged_event_is_not_sent_and_fails_the_command() {
     let store = TestStore::sqlite();
     let shop = PythonShop::start(&store, Route::Message, SOURCE, "each shop pay paid");
@@ -263,6 +267,7 @@ fn a_damaged_event_is_not_sent_and_fails_the_command() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_latest_handler_ends_at_the_last_event_of_a_tie() {
     for (route, is_pruned) in [
         (Route::Message, false),
@@ -302,6 +307,7 @@ fn a_latest_handler_ends_at_the_last_event_of_a_tie() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn doctor_lists_the_handlers_and_status_misses_one_before_its_next_event() {
     let store = TestStore::sqlite();
     let others = "each shop refund order.refundet\neach shpo lost *";

@@ -22,15 +22,15 @@ const KEPT: &str =
 const KEEPS: &str = "[[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.entity = 'event:entity_id'\ncolumns.event = 'event:id'";
 
 on_each_store! {
-    messages_end_where_a_table_ends;
-    forwards_end_where_a_table_ends;
-    messages_follow_revised_ties;
-    forwards_follow_revised_ties;
-    a_replay_to_new_handlers_follows_ties;
-    random_ties_end_where_a_table_ends;
-    untimed_deletions_end_where_a_table_ends;
-    a_forced_replay_keeps_a_restored_entity;
-    a_restore_wins_if_it_is_forwarded_before_its_deletion;
+    messages_end_where_a_table_ends: rule;
+    forwards_end_where_a_table_ends: rule;
+    messages_follow_revised_ties: rule;
+    forwards_follow_revised_ties: rule;
+    a_replay_to_new_handlers_follows_ties: rule;
+    random_ties_end_where_a_table_ends: rule;
+    untimed_deletions_end_where_a_table_ends: rule;
+    a_forced_replay_keeps_a_restored_entity: rule;
+    a_restore_wins_if_it_is_forwarded_before_its_deletion: rule;
 }
 
 fn messages_end_where_a_table_ends(store: &TestStore) {

@@ -15,16 +15,19 @@ const LIBRARIES: [(&str, Stack); 3] = [
 ];
 
 #[test]
+#[ignore = "needs Node, PHP and Python"]
 fn old_tables_keep_working_on_sqlite() {
     old_tables_keep_working("sqlite", TestStore::sqlite);
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and PostgreSQL"]
 fn old_tables_keep_working_on_postgres() {
     old_tables_keep_working("postgresql", || TestStore::on(Kind::Postgres));
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and MariaDB"]
 fn old_tables_keep_working_on_mariadb() {
     old_tables_keep_working("mysql", || TestStore::on(Kind::MARIADB));
 }

@@ -105,21 +105,25 @@ fn takes(round_trips: usize, language: Language, kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs PHP and PostgreSQL"]
 fn php_takes_five_on_postgres() {
     takes(5, Language::Php, Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs Python and PostgreSQL"]
 fn python_takes_four_on_postgres() {
     takes(4, Language::Python, Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs PHP and MariaDB"]
 fn php_takes_six_on_mariadb() {
     takes(6, Language::Php, Kind::MARIADB);
 }
 
 #[test]
+#[ignore = "needs Node and MariaDB"]
 fn typescript_takes_six_on_mariadb() {
     takes(6, Language::Node, Kind::MARIADB);
 }
@@ -157,6 +161,7 @@ fn a_busy_entity_fails_only_its_event(language: Language) {
 }
 
 #[test]
+#[ignore = "needs Node, PHP, Python and PostgreSQL"]
 fn a_busy_entity_does_not_pause_the_destination_on_postgres() {
     a_busy_entity_fails_only_its_event(Language::Python);
     a_busy_entity_fails_only_its_event(Language::Node);

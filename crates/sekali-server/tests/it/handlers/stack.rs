@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::SECRET;
 use crate::support::{
-    Connection, Group, Language, PATIENCE, ROOT, eventually, link_go_drivers, require_rails, within,
+    Connection, Group, Language, ROOT, eventually, link_go_drivers, require_rails,
 };
 
 pub(super) const SCHEMA: &str = "create table ledger (event_id varchar(64) not null);
@@ -166,7 +166,7 @@ impl App {
             .open(self.file("log"))
             .unwrap();
         let mut process = Group::start(self.server().stdout(log.try_clone().unwrap()).stderr(log));
-        within(PATIENCE * 3, "the application listens", || {
+        eventually("the application listens", || {
             assert!(
                 process.process().try_wait().unwrap().is_none(),
                 "the application has ended"

@@ -6,10 +6,9 @@ use std::process::Command;
 
 use sekali_testkit::{free_port, require, run};
 
-use crate::storm::with_cache;
 use crate::support::{
-    Connection, Group, Kind, Language, PATIENCE, ROOT, Server, Start, TestStore, assert_has,
-    eventually, installed, pdo_dsn, within,
+    Connection, Group, Kind, Language, ROOT, Server, Start, TestStore, assert_has, eventually,
+    installed, pdo_dsn,
 };
 use crate::test_command::Ended;
 
@@ -219,7 +218,7 @@ impl Setup {
         let mut application =
             Group::start(shell(serve).stdout(log.try_clone().unwrap()).stderr(log));
         let address = format!("127.0.0.1:{port}");
-        within(PATIENCE * 3, "the application listens", || {
+        eventually("the application listens", || {
             let has_ended = application.process().try_wait().unwrap().is_some();
             assert!(!has_ended, "{}", project.read("log"));
             Connection::try_open(&address).is_ok()
@@ -236,7 +235,7 @@ impl Setup {
             .into_iter()
             .fold(project.read("new.toml"), moved);
         let variable = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
-        let sekali = with_cache(Start::new(&config))
+        let sekali = Start::new(&config)
             .env("SEKALI_APP_SECRET", secret)
             .env(&variable, PROVIDER_SECRET)
             .serve();
@@ -387,44 +386,59 @@ fn skeleton_runs(framework: Framework) {
 }
 
 macro_rules! for_each_framework {
-    ($($module:ident: $framework:ident),+) => {$(
+    ($($module:ident: $framework:ident, #[$needs:meta];)+) => {$(
         mod $module {
             use super::*;
 
             #[test]
+            #[$needs]
             fn billing() {
                 passes_a_short_storm(Framework::$framework, &STRIPE);
             }
 
             #[test]
+            #[$needs]
             fn shop_on_midtrans() {
                 passes_a_short_storm(Framework::$framework, &MIDTRANS);
             }
 
             #[test]
+            #[$needs]
             fn shop_on_xendit() {
                 passes_a_short_storm(Framework::$framework, &XENDIT);
             }
 
             #[test]
+            #[$needs]
             fn skeleton() {
                 skeleton_runs(Framework::$framework);
             }
 
-            #[test]
-            #[ignore = "./soak storms runs it"]
-            fn plans_and_credits_pass_a_whole_storm() {
-                passes_every_storm(Framework::$framework, &STRIPE);
-            }
+            mod soak {
+                use super::*;
 
-            #[test]
-            #[ignore = "./soak storms runs it"]
-            fn both_shops_pass_a_whole_storm() {
-                passes_every_storm(Framework::$framework, &MIDTRANS);
-                passes_every_storm(Framework::$framework, &XENDIT);
+                #[test]
+                #[ignore = "long: ./soak runs it"]
+                fn plans_and_credits_pass_a_whole_storm() {
+                    passes_every_storm(Framework::$framework, &STRIPE);
+                }
+
+                #[test]
+                #[ignore = "long: ./soak runs it"]
+                fn both_shops_pass_a_whole_storm() {
+                    passes_every_storm(Framework::$framework, &MIDTRANS);
+                    passes_every_storm(Framework::$framework, &XENDIT);
+                }
             }
         }
     )+};
 }
 
-for_each_framework!(django: Django, fastapi: Fastapi, express: Express, nextjs: Nextjs, laravel: Laravel, php: Php);
+for_each_framework! {
+    django: Django, #[ignore = "needs Python"];
+    fastapi: Fastapi, #[ignore = "needs Python"];
+    express: Express, #[ignore = "needs Node"];
+    nextjs: Nextjs, #[ignore = "needs Node"];
+    laravel: Laravel, #[ignore = "needs PHP"];
+    php: Php, #[ignore = "needs PHP"];
+}

@@ -13,8 +13,11 @@ use crate::support::{
 };
 
 on_each_store! {
+    #[ignore = "needs Python"]
     every_order_of_arrival_ends_at_the_best_attempt_in_python;
+    #[ignore = "needs Python"]
     sending_events_again_keeps_the_best_attempt_in_python;
+    #[ignore = "needs Python"]
     an_attempt_without_its_payload_is_a_problem_in_python;
 }
 
@@ -132,6 +135,7 @@ fn every_order_of_arrival_ends_at_the_best_attempt_in_python(store: &TestStore) 
 }
 
 #[test]
+#[ignore = "needs Python and PostgreSQL"]
 fn two_nodes_share_the_attempts_of_an_order_on_postgres_in_python() {
     let store = TestStore::on(Kind::Postgres);
     let provider = Provider::Stripe;
@@ -212,6 +216,7 @@ fn sending_events_again_keeps_the_best_attempt_in_python(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_redriven_message_does_not_undo_a_payment_in_python() {
     for provider in PROVIDERS {
         let store = TestStore::sqlite();
@@ -233,6 +238,7 @@ fn a_redriven_message_does_not_undo_a_payment_in_python() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_key_can_be_written_and_removed_later_in_python() {
     for provider in PROVIDERS {
         let store = TestStore::sqlite();
@@ -319,6 +325,7 @@ fn an_attempt_without_its_payload_is_a_problem_in_python(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_order_can_have_its_id_elsewhere_in_python() {
     let store = TestStore::sqlite();
     let provider = Provider::Stripe;

@@ -6,7 +6,6 @@ use sekali_testkit::run;
 
 use super::SECRET;
 use super::stack::{App, SCHEMA, Stack, config};
-use crate::storm::with_cache;
 use crate::support::{Language, Server, Start, TestStore, assert_has, installed, on_each_store};
 use crate::test_command::Ended;
 
@@ -14,7 +13,8 @@ mod faults;
 mod ports;
 
 on_each_store! {
-    a_failing_after_is_a_fault_and_a_mistyped_type_a_note;
+    #[ignore = "needs Python"]
+    a_failing_after_is_a_fault_and_a_mistyped_type_a_note: rule;
 }
 
 const EVENTS: &str = r#"
@@ -80,7 +80,7 @@ impl Setup {
 }
 
 fn with_events(start: Start) -> Start {
-    with_cache(start).file("events.jsonl", EVENTS)
+    start.file("events.jsonl", EVENTS)
 }
 
 fn a_failing_after_is_a_fault_and_a_mistyped_type_a_note(store: &TestStore) {
@@ -103,6 +103,7 @@ fn a_failing_after_is_a_fault_and_a_mistyped_type_a_note(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_failing_after_behind_a_forward_stops_the_storm() {
     let store = TestStore::sqlite();
     let setup = Setup::start(&store);
@@ -112,6 +113,7 @@ fn a_failing_after_behind_a_forward_stops_the_storm() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_after_that_fails_only_later_in_the_storm_is_a_fault() {
     let store = TestStore::sqlite();
     let setup = Setup::start(&store);
@@ -144,6 +146,7 @@ if os.path.exists(flag) and count("true"):
 "#;
 
 #[test]
+#[ignore = "needs Python"]
 fn a_failure_behind_many_newer_messages_is_a_fault() {
     let store = TestStore::sqlite();
     let setup = Setup::start(&store);
@@ -163,6 +166,7 @@ fn a_failure_behind_many_newer_messages_is_a_fault() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_after_that_has_not_answered_is_not_called_ok() {
     let store = TestStore::sqlite();
     let setup = Setup::start(&store);

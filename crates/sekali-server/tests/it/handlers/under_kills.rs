@@ -19,20 +19,44 @@ use crate::support::{
 const ENTITIES: usize = 50;
 const SENDERS: usize = 4;
 
-macro_rules! languages {
-    ($($name:ident: $language:ident $postgres:literal $mysql:literal;)*) => {
-        $(mod $name {
-            use super::{Kind, Language, Stack, stays_right};
-            #[test] fn on_postgres() { stays_right(Stack(Language::$language, $postgres), Kind::Postgres); }
-            #[test] fn on_mysql() { stays_right(Stack(Language::$language, $mysql), Kind::MYSQL); }
-        })*
-    };
+#[test]
+#[ignore = "needs Node and PostgreSQL"]
+fn in_node_on_postgres() {
+    stays_right(Stack(Language::Node, "pg"), Kind::Postgres);
 }
 
-languages! {
-    in_node: Node "pg" "drizzle";
-    in_php: Php "pdo" "pdo";
-    in_python: Python "django" "sqlalchemy-async";
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_node_on_mysql() {
+        stays_right(Stack(Language::Node, "drizzle"), Kind::MYSQL);
+    }
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_php_on_postgres() {
+        stays_right(Stack(Language::Php, "pdo"), Kind::Postgres);
+    }
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_php_on_mysql() {
+        stays_right(Stack(Language::Php, "pdo"), Kind::MYSQL);
+    }
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_python_on_postgres() {
+        stays_right(Stack(Language::Python, "django"), Kind::Postgres);
+    }
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_python_on_mysql() {
+        stays_right(Stack(Language::Python, "sqlalchemy-async"), Kind::MYSQL);
+    }
 }
 
 /// Even numbers are payments of that amount, and odd ones are states that rise with their time.
@@ -101,7 +125,7 @@ fn stays_right(stack: Stack, kind: Kind) {
         RwLock::new(sekali.address().to_owned()),
         AtomicUsize::new(0),
     );
-    let patience = PATIENCE * 4 + Duration::from_millis(50) * len as u32;
+    let patience = PATIENCE + Duration::from_millis(50) * len as u32;
     let handled = |database: &Database| database.count("select count(*) from ledger") as usize * 2;
     std::thread::scope(|scope| {
         for _ in 0..SENDERS {
@@ -162,6 +186,7 @@ fn stays_right(stack: Stack, kind: Kind) {
 
 /// The application has a pool of five, and its handlers use only its own client.
 #[test]
+#[ignore = "needs Node and PostgreSQL"]
 fn a_backlog_leaves_the_application_its_pages_on_postgres() {
     const PURCHASES: usize = 1000;
     let database = TestStore::on(Kind::Postgres);
@@ -197,7 +222,7 @@ fn a_backlog_leaves_the_application_its_pages_on_postgres() {
     drop(held);
 
     let delivered = "select count(*) from webhook_outbox where processing_status = 'processed'";
-    within(PATIENCE * 8, "all are delivered", || {
+    within(PATIENCE * 2, "all are delivered", || {
         page(&app);
         sekali.count(delivered, &[]) == PURCHASES as i64
     });

@@ -9,6 +9,7 @@ use super::{SECRET, post};
 use crate::support::{Language, TestStore, eventually, on_each_store};
 
 on_each_store! {
+    #[ignore = "needs Python"]
     a_redrive_ends_a_vain_wait_and_a_backlog_does_not_in_python;
 }
 

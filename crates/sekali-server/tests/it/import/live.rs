@@ -15,6 +15,7 @@ use crate::support::{TestStore, asked, assert_has, now, on_each_store};
 const CHANGES_FOR_EACH_PAGE: usize = 8;
 
 on_each_store! {
+    #[ignore = "needs Python"]
     rows_and_handlers_end_right_in_python;
 }
 
@@ -184,6 +185,7 @@ fn rows_and_handlers_end_right_in_python(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn only_latest_handlers_get_objects_in_python() {
     let store = TestStore::sqlite();
     let app = App::start("each shop count *\nlatest shop sync customer.updated profile");

@@ -429,6 +429,7 @@ fn a_tenants_row_is_recorded_for_that_tenant_and_can_be_erased() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn no_handler_hears_of_a_record_in_python() {
     let store = TestStore::sqlite();
     let app = App::start("each shop count *\nlatest shop sync customer.updated profile");

@@ -41,6 +41,7 @@ fn a_schedule_reports_names_and_counts_and_writes_nothing() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn two_nodes_share_one_schedule_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let stripe = Stripe::with_customers(250);

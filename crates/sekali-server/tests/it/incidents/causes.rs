@@ -308,7 +308,7 @@ fn a_hang_is_blamed_on_the_handler_of_the_oldest_message() {
 }
 
 on_each_store! {
-    an_outage_keeps_its_start_if_its_minute_had_an_earlier_one;
+    an_outage_keeps_its_start_if_its_minute_had_an_earlier_one: rule;
 }
 
 fn an_outage_keeps_its_start_if_its_minute_had_an_earlier_one(store: &TestStore) {

@@ -28,7 +28,11 @@ fn to_chat(chat: &Application) -> String {
 /// Lists the types of the alerts that the chat has accepted.
 fn accepted(chat: &Application) -> Vec<String> {
     let requests = chat.asked().into_iter();
-    let accepted = requests.filter(|request| request["answered"] == "204");
+    let accepted = requests.filter(|request| {
+        request
+            .get("answered")
+            .is_some_and(|status| status == "204")
+    });
     let kind = |body: &str| {
         serde_json::from_str::<Value>(body).unwrap()["kind"]
             .as_str()
@@ -48,6 +52,7 @@ fn while_refused(server: &Server, what: &str, is_true: impl Fn() -> bool) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_crashed_database_is_reported_without_the_queue_on_postgres() {
     let chat = Application::answering(0, |_| 204);
     let mut database = Database::borrow(Kind::Postgres, &["receiver"]);

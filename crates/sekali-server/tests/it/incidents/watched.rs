@@ -9,12 +9,9 @@ use sekali_testkit::free_port;
 use serde_json::Value;
 
 use crate::support::{
-    Connection, ORDERS_SECRET, Server, Start, assert_has, eventually, hook, order, within,
-    without_coverage,
+    Connection, ORDERS_SECRET, PATIENCE, Server, Start, assert_has, eventually, hook, order,
+    within, without_coverage,
 };
-
-/// Problems are reported within 30 s. A busy machine gets more.
-const PATIENCE: Duration = Duration::from_secs(90);
 
 pub(super) const SOURCE: &str = "
 [[source]]
@@ -200,6 +197,7 @@ pub(super) fn until(what: &str, check: impl Fn() -> Result<(), String>) -> Durat
     within(PATIENCE * 2, what, || {
         let Err(seen) = check() else { return true };
         assert!(began.elapsed() < PATIENCE, "not true: {what}\n{seen}");
+        // A check may start a process.
         std::thread::sleep(Duration::from_millis(400));
         false
     })

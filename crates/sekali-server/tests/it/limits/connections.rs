@@ -1,6 +1,6 @@
 //! Request heads and idle connections use a bounded amount of memory and file descriptors.
 
-use super::{unfinished_head, wrapped};
+use super::unfinished_head;
 use crate::support::{Connection, ORDERS, Server, Start, assert_lives, eventually, hook, order};
 
 #[test]
@@ -39,7 +39,7 @@ fn unfinished_heads_count_against_the_budget_and_keep_no_usual_delivery_out() {
 #[test]
 fn idle_connections_leave_descriptors_for_everything_else() {
     let start = Start::new(&format!("[server]\nheader_timeout = '1h'\n{ORDERS}"));
-    let server = wrapped(start, "ulimit -n 128; exec \"$@\"").serve();
+    let server = start.with_open_files(128).serve();
     let mut idle: Vec<_> = (0..140)
         .map(|_| Connection::open(server.address()))
         .collect();

@@ -4,21 +4,22 @@ use std::time::{Duration, Instant};
 
 use sekali_testkit::redis::Redis;
 
-use super::{FILTERED, fill_disk, unfinished_head, wrapped};
-use crate::support::{Connection, ORDERS, PATIENCE, Start, asked, hook, order, within};
+use super::{FILTERED, fill_disk, unfinished_head};
+use crate::support::{Connection, ORDERS, Start, asked, eventually, hook, order};
 
 /// The bound that docs/reference/overload.md states for this run.
 const MAX_MEMORY: usize = 300 << 20;
 
 #[test]
+#[ignore = "needs Redis"]
 fn every_acknowledged_event_is_applied_once_and_reaches_redis_within_bounded_memory() {
     let (folder, port) = Redis::start(&[]).kill();
     let config = format!(
-        "[worker]\nlease = '3s'\n{FILTERED}{ORDERS}[[source.effect]]\nkind = 'message'\nto = 'bus'\ntopic = 'orders'\n\
+        "[worker]\nlease = '3s'\nfilter_timeout = '2s'\n{FILTERED}{ORDERS}[[source.effect]]\nkind = 'message'\nto = 'bus'\ntopic = 'orders'\n\
          [[destination]]\nid = 'bus'\nkind = 'redis'\n url = 'redis://127.0.0.1:{port}'\n\
          retry = {{ base = '100ms', cap = '1s', max_attempts = 100000 }}"
     );
-    let server = wrapped(Start::new(&config), "ulimit -n 1024; exec \"$@\"").serve();
+    let server = Start::new(&config).with_open_files(1024).serve();
     let end = Instant::now() + Duration::from_secs(asked("SEKALI_HOSTILE_SECONDS", 1) as u64);
     let (mut acknowledged, mut refused) = (Vec::new(), 0);
     for round in (0..).take_while(|round| *round < 3 || Instant::now() < end) {
@@ -52,7 +53,7 @@ fn every_acknowledged_event_is_applied_once_and_reaches_redis_within_bounded_mem
     }
     let broker = Redis::resume(folder, port, &[]);
     let count = |sql| server.count(sql, &[]) as usize;
-    within(PATIENCE * 6, "all is delivered", || {
+    eventually("all is delivered", || {
         count("select count(*) from webhook_outbox where processing_status = 'processed'")
             == acknowledged.len()
     });

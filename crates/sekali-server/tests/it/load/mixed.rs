@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::support::{Database, Kind, Pair, asked, at_once, counted, hook, on_each_server, order};
 
 on_each_server! {
-    a_mixed_load_leaves_each_source_its_pace;
+    a_mixed_load_leaves_each_source_its_pace: rule;
 }
 
 const QUICK_SENDERS: usize = 16;
@@ -23,7 +23,7 @@ fn configure(config: &str) -> String {
     let failing = failing
         .replace("\"runs\"", "\"partners\"")
         .replace("cap = \"2s\"", "cap = \"1s\", max_attempts = 4");
-    format!("{head}{orders}{slow}{failing}")
+    counted::with_short_claims(&format!("{head}{orders}{slow}{failing}"))
 }
 
 fn start(kind: Kind) -> Pair {
@@ -90,13 +90,16 @@ fn a_mixed_load_leaves_each_source_its_pace(kind: Kind) {
     println!(
         "{kind:?}: {quick} quick, {slow} slow, {failing} failing; {waiting} slow ones wait; {in_vain} writes in vain"
     );
-    assert!(waiting < 20 + slow as i64 / 20, "{waiting} of {slow} wait");
     assert!(in_vain <= quick as i64 / 20, "{in_vain} of {quick} in vain");
     let more = pair.nodes[0].peak_memory_bytes().saturating_sub(memory);
     assert!(more < MORE_MEMORY, "{more} bytes more than the {memory}");
     pair.wait_applied();
     let once = "select count(*) from runs where runs = 1";
     assert_eq!(pair.database.count(once), (quick + slow) as i64);
+    let starved = "select count(*) from order_writes where entity_id like 'slow%' \
+        and id > (select max(id) from order_writes where entity_id like 'quick%')";
+    let starved = pair.database.count(starved);
+    assert!(starved < slow as i64, "all slow ones came last");
     let stand = "select source, processing_status, attempts, count(*) from webhook_inbox \
         group by source, processing_status, attempts order by source";
     let stand = pair.database.lines(stand);

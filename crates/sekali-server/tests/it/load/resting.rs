@@ -1,22 +1,20 @@
 //! An idle node skips its checks and its history, and still notices whatever begins or ends a problem.
 
 use std::thread::sleep;
-use std::time::Duration;
 
 use sekali_db::{Database, Store, StoreSettings};
 use sekali_status::idle::IdleWatch;
 use sekali_status::watch::traffic::TrafficRecorder;
 use sekali_testkit::proxy::Proxy;
+use sekali_testkit::wire::NamedTransaction;
 
 use crate::alerts::{ALERTS, types};
-use crate::support::{Kind, Server, TestStore, eventually, hook, now_ms, on_each_server, within};
+use crate::support::steps::POLL;
+use crate::support::{Kind, Server, TestStore, eventually, hook, now_ms, on_each_server};
 
 on_each_server! {
     every_writer_ends_a_rest;
 }
-
-/// A node counts as active for a minute after its last event.
-const UNTIL_IDLE: Duration = Duration::from_secs(120);
 
 /// A source whose events are dead letters at once.
 const FAILING: &str = r#"
@@ -33,36 +31,29 @@ retry = { base = "10ms", cap = "10ms", max_attempts = 1 }
 "#;
 const TABLE: &str = "create table if not exists strict (never_null integer not null)";
 
-/// The beginnings of the poll, the heartbeat, the query for changes and the test of the listening connection.
-const AT_REST: [&str; 4] = [
-    "select (select min(coalesce(lease_until",
-    "update webhook_nodes set seen_at",
-    "select cast(-1 as",
-    "select 1",
-];
+/// The query for changes, with which a round begins.
+const LOOK: &str = "look for changes";
+const HEARTBEAT: &str = "write to the database";
 
 fn serve(store: &TestStore, sources: &str) -> (Server, Proxy) {
     let (proxy, url) = store.recorded();
     let start = store.receiver(&format!("{sources}{ALERTS}"), TABLE);
     let config = start.read("sekali.toml").replace(&store.url, &url);
+    let start = start.with_short_timings().with_named_transactions();
     (start.file("sekali.toml", config).serve(), proxy)
 }
 
-/// Waits until a node has had several chances for a round, and has skipped them all.
+/// Waits until a node has had six chances for a round in a row, and has skipped them all.
 fn wait_until_it_rests(proxy: &Proxy) {
-    within(UNTIL_IDLE, "the node rests", || {
-        proxy.take_transcript();
-        sleep(Duration::from_secs(4));
-        let statements = proxy.take_transcript().statements;
-        let count = |start: &str| {
-            statements
-                .iter()
-                .filter(|sql| sql.starts_with(start))
-                .count()
-        };
-        let [polls, heartbeats, indicators, tests] = AT_REST.map(count);
-        polls <= 2 && indicators >= 4 && polls + heartbeats + indicators + tests == statements.len()
+    let is_at_rest = |named: &&NamedTransaction| [POLL, HEARTBEAT, LOOK].contains(&&*named.step);
+    let mut latest = Vec::new();
+    eventually("the node rests", || {
+        let all = proxy.named_transactions();
+        latest = all.iter().rev().take_while(is_at_rest).cloned().collect();
+        latest.iter().filter(|named| named.step == LOOK).count() >= 6
     });
+    let is_one_statement = |named: &NamedTransaction| named.statements.len() <= 1;
+    assert!(latest.iter().all(is_one_statement), "{latest:#?}");
 }
 
 fn a_node_rests_beside_a_dead_letter_and_follows_a_command(kind: Kind) {
@@ -85,24 +76,26 @@ fn a_node_rests_beside_a_dead_letter_and_follows_a_command(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_node_rests_beside_a_dead_letter_and_follows_a_command_on_postgres() {
     a_node_rests_beside_a_dead_letter_and_follows_a_command(Kind::Postgres);
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_node_rests_beside_a_dead_letter_and_follows_a_command_on_mariadb() {
     a_node_rests_beside_a_dead_letter_and_follows_a_command(Kind::MARIADB);
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_problem_that_comes_with_time_alone_is_not_slept_through_on_postgres() {
     // The warning begins 14 days before the end, and so only after the node has become idle.
-    let until = sekali_model::text::time(now_ms() + 14 * 86_400_000 + 75_000);
+    let until = sekali_model::text::time(now_ms() + 14 * 86_400_000 + 30_000);
     let secret = format!("{{ from = \"env:ORDERS_SECRET\", until = {until:?} }}");
     let store = TestStore::on(Kind::Postgres);
     let (server, _proxy) = serve(&store, &FAILING.replace("\"env:ORDERS_SECRET\"", &secret));
-    within(UNTIL_IDLE, "the alert is sent", || {
-        sleep(Duration::from_secs(1));
+    eventually("the alert is sent", || {
         types(&server) == ["secret_ending.raised"]
     });
 }

@@ -2,18 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, RwLock};
-use std::time::Duration;
 
 use sekali_testkit::redis::Redis;
 
 use super::{Database, Kind};
-use crate::support::{Connection, Server, Start, counted, within};
+use crate::support::{Connection, Server, Start, counted, eventually};
 
 pub(super) const NODES: usize = 3;
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A timeout that is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Each node's database user, which identifies it, and its clock offset in seconds.
 const USERS: [(&str, &str); NODES] = [("node_a", "+0"), ("node_b", "+600"), ("node_c", "-600")];
@@ -83,23 +78,11 @@ impl Fleet {
         self.addresses.write().unwrap()[node] = self.nodes[node].address().to_owned();
     }
 
-    /// Waits until a condition holds.
-    pub(super) fn within(&self, what: &str, mut holds: impl FnMut() -> bool) {
-        within(PATIENCE, what, || {
-            let is_true = holds();
-            if !is_true {
-                // Each poll starts a process.
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            is_true
-        });
-    }
-
     /// Waits until no event waits to be applied.
     pub(super) fn wait_applied(&self) {
         let sql = "select count(*) from webhook_inbox \
             where processing_status in ('received', 'processing', 'failed')";
-        self.within("nothing is pending", || self.database.count(sql) == 0);
+        eventually("nothing is pending", || self.database.count(sql) == 0);
     }
 
     pub(super) fn status(&self, event: &str) -> String {
@@ -137,7 +120,7 @@ impl Fleet {
     /// Waits until every node reports Redis as up, or as down.
     pub(super) fn see_redis(&self, is_up: bool) {
         let seen = if is_up { 1.0 } else { 0.0 };
-        self.within("every node sees what became of Redis", || {
+        eventually("every node sees what became of Redis", || {
             self.nodes
                 .iter()
                 .all(|node| node.metric("sekali_lock_up ") == seen)
@@ -168,8 +151,9 @@ fn lock(url: &str) -> String {
 /// Starts a node whose clock is off.
 fn node(url: &str, redis: &str, offset: &str) -> Server {
     let library = faketime();
+    let config = counted::with_quick_answers(&counted::with_short_lease(&counted::config(url)));
     Start::new("")
-        .file("sekali.toml", counted::config(url) + &lock(redis))
+        .file("sekali.toml", config + &lock(redis))
         .env("LD_PRELOAD", library.to_str().unwrap())
         .env("FAKETIME", offset)
         .env("DONT_FAKE_MONOTONIC", "1")

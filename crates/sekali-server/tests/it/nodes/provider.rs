@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use super::fleet::{Addresses, NODES};
-use crate::support::{Connection, Hook, Reply, hook, order};
+use crate::support::{Connection, Hook, PATIENCE, Reply, eventually, hook, order};
 
 /// How many events there are in a round.
 const EVENTS: usize = 400;
@@ -16,8 +16,6 @@ const SHARED: usize = 5;
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The pause before a retry. Real providers wait longer.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long the provider keeps retrying.
-const GIVES_UP_AFTER: Duration = Duration::from_secs(90);
 
 /// The sender of one round's events.
 pub(super) struct Provider {
@@ -78,7 +76,7 @@ impl Provider {
 
     /// Waits until enough events are answered for the fault to hit in the middle of the round.
     pub(super) fn wait_for_progress(&self) {
-        crate::support::within(GIVES_UP_AFTER, "the load runs", || {
+        eventually("the load runs", || {
             self.answered.load(Ordering::SeqCst) >= self.strikes_at
         });
     }
@@ -183,7 +181,7 @@ impl Provider {
                 _ => std::thread::sleep(RETRY_PAUSE.mul_f64(0.5 + fastrand::f64())),
             }
             assert!(
-                began.elapsed() < GIVES_UP_AFTER,
+                began.elapsed() < PATIENCE,
                 "no success for {hook:?}: {reply:?}"
             );
         }

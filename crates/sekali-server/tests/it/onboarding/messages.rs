@@ -73,6 +73,7 @@ fn a_mistake_in_the_configuration_is_named() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_error_on_postgres_has_the_users_line() {
     let store = TestStore::on(Kind::Postgres);
     let receiver = store.receiver(

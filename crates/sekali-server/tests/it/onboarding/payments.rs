@@ -9,8 +9,8 @@ use crate::support::{Server, Start, TestStore, assert_has, at_once, eventually, 
 use crate::test_command::Ended;
 
 on_each_store! {
-    minor_units_are_converted_only_for_decimal_columns;
-    test_events_are_stored_and_run_nothing;
+    minor_units_are_converted_only_for_decimal_columns: rule;
+    test_events_are_stored_and_run_nothing: rule;
 }
 
 /// Defines a column for each of an object's fields, other than ids.
@@ -73,7 +73,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
     );
     let mut played = 0;
     for (object, states) in with_attempts {
-        let store = TestStore::sqlite();
+        let store = TestStore::migrated_sqlite();
         store.run(&format!(
             "create table orders ({key} text primary key, shown_state text, shown_attempt text{})",
             columns_of(&objects[object])

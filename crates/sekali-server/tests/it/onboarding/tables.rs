@@ -117,6 +117,7 @@ fn a_synchronous_answer_reports_a_missing_parent(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn row_level_security_needs_a_policy_for_the_role_on_postgres() {
     let mut store = TestStore::on(Kind::Postgres);
     store.run(&format!(
@@ -130,6 +131,7 @@ fn row_level_security_needs_a_policy_for_the_role_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_body_has_to_fit_into_a_packet_on_mariadb() {
     let store = TestStore::on(Kind::MARIADB);
     let github = |more| with_preset("github", more).store(&store.settings);

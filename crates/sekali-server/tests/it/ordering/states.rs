@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::support::{Server, TestStore, assert_has, eventually, hook, on_each_store};
 
 on_each_store! {
-    every_order_of_arrival_shows_the_best_attempt;
+    every_order_of_arrival_shows_the_best_attempt: rule;
     a_second_provider_does_not_undo_a_payment;
     a_rule_that_is_added_later_learns_from_stored_events;
     an_attempt_without_its_payload_is_loud;

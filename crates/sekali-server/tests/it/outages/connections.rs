@@ -2,13 +2,9 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use super::harness::{Harness, USER};
-use crate::support::Kind;
-
-/// The time for a server to accept or refuse a connection.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+use crate::support::{Kind, PATIENCE, eventually};
 
 /// Connections that are held until this is dropped.
 pub(super) struct HeldConnections {
@@ -26,7 +22,7 @@ impl HeldConnections {
         };
         take(harness.database.kind());
         // The node sometimes reconnects before its slot is taken.
-        harness.within("the node has no connection left", || {
+        eventually("the node has no connection left", || {
             let had = harness.proxy.cut();
             take(harness.database.kind());
             had == 0
@@ -38,7 +34,7 @@ impl HeldConnections {
 /// Opens a connection. Returns `None` if the server has none left.
 fn take_one(harness: &Harness, kind: Kind) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", harness.database.port())).unwrap();
-    stream.set_read_timeout(Some(ANSWERS_WITHIN)).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let is_taken = match kind {
         Kind::Postgres => {
             let names = format!("user\0{USER}\0database\0{USER}\0\0");

@@ -3,27 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use sekali_testkit::proxy::Proxy;
 
 use super::SmallDisk;
-use crate::support::counted::{self, ANSWER_WITHIN};
-use crate::support::{Connection, Database, Kind, Server, Start, hook, order, within};
+use crate::support::{Connection, Database, Kind, Server, Start, counted, eventually, hook, order};
 
 /// The user the node connects as.
 pub(super) const USER: &str = "receiver";
 /// How many deliveries are sent at once.
 const AT_ONCE: usize = 6;
-/// Extra time for an answer on a busy machine.
-const SLACK: Duration = Duration::from_secs(3);
-/// How long anything may take.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// The body size for filling a disk, close to the most that MariaDB stores inline. A longer body that does not fit
 /// crashes MariaDB.
 pub(super) const LARGE: usize = 6400;
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An outage must not turn events into dead letters.
 const NO_DEAD_LETTER: &str =
     "select count(*) from webhook_inbox where processing_status = 'dead_letter'";
@@ -32,7 +24,7 @@ const NO_DEAD_LETTER: &str =
 ///
 /// Fields are dropped in order, so each comes before those that it depends on.
 pub(super) struct Harness {
-    server: Server,
+    pub(super) server: Server,
     pub(super) proxy: Proxy,
     pub(super) disk: Option<SmallDisk>,
     pub(super) database: Database,
@@ -62,9 +54,9 @@ impl Harness {
         database.sql(&counted::tables(database.kind()));
         let proxy = Proxy::start(database.port());
         let url = database.url_at(USER, proxy.port());
-        let server = Start::new("")
-            .file("sekali.toml", counted::config(&url))
-            .serve();
+        let config =
+            counted::with_quick_answers(&counted::with_short_lease(&counted::config(&url)));
+        let server = Start::new("").file("sekali.toml", config).serve();
         Self {
             server,
             proxy,
@@ -89,7 +81,7 @@ impl Harness {
         for (id, status) in self.send_at_once(&new) {
             assert_eq!(status, 503, "{id}, while {why}");
         }
-        self.within(&format!("readyz tells that {why}"), || !self.is_ready());
+        eventually(&format!("readyz tells that {why}"), || !self.is_ready());
         new
     }
 
@@ -110,7 +102,7 @@ impl Harness {
 
     /// Waits until the same process has accepted all unacknowledged events and some new ones.
     pub(super) fn recover(&self) {
-        self.within("everything is acknowledged", || {
+        eventually("everything is acknowledged", || {
             let open = self.sent.lock().unwrap().clone().into_iter();
             let open: Vec<String> = open
                 .filter_map(|(id, is_acknowledged)| (!is_acknowledged).then_some(id))
@@ -120,7 +112,7 @@ impl Harness {
             }
             open.is_empty()
         });
-        self.within("the node is ready again", || self.is_ready());
+        eventually("the node is ready again", || self.is_ready());
         self.wait_applied();
         self.take_some();
     }
@@ -164,7 +156,7 @@ impl Harness {
                 self.database.sql("select pg_reload_conf()");
                 // The postmaster reads the setting, and then signals the backends.
                 let shown = || self.database.sql("show default_transaction_read_only");
-                self.within("the setting is read", || shown().trim() == on);
+                eventually("the setting is read", || shown().trim() == on);
             }
             Kind::MySql(_) => {
                 self.database.sql(&format!("set global read_only = {on}"));
@@ -172,26 +164,14 @@ impl Harness {
         }
     }
 
-    pub(super) fn within(&self, what: &str, mut holds: impl FnMut() -> bool) {
-        within(PATIENCE, what, || {
-            let is_true = holds();
-            if !is_true {
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            is_true
-        });
-    }
-
     fn wait_applied(&self) {
         let sql = "select count(*) from webhook_inbox \
             where processing_status in ('received', 'processing', 'failed')";
-        self.within("nothing is pending", || self.database.count(sql) == 0);
+        eventually("nothing is pending", || self.database.count(sql) == 0);
     }
 
     fn is_ready(&self) -> bool {
-        let began = Instant::now();
         let reply = Connection::open(self.server.address()).get("/readyz");
-        assert!(began.elapsed() < ANSWER_WITHIN + SLACK, "readyz hangs");
         assert!(matches!(reply.status, 200 | 503), "{reply:?}");
         reply.status == 200
     }
@@ -214,13 +194,10 @@ impl Harness {
         })
     }
 
-    /// Sends an event; there is always an answer in time.
+    /// Sends an event. A fault lasts until the answer has come, so a node that waited for it would hang.
     fn send(&self, id: &str) -> u16 {
         let body = order(id, 1, &self.status_of(id));
-        let began = Instant::now();
         let reply = hook(id, body).send(&self.server);
-        let took = began.elapsed();
-        assert!(took < ANSWER_WITHIN + SLACK, "answered after {took:?}");
         match reply.status {
             200 | 202 => {
                 self.sent.lock().unwrap().insert(id.to_owned(), true);

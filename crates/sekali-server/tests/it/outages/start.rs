@@ -2,13 +2,13 @@
 
 use sekali_testkit::proxy::{Fault, Proxy};
 
-use super::harness::{PATIENCE, USER};
-use crate::support::{Database, Kind, Start, counted, on_each_server, within};
+use super::harness::USER;
+use crate::support::{Database, Kind, Start, counted, eventually, on_each_server};
 
 on_each_server! {
-    a_start_waits_for_its_database_and_says_so;
-    a_start_gives_up_in_time_and_says_why;
-    a_start_fails_at_once_on_a_permanent_error;
+    a_start_waits_for_its_database_and_says_so: as_on_mariadb;
+    a_start_gives_up_in_time_and_says_why: as_on_mariadb;
+    a_start_fails_at_once_on_a_permanent_error: as_on_mariadb;
 }
 
 fn start(url: &str, connect_within: &str) -> Start {
@@ -24,10 +24,8 @@ fn a_start_waits_for_its_database_and_says_so(kind: Kind) {
     proxy.spoil(Fault::Refuse);
     let url = database.url_at(USER, proxy.port());
     let server = std::thread::scope(|scope| {
-        let start = scope.spawn(|| start(&url, "60s").serve());
-        within(PATIENCE, "the start has tried more than once", || {
-            proxy.came() > 2
-        });
+        let start = scope.spawn(|| start(&url, "10m").serve());
+        eventually("the start has tried more than once", || proxy.came() > 2);
         proxy.resume();
         start.join().unwrap()
     });

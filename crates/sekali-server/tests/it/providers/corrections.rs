@@ -127,6 +127,7 @@ const KEEP_ALL: &str = "[retention]\npayloads = 'forever'\naudit = 'forever'\nke
 
 #[test]
 fn every_preset_with_rules_has_a_recording() {
+    record();
     // The release has no `paystack` or `mercado-pago`, and its files have no revision 3. Pipedrive's only rule has a test above.
     let lacks = |fixture: &Fixture| {
         let rules = &fixture.preset().rules().rules;
@@ -145,20 +146,22 @@ fn every_preset_with_rules_has_a_recording() {
     );
 }
 
-#[test]
-#[ignore = "writes the recordings that are missing, with the binary in SEKALI_RELEASED"]
+/// Writes the recordings that are missing, if `SEKALI_RELEASED` names a released binary.
 #[expect(
     clippy::disallowed_methods,
     reason = "the binary is named in the environment"
 )]
 fn record() {
+    let Some(released) = std::env::var_os("SEKALI_RELEASED") else {
+        return;
+    };
     for (fixture, mut cases) in
         cases(true).filter(|(fixture, _)| !fs::exists(recording(fixture, "sql")).unwrap())
     {
         cases.iter_mut().for_each(|case| case.revision = None);
         let config = fixture.config(&cases);
         let mut start = fixture.start(&config, &cases);
-        start.program = std::env::var_os("SEKALI_RELEASED").unwrap();
+        start.program.clone_from(&released);
         let server = start.serve();
         for case in &cases {
             for name in &case.before {

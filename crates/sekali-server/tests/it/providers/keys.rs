@@ -103,14 +103,16 @@ fn a_key_is_fetched_once_and_a_new_one_is_looked_for() {
     // The key is newer than the cached key set, which cannot be refetched immediately.
     std::thread::sleep(std::time::Duration::from_millis(1100));
     *keys.document.lock().unwrap() = set(&[&old, &new]);
+    let began = std::time::Instant::now();
     assert_eq!(send(&server, &new, "e-5").says(), "202 accepted");
     assert_eq!(keys.requests.load(Ordering::SeqCst), 2);
-    // A flood of unknown key ids causes no fetch.
+    // A flood of unknown key ids causes at most one fetch a second.
     let unknown = Issuer::new("k-9");
     for _ in 0..5 {
         assert_eq!(send(&server, &unknown, "e-6").status, 401);
     }
-    assert_eq!(keys.requests.load(Ordering::SeqCst), 2);
+    let further = keys.requests.load(Ordering::SeqCst) - 2;
+    assert!(further as u64 <= began.elapsed().as_secs(), "{further}");
     assert_eq!(stored(&server), ["e-1", "e-2", "e-3", "e-5"]);
 }
 

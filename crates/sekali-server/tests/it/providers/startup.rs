@@ -42,33 +42,6 @@ fn an_unknown_preset_gets_suggestions() {
 }
 
 #[test]
-fn secrets_that_cannot_be_used_are_refused_for_every_preset() {
-    let needy = Preset::all().filter(|preset| {
-        let has_own_keys = !preset
-            .schemes
-            .iter()
-            .all(|scheme| scheme.has_outside_keys());
-        // Two send their secret themselves.
-        has_own_keys && !["asana", "notion"].contains(&preset.name)
-    });
-    for preset in needy {
-        for (value, says) in [
-            ("", "empty"),
-            ("   ", "only whitespace"),
-            (" fake-secret", "ends with whitespace"),
-            ("short", "shorter"),
-        ] {
-            let said = start(&[preset], "").env(&variable(preset), value).refusal();
-            assert!(said.contains(says), "{} {value:?}: {said}", preset.name);
-        }
-        let said = start(&[preset], "")
-            .without_env(&variable(preset))
-            .refusal();
-        assert!(said.contains("is not set"), "{}: {said}", preset.name);
-    }
-}
-
-#[test]
 fn a_secret_of_the_wrong_form_is_refused() {
     for (name, value) in [
         ("openai", "whsec_not base64!"),
@@ -108,4 +81,36 @@ fn missing_settings_are_named() {
         said.contains("is a secret") && !said.contains("plain\""),
         "{said}"
     );
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn secrets_that_cannot_be_used_are_refused_for_every_preset() {
+        let needy = Preset::all().filter(|preset| {
+            let has_own_keys = !preset
+                .schemes
+                .iter()
+                .all(|scheme| scheme.has_outside_keys());
+            // Two send their secret themselves.
+            has_own_keys && !["asana", "notion"].contains(&preset.name)
+        });
+        for preset in needy {
+            for (value, says) in [
+                ("", "empty"),
+                ("   ", "only whitespace"),
+                (" fake-secret", "ends with whitespace"),
+                ("short", "shorter"),
+            ] {
+                let said = start(&[preset], "").env(&variable(preset), value).refusal();
+                assert!(said.contains(says), "{} {value:?}: {said}", preset.name);
+            }
+            let said = start(&[preset], "")
+                .without_env(&variable(preset))
+                .refusal();
+            assert!(said.contains("is not set"), "{}: {said}", preset.name);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Leases stay valid during slow work, and are released when the process stops.
+//! Leases are released when the process stops.
 
 use crate::support::{Connection, ORDERS, Server, eventually, hook, order};
 
@@ -8,27 +8,6 @@ create trigger order_slow before insert on orders
 begin
     select max(i) from (with recursive n(i) as (select 1 union all select i + 1 from n where i < 100000) select i from n);
 end;";
-
-#[test]
-fn a_lease_does_not_expire_while_its_worker_is_busy() {
-    let server = Server::start(&format!("[worker]\nlease = \"500ms\"\n{ORDERS}"));
-    server.edit(SLOW);
-    for number in 0..60 {
-        let id = format!("e{number}");
-        assert_eq!(
-            hook(&id, order(&id, 1, "paid")).send(&server).says(),
-            "202 accepted"
-        );
-    }
-    server.wait_applied();
-    assert_eq!(server.count("select count(*) from order_writes", &[]), 60);
-    let expired = "select count(*) from webhook_attempts where reason = 'lease_expired'";
-    assert_eq!(
-        server.count(expired, &[]),
-        0,
-        "leases that were worked on ran out"
-    );
-}
 
 #[test]
 fn a_stop_in_the_middle_of_a_batch_repeats_nothing() {

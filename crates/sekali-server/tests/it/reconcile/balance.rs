@@ -1,7 +1,6 @@
 //! A balance ends right although Stripe loses, doubles and lags, a node is killed during a run, and the key expires.
 
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
 use super::stand_in::{Attempt, NEXT_KEY, WRITE_KEY};
 use super::{
@@ -9,10 +8,9 @@ use super::{
     with_secrets,
 };
 use crate::support::{
-    Kind, Server, TestStore, asked, assert_has, at_once, eventually, now_ms, within,
+    Kind, PATIENCE, Server, TestStore, asked, assert_has, at_once, eventually, now_ms,
 };
 
-const PATIENCE: Duration = Duration::from_secs(180);
 const SENDERS: usize = 8;
 const SETTINGS: &str = "
 reconcile.overlap = '1h'
@@ -26,13 +24,6 @@ parameters.amount = { from = '/data/object/balance', type = 'integer' }
 [worker]
 lease = '5s'
 ";
-
-fn until(what: &str, holds: impl Fn() -> bool) {
-    within(PATIENCE, what, || {
-        std::thread::sleep(Duration::from_millis(100));
-        holds()
-    });
-}
 
 fn deliver(event: &Attempt, node: &Server) {
     eventually("the delivery succeeds", || {
@@ -101,13 +92,13 @@ fn ends_right(kind: Kind) {
     };
 
     send_unreliably(&api, &nodes, &events);
-    until("some events are filled", || {
+    eventually("some events are filled", || {
         stored("signature_valid = 0") > 0
     });
     let killed = kill_during_a_run(&api, &mut nodes);
     api.account().keys = vec![NEXT_KEY];
     api.account().lag_ms = 0;
-    until("the other node takes over with an expired key", || {
+    eventually("the other node takes over with an expired key", || {
         nodes[1 - killed].metric(FAILED) > 0.0
     });
     assert!(stored("source = 'shop'") < count, "the lag hid some events");
@@ -116,7 +107,7 @@ fn ends_right(kind: Kind) {
     for node in &nodes {
         set_key(node, NEXT_KEY);
     }
-    until("all events are applied", || {
+    eventually("all events are applied", || {
         stored("processing_status = 'processed'") == count
     });
     // Some of the lost webhooks arrive after all.
@@ -140,18 +131,23 @@ fn ends_right(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn on_postgres() {
     ends_right(Kind::Postgres);
 }
 
-#[test]
-#[ignore = "./soak reconcile runs it"]
-fn on_mariadb() {
-    ends_right(Kind::MARIADB);
-}
+mod soak {
+    use super::*;
 
-#[test]
-#[ignore = "./soak reconcile runs it"]
-fn on_mysql() {
-    ends_right(Kind::MYSQL);
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn on_mariadb() {
+        ends_right(Kind::MARIADB);
+    }
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn on_mysql() {
+        ends_right(Kind::MYSQL);
+    }
 }

@@ -121,7 +121,7 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
         .replace(":8002", &format!(":{}", handlers.port()));
 
     // It starts although `notes` lacks a column, because the effect once fitted. Workers would postpone the events.
-    let mut idle = receiver(store, &format!("worker.count = 0\n{config}")).serve();
+    let mut idle = receiver(store, &format!("{config}\n[worker]\ncount = 0")).serve();
     assert_eq!(state(&idle, "held"), ["received", "effect_failed"]);
     assert_eq!(state(&idle, "waiting"), ["received", "waiting_for_row"]);
     let status = idle.start.fails(&["status"]);

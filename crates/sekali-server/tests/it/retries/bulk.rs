@@ -22,7 +22,7 @@ parameters = { n = { from = '/n', type = 'integer' } }
 const EVENTS: usize = 401;
 
 on_each_store! {
-    dead_letters_are_queued_oldest_first;
+    dead_letters_are_queued_oldest_first: rule;
 }
 
 fn dead_letters_are_queued_oldest_first(store: &TestStore) {

@@ -55,7 +55,7 @@ fn a_row_that_the_database_refuses_fails_alone_and_at_once() {
         "create trigger order_refused before insert on orders when new.entity_id = 'poison'
         begin select raise(abort, 'no poison here'); end",
     );
-    assert_only_poison_fails(&mut server, "1s");
+    assert_only_poison_fails(&mut server, "15s");
     assert_eq!(poison(&server, "status_reason"), "constraint");
     assert_eq!(poison(&server, "attempts"), "1");
     let error = poison(&server, "error_message");
@@ -112,7 +112,7 @@ fn a_damaged_payload_fails_only_its_event() {
         let mut server = received();
         server.edit("drop trigger webhook_payloads_append_only");
         server.edit(damage);
-        assert_only_poison_fails(&mut server, "1s");
+        assert_only_poison_fails(&mut server, "15s");
         assert_eq!(poison(&server, "status_reason"), reason, "{damage}");
         let attempts = match reason {
             // A row that is not visible yet may appear later.

@@ -4,7 +4,7 @@ use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 
 use super::migrate;
-use crate::support::PATIENCE;
+use crate::support::eventually;
 
 const POSTGRES: &str = include_str!("../../../../../docs/guide/grants-postgres.sql");
 const MYSQL: &str = include_str!("../../../../../docs/guide/grants-mysql.sql");
@@ -93,10 +93,6 @@ impl RoleDatabase {
     pub(super) fn wait_applied(&self) {
         let pending = "select count(*) from webhook_inbox \
             where processing_status in ('received', 'processing', 'failed')";
-        let end = std::time::Instant::now() + PATIENCE;
-        while self.owned(pending) != "0" {
-            assert!(std::time::Instant::now() < end, "events stay pending");
-            std::thread::sleep(std::time::Duration::from_millis(50));
-        }
+        eventually("nothing is pending", || self.owned(pending) == "0");
     }
 }

@@ -1,10 +1,7 @@
 //! `init` marks what it guesses, asks at a terminal, and tries its file without touching the database.
 
-use std::io::Write as _;
-use std::process::{Command, Stdio};
-
 use super::Setup;
-use crate::support::{TestStore, assert_has, on_each_store};
+use crate::support::{self, TestStore, assert_has, on_each_store};
 use crate::test_command::Ended;
 
 on_each_store! {
@@ -94,22 +91,9 @@ fn a_guess_concerns_only_the_test_of_its_source() {
 
 /// Runs `init` at a terminal, and types the answers.
 pub(super) fn at_terminal(setup: &Setup<'_>, options: &str, answers: &str) -> Ended {
-    let mut child = Command::new("python3")
-        .args([
-            "-c",
-            "import pty, sys; pty.spawn(sys.argv[1:])",
-            env!("CARGO_BIN_EXE_sekali"),
-        ])
-        .args(["init", "--store", &setup.store.url])
-        .args(options.split(' '))
-        .current_dir(setup.folder.folder.path())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("install the package python3");
-    let mut keyboard = child.stdin.take().unwrap();
-    keyboard.write_all(answers.as_bytes()).unwrap();
-    Ended::from(child.wait_with_output().unwrap())
+    let mut init = setup.folder.command(&["init", "--store", &setup.store.url]);
+    init.args(options.split(' '));
+    support::at_terminal(init, answers).into()
 }
 
 #[test]

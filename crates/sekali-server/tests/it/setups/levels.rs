@@ -72,7 +72,7 @@ fn with_all_fields(object: &PayloadObject) -> String {
 }
 
 fn play(preset: &Preset, object: &str, schema: &str, scenarios: &[&str]) {
-    let store = TestStore::sqlite();
+    let store = TestStore::migrated_sqlite();
     let mut setup = Setup::new(&store, schema);
     let variable = format!(
         "{}_WEBHOOK_SECRET",

@@ -82,6 +82,7 @@ fn of_a_file_without_sources_or_a_database() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn of_tables_and_grants_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let mut transcript = Transcript::of("postgres", &store);
@@ -102,6 +103,7 @@ fn of_tables_and_grants_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn of_schemas_and_upgrades_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let mut transcript = Transcript::of("postgres-schemas", &store);
@@ -119,6 +121,7 @@ fn of_schemas_and_upgrades_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn of_a_merge_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     if store.query("select current_setting('server_version_num')::int >= 150000") == "t" {
@@ -129,6 +132,7 @@ fn of_a_merge_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn of_tables_on_mariadb() {
     let store = TestStore::on(Kind::MARIADB);
     let mut transcript = Transcript::of("mariadb", &store);
@@ -137,6 +141,7 @@ fn of_tables_on_mariadb() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn of_the_server_s_settings_on_mysql() {
     let settings = [
         "--innodb-doublewrite=DETECT_ONLY",
@@ -158,6 +163,7 @@ mod poolers {
     use super::{Kind, TestStore, Transcript};
 
     #[test]
+    #[ignore = "needs PgBouncer"]
     fn of_an_undeclared_one() {
         let store = TestStore::on(Kind::Postgres);
         let pooler = PgBouncer::start(postgres::server(), &["pool_mode = transaction"]);

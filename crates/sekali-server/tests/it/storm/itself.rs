@@ -1,11 +1,11 @@
 //! Sekali passes its own storm, again and again, although it remembers every id, time and version.
 
-use super::{runs, with_cache};
+use super::runs;
 use crate::support::{RESEARCH, Server, Start, TestStore, at_once, on_each_store};
 use crate::test_command::Ended;
 
 on_each_store! {
-    versions_and_ids_are_new_in_every_round;
+    versions_and_ids_are_new_in_every_round: rule;
 }
 
 fn storm(
@@ -50,12 +50,10 @@ fn storm(
 fn versions_and_ids_are_new_in_every_round(store: &TestStore) {
     let schema = include_str!("../../../../../examples/research-sync/schema.sql");
     let events: Vec<&str> = crate::research::EVENTS.lines().take(4).collect();
-    let server = with_cache(
-        store
-            .receiver(RESEARCH, schema)
-            .file("events.jsonl", events.join("\n")),
-    )
-    .serve();
+    let server = store
+        .receiver(RESEARCH, schema)
+        .file("events.jsonl", events.join("\n"))
+        .serve();
     let sql = [
         "delete from research_documents",
         "select entity_id, current_source_version, last_event_id, updated_at from research_documents",
@@ -73,89 +71,6 @@ fn versions_and_ids_are_new_in_every_round(store: &TestStore) {
         &["events.jsonl", "--only", "order-1"],
     )
     .expect(0, &[newest]);
-}
-
-#[test]
-fn each_preset_passes_its_scenario_and_skips_what_its_scheme_cannot_detect() {
-    let presets = [
-        ("stripe", "invoice", "invoices", "status", "\"paid\"", ""),
-        (
-            "shopify",
-            "order",
-            "orders",
-            "fulfillment_status",
-            "\"fulfilled\"",
-            "expired",
-        ),
-        (
-            "github",
-            "pull-request",
-            "pull_requests",
-            "state",
-            "\"closed\"",
-            "expired",
-        ),
-        (
-            "paddle",
-            "subscription",
-            "subscriptions",
-            "status",
-            "\"canceled\"",
-            "",
-        ),
-        (
-            "clerk",
-            "signup-again",
-            "users",
-            "id",
-            "\"user_Example2\"",
-            "",
-        ),
-        (
-            "midtrans",
-            "payment",
-            "orders",
-            "transaction_status",
-            "\"refund\"",
-            "expired",
-        ),
-        (
-            "xendit",
-            "invoice",
-            "invoices",
-            "status",
-            "\"PAID\"",
-            "tampered expired",
-        ),
-    ];
-    at_once(presets.len(), |index| {
-        let (preset, scenario, table, field, value, skipped) = presets[index];
-        let (store, init) = (TestStore::sqlite(), Start::new(""));
-        init.succeeds(&["init", "--preset", preset, "--table", table, "own.toml"]);
-        let secret = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
-        let start = store
-            .receiver(&init.read("own.toml"), &init.read("own.sql"))
-            .env(&secret, crate::forwarded::APPLICATION_SECRET);
-        let server = with_cache(start).serve();
-        let sql = [
-            format!("delete from {table}"),
-            format!("select data ->> '$.{field}', * from {table}"),
-        ];
-        for _ in runs() {
-            let ended = storm(
-                &server,
-                &store,
-                preset,
-                sql.each_ref().map(String::as_str),
-                &["--scenario", scenario],
-            );
-            let lines = ended.expect(0, &[value]).stdout.lines();
-            let skips: Vec<_> = lines
-                .filter_map(|line| line.strip_prefix("skip  ")?.split(' ').next())
-                .collect();
-            assert_eq!(skips.join(" "), skipped, "{}", ended.text);
-        }
-    });
 }
 
 #[test]
@@ -182,10 +97,7 @@ fn a_form_gets_new_bodies_and_a_recent_event_is_overtaken() {
         .file("sms.txt", "MessageSid=SM1&MessageStatus=sent\n")
         .file("events.jsonl", super::EVENTS)
         .file("recent.jsonl", recent);
-    let (server, sql) = (
-        with_cache(start).serve(),
-        ["delete from t", "select * from t"],
-    );
+    let (server, sql) = (start.serve(), ["delete from t", "select * from t"]);
     storm(
         &server,
         &store,
@@ -245,7 +157,7 @@ fn effects_that_are_skipped_as_late_do_not_pass() {
         .receiver(config, super::SCHEMA)
         .file("backwards.jsonl", backwards)
         .file("ahead.jsonl", ahead);
-    let server = with_cache(start).serve();
+    let server = start.serve();
     let sql = [super::RESET, "select credits, status from accounts"];
     let play = || {
         storm(
@@ -275,4 +187,92 @@ fn effects_that_are_skipped_as_late_do_not_pass() {
         report["cases"][0]["details"][0],
         "skipped: evt_3 (customer.subscription.deleted)"
     );
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn each_preset_passes_its_scenario_and_skips_what_its_scheme_cannot_detect() {
+        let presets = [
+            ("stripe", "invoice", "invoices", "status", "\"paid\"", ""),
+            (
+                "shopify",
+                "order",
+                "orders",
+                "fulfillment_status",
+                "\"fulfilled\"",
+                "expired",
+            ),
+            (
+                "github",
+                "pull-request",
+                "pull_requests",
+                "state",
+                "\"closed\"",
+                "expired",
+            ),
+            (
+                "paddle",
+                "subscription",
+                "subscriptions",
+                "status",
+                "\"canceled\"",
+                "",
+            ),
+            (
+                "clerk",
+                "signup-again",
+                "users",
+                "id",
+                "\"user_Example2\"",
+                "",
+            ),
+            (
+                "midtrans",
+                "payment",
+                "orders",
+                "transaction_status",
+                "\"refund\"",
+                "expired",
+            ),
+            (
+                "xendit",
+                "invoice",
+                "invoices",
+                "status",
+                "\"PAID\"",
+                "tampered expired",
+            ),
+        ];
+        at_once(presets.len(), |index| {
+            let (preset, scenario, table, field, value, skipped) = presets[index];
+            let (store, init) = (TestStore::sqlite(), Start::new(""));
+            init.succeeds(&["init", "--preset", preset, "--table", table, "own.toml"]);
+            let secret = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
+            let start = store
+                .receiver(&init.read("own.toml"), &init.read("own.sql"))
+                .env(&secret, crate::forwarded::APPLICATION_SECRET);
+            let server = start.serve();
+            let sql = [
+                format!("delete from {table}"),
+                format!("select data ->> '$.{field}', * from {table}"),
+            ];
+            for _ in runs() {
+                let ended = storm(
+                    &server,
+                    &store,
+                    preset,
+                    sql.each_ref().map(String::as_str),
+                    &["--scenario", scenario],
+                );
+                let lines = ended.expect(0, &[value]).stdout.lines();
+                let skips: Vec<_> = lines
+                    .filter_map(|line| line.strip_prefix("skip  ")?.split(' ').next())
+                    .collect();
+                assert_eq!(skips.join(" "), skipped, "{}", ended.text);
+            }
+        });
+    }
 }

@@ -3,28 +3,23 @@
 //! `order_writes` has a row for each write of an order, in sequence. `runs` records how often each event was applied
 //! and by which database user, even if the event was out of order.
 
-use std::time::Duration;
-
 use super::{Database, Kind};
 
-/// How long a claim holds.
-pub(crate) const LEASE: Duration = Duration::from_secs(3);
-/// How long a delivery may wait for the store.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-
+/// No test reaches these time limits, unless it shortens one with a function below.
+///
 /// The sender signs a time; a node's clock may be off by up to its tolerance.
 const CONFIG: &str = r#"
 [server]
 listen = "127.0.0.1:0"
 internal_listen = "127.0.0.1:0"
-answer_within = "3s"
+answer_within = "2m"
 
 [store]
 url = "{url}"
 
 [worker]
-lease = "3s"
-effect_timeout = "9s"
+lease = "10m"
+effect_timeout = "4m"
 
 [[source]]
 id = "orders"
@@ -106,6 +101,27 @@ end //
 /// Returns the config file of a node.
 pub(crate) fn config(url: &str) -> String {
     CONFIG.replace("{url}", url)
+}
+
+/// Shortens the lease, for a test in which another worker has to take over.
+pub(crate) fn with_short_lease(config: &str) -> String {
+    config.replace("lease = \"10m\"", "lease = \"3s\"")
+}
+
+/// Shortens the time for an answer, for a test in which the store or an effect does not finish.
+pub(crate) fn with_quick_answers(config: &str) -> String {
+    config.replace("answer_within = \"2m\"", "answer_within = \"3s\"")
+}
+
+/// Makes a claim last about half a second, as by default. No effect can time out.
+pub(crate) fn with_short_claims(config: &str) -> String {
+    // The worker's timeout sizes the claims. An effect's own timeout does not.
+    config
+        .replace("effect_timeout = \"4m\"", "effect_timeout = \"1s\"")
+        .replace(
+            "[[source.effect]]\n",
+            "[[source.effect]]\ntimeout = \"4m\"\n",
+        )
 }
 
 /// Counts the rolled-back writes of orders by the gaps in their sequence numbers.

@@ -13,6 +13,8 @@ use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::{self, Postgres};
 use sekali_testkit::{Session, program};
 
+use super::eventually;
+
 /// The kinds of servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -23,23 +25,18 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) const MARIADB: Self = Self::MySql(Flavor::MariaDb);
     pub(crate) const MYSQL: Self = Self::MySql(Flavor::MySql);
-}
 
-/// Generates a test for each function on each kind of database server.
-macro_rules! on_each_server {
-    ($($name:ident;)*) => {
-        mod on_postgres {
-            $(#[test] fn $name() { super::$name($crate::support::Kind::Postgres); })*
-        }
-        mod on_mariadb {
-            $(#[test] fn $name() { super::$name($crate::support::Kind::MARIADB); })*
-        }
-        mod on_mysql {
-            $(#[test] fn $name() { super::$name($crate::support::Kind::MYSQL); })*
-        }
-    };
+    /// Waits until a session is waiting for a row's lock. `is_nonzero` runs a query that counts.
+    pub(crate) fn wait_until_blocked(self, is_nonzero: impl Fn(&str) -> bool) {
+        eventually("a session waits for a lock", || match self {
+            Self::Postgres => is_nonzero(postgres::LOCK_WAITS),
+            Self::MySql(_) => {
+                std::thread::sleep(mysql::lock_waits_pause());
+                is_nonzero(mysql::LOCK_WAITS)
+            }
+        });
+    }
 }
-pub(crate) use on_each_server;
 
 /// A server with one database.
 pub(crate) struct Database {
@@ -243,8 +240,8 @@ impl Database {
     /// Returns the server's folder.
     pub(crate) fn folder(&self) -> &Path {
         match &self.server {
-            Running::Postgres(server) => server.process().folder(),
-            Running::MySql(server) => server.process().folder(),
+            Running::Postgres(server) => server.folder(),
+            Running::MySql(server) => server.folder(),
             Running::Cluster(_) => panic!("a cluster has several"),
             Running::Down(folder) => folder.path(),
             Running::Between => unreachable!("nobody looks on the way"),
@@ -401,11 +398,12 @@ impl Database {
     pub(crate) fn held_up(kind: Kind) -> String {
         match kind {
             Kind::Postgres => format!(
-                "perform pg_advisory_lock_shared({LOCK}); perform pg_advisory_unlock_shared({LOCK});"
+                "perform set_config('lock_timeout', '0', true); \
+                 perform pg_advisory_lock_shared({LOCK}); perform pg_advisory_unlock_shared({LOCK});"
             ),
             // A second lock identifies the waiting user, since the process list shows a trigger's definer instead.
             Kind::MySql(_) => format!(
-                "do get_lock(substring_index(user(), '@', 1), 0); do get_lock('{LOCK}', 60); \
+                "do get_lock(substring_index(user(), '@', 1), 0); do get_lock('{LOCK}', 600); \
                  do release_lock('{LOCK}'); do release_lock(substring_index(user(), '@', 1));"
             ),
         }

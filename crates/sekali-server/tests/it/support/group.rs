@@ -3,6 +3,8 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
 
+use rustix::process::{Pid, Signal, kill_process_group};
+
 /// A process and its children, which end with the test.
 pub(crate) struct Group(Child);
 
@@ -19,8 +21,7 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let group = format!("-{}", self.0.id());
-        let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
+        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
         let _ = self.0.wait();
     }
 }

@@ -1,11 +1,7 @@
 //! Two nodes that share a database server.
 
-use std::time::Duration;
+use super::{Database, Kind, Server, Start, counted, eventually, hook, until_drained};
 
-use super::{Database, Kind, Server, Start, counted, hook, within};
-
-/// A timeout that is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 const PENDING: &str = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
 
 /// Two nodes on one database. They end before another test can borrow its server.
@@ -58,26 +54,17 @@ impl Pair {
     }
 
     pub(crate) fn wait_applied(&self) {
-        self.wait_applied_within(PATIENCE);
+        until_drained(|| self.pending(), |what, holds| eventually(what, holds));
     }
 
-    /// Waits up to `limit` until nothing is pending.
-    pub(crate) fn wait_applied_within(&self, limit: Duration) {
-        self.within(limit, "nothing is pending", || self.pending() == 0);
-    }
-
-    pub(crate) fn until(&self, what: &str, holds: impl FnMut() -> bool) {
-        self.within(PATIENCE, what, holds);
-    }
-
-    fn within(&self, limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-        within(limit, what, || {
-            let is_true = holds();
-            if !is_true {
-                std::thread::sleep(Duration::from_millis(50));
-            }
-            is_true
+    /// Waits until a node is in the middle of applying an event `held…`, and returns that node.
+    pub(crate) fn wait_until_held(&self) -> usize {
+        let mut holder = None;
+        eventually("a node is held up", || {
+            holder = (0..2).find(|node| self.database.held_of(Self::USERS[*node]) > 0);
+            holder.is_some()
         });
+        holder.unwrap()
     }
 
     /// Returns how often an event was applied.

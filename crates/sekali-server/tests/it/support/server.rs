@@ -7,23 +7,28 @@ use std::sync::{Arc, Mutex};
 use rusqlite::{OpenFlags, ToSql};
 
 use super::start::{Process, complete};
-use super::{Connection, PATIENCE, Reply, Start, eventually, until_drained, within};
+use super::steps::Steps;
+use super::{Connection, PATIENCE, Reply, Start, eventually, until_drained};
 
 /// A server that runs until it is dropped.
 pub(crate) struct Server {
     pub(crate) start: Start,
+    pub(crate) steps: Arc<Steps>,
     log: Arc<Mutex<String>>,
     process: Process,
 }
 
 impl Server {
-    /// Wraps a process that is ready.
-    pub(super) fn of(start: Start, log: Arc<Mutex<String>>, process: Process) -> Self {
-        Self {
+    /// Starts a server and waits until it is ready. The error is the log of one that ended instead.
+    pub(super) fn try_start(start: Start) -> Result<Self, String> {
+        let (log, steps) = Default::default();
+        let process = Process::spawn(&start, &log, &steps)?;
+        Ok(Self {
             start,
+            steps,
             log,
             process,
-        }
+        })
     }
 
     /// Starts a server with a config file; its ports, its database and its tables need not be mentioned.
@@ -111,7 +116,8 @@ impl Server {
         mut holds: impl FnMut(Vec<String>) -> bool,
     ) {
         let db = self.db();
-        eventually(what, || holds(column(&db, sql, values)));
+        self.steps
+            .until_stored(what, || holds(column(&db, sql, values)));
     }
 
     /// Returns an event's status.
@@ -136,7 +142,8 @@ impl Server {
     pub(crate) fn wait_applied(&self) {
         let sql = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
         let db = self.db();
-        until_drained(|| db.query_row(sql, [], |row| row.get(0)).unwrap());
+        let pending = || db.query_row(sql, [], |row| row.get(0)).unwrap();
+        until_drained(pending, |what, holds| self.steps.until_stored(what, holds));
     }
 
     /// Runs another command of the binary beside the server, on the same config file.
@@ -184,8 +191,7 @@ impl Server {
     /// Waits until the process has ended.
     pub(crate) fn wait_ended(&mut self) -> ExitStatus {
         let mut ended = None;
-        // Work in flight may take as long as `drain`.
-        within(PATIENCE * 3, "the process has ended", || {
+        eventually("the process has ended", || {
             ended = self.process.child.try_wait().unwrap();
             ended.is_some()
         });
@@ -195,7 +201,7 @@ impl Server {
     /// Starts the process again on the same folder; one that still runs is killed first.
     pub(crate) fn restart(&mut self) {
         self.kill9();
-        self.process = Process::spawn(&self.start, &self.log)
+        self.process = Process::spawn(&self.start, &self.log, &self.steps)
             .unwrap_or_else(|log| panic!("no new start:\n{log}"));
     }
 

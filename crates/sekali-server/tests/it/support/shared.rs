@@ -7,21 +7,8 @@ use sekali_testkit::wire::Protocol;
 use sekali_testkit::{Session, mysql, postgres};
 use tempfile::TempDir;
 
-use super::{Kind, Start, until_drained};
-
-/// Generates a test for each function on each store.
-macro_rules! on_each_store {
-    ($($name:ident;)*) => {
-        $(mod $name {
-            use $crate::support::{Kind, TestStore};
-            #[test] fn on_sqlite() { super::$name(&TestStore::sqlite()); }
-            #[test] fn on_postgres() { super::$name(&TestStore::on(Kind::Postgres)); }
-            #[test] fn on_mariadb() { super::$name(&TestStore::on(Kind::MARIADB)); }
-            #[test] fn on_mysql() { super::$name(&TestStore::on(Kind::MYSQL)); }
-        })*
-    };
-}
-pub(crate) use on_each_store;
+use super::start::copy_migrated_sqlite;
+use super::{Kind, Start, eventually, until_drained};
 
 const READ_ONLY: &str = "begin read only;";
 
@@ -48,6 +35,13 @@ impl TestStore {
             session: Session::default(),
             _folder: Some(folder),
         }
+    }
+
+    /// Returns a file that has Sekali's tables already, for a test that starts hundreds of commands.
+    pub(crate) fn migrated_sqlite() -> Self {
+        let store = Self::sqlite();
+        copy_migrated_sqlite(store.url.trim_start_matches("sqlite:").as_ref());
+        store
     }
 
     pub(crate) fn on(kind: Kind) -> Self {
@@ -121,7 +115,14 @@ impl TestStore {
             Some(Kind::MySql(_)) | None => pending.to_owned(),
         };
         // A database that is restarting gives no count.
-        until_drained(|| self.query(&pending).parse().unwrap_or(i64::MAX));
+        let pending = || self.query(&pending).parse().unwrap_or(i64::MAX);
+        until_drained(pending, |what, holds| eventually(what, holds));
+    }
+
+    /// Waits until a session on a database server is waiting for a lock.
+    pub(crate) fn wait_until_blocked(&self) {
+        let kind = self.kind.expect("a database server");
+        kind.wait_until_blocked(|sql| self.query(sql) != "0");
     }
 
     /// Reads and single changes of rows share a connection. Any other statement ends it, since it may change what a
@@ -160,5 +161,15 @@ impl TestStore {
             Ok(values.collect::<rusqlite::Result<Vec<_>>>()?.join("|") + "\n")
         });
         rows?.collect()
+    }
+}
+
+impl Drop for TestStore {
+    fn drop(&mut self) {
+        match self.kind {
+            None => {}
+            Some(Kind::Postgres) => postgres::server().discard(&self.url),
+            Some(Kind::MySql(flavor)) => mysql::server(flavor).discard(&self.url),
+        }
     }
 }

@@ -1,13 +1,15 @@
 //! Prepares the folder, config file and environment of the process under test, and starts it.
 
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use tempfile::TempDir;
 
-use super::{ORDERS_SECRET, PATIENCE, RESEARCH_SECRET, SCHEMA, Server};
+use super::steps::Steps;
+use super::{ORDERS, ORDERS_SECRET, PATIENCE, RESEARCH_SECRET, SCHEMA, Server};
 
 /// A builder for a [`Server`].
 pub(crate) struct Start {
@@ -15,18 +17,27 @@ pub(crate) struct Start {
     env: Vec<(String, String)>,
     /// The binary that is run.
     pub(crate) program: std::ffi::OsString,
+    /// A shell command that runs before the binary, such as `ulimit`.
+    prelude: Option<String>,
+    /// The server's value of `SEKALI_TEST_STEPS`.
+    steps: &'static str,
 }
 
 impl Start {
     /// Creates a folder with the setup statements and a config file, to which it adds free ports and a database.
     pub(crate) fn new(config: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
+        let cache = folder.path().display().to_string();
         let start = Self {
             folder,
             program: env!("CARGO_BIN_EXE_sekali").into(),
+            prelude: None,
+            steps: "print",
             env: vec![
                 ("ORDERS_SECRET".into(), ORDERS_SECRET.into()),
                 ("RESEARCH_WEBHOOK_SECRET".into(), RESEARCH_SECRET.into()),
+                // A storm keeps its timeline there. Without this, all tests would share one.
+                ("XDG_CACHE_HOME".into(), cache),
             ],
         };
         start
@@ -66,7 +77,7 @@ impl Start {
         printed
     }
 
-    /// Sets an environment variable. By default, the environment has only the secrets.
+    /// Sets an environment variable. By default, the environment has only the secrets and the cache.
     pub(crate) fn env(mut self, name: &str, value: &str) -> Self {
         self.env.retain(|(known, _)| known != name);
         self.env.push((name.into(), value.into()));
@@ -76,6 +87,18 @@ impl Start {
     /// Makes the binary report problems four times as soon. On a busy machine, it may then also report false ones.
     pub(crate) fn with_short_timings(self) -> Self {
         self.env("SEKALI_TEST_SPEED", "4")
+    }
+
+    /// Makes the server name its transactions to a proxy that records them.
+    pub(crate) fn with_named_transactions(mut self) -> Self {
+        self.steps = "comments";
+        self
+    }
+
+    /// Limits the number of files that the binary may have open.
+    pub(crate) fn with_open_files(mut self, most: usize) -> Self {
+        self.prelude = Some(format!("ulimit -n {most}"));
+        self
     }
 
     /// Leaves a variable out of the environment.
@@ -107,6 +130,11 @@ impl Start {
     /// Prepares a command of the binary in this folder.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
+        if let Some(prelude) = &self.prelude {
+            command = Command::new("/bin/sh");
+            command.args(["-c", &format!("{prelude}; exec \"$@\""), "sh"]);
+            command.arg(&self.program);
+        }
         command
             .args(arguments)
             .current_dir(self.folder.path())
@@ -120,22 +148,44 @@ impl Start {
 
     /// Starts the server and waits until it is ready.
     pub(crate) fn serve(self) -> Server {
-        let log = Arc::new(Mutex::new(String::new()));
-        let process = Process::spawn(&self, &log).unwrap_or_else(|log| panic!("no start:\n{log}"));
-        Server::of(self, log, process)
+        let database = self.folder.path().join("sekali.db");
+        if !database.exists() && self.read("sekali.toml").contains("\"sqlite:sekali.db\"") {
+            copy_migrated_sqlite(&database);
+        }
+        Server::try_start(self).unwrap_or_else(|log| panic!("no start:\n{log}"))
     }
 
     /// Starts a server that must refuse to run, and returns what it says.
     pub(crate) fn refusal(self) -> String {
-        let log = Arc::new(Mutex::new(String::new()));
-        match Process::spawn(&self, &log) {
+        match Server::try_start(self) {
             Err(log) => log,
-            Ok(_) => panic!("started:\n{}", log.lock().unwrap()),
+            Ok(server) => panic!("started:\n{}", server.log()),
         }
     }
 }
 
-/// Puts ports and database into the tables of a config file, or appends the tables.
+/// Writes a file that has Sekali's tables. Copying them is cheaper than running the migrations.
+pub(super) fn copy_migrated_sqlite(file: &Path) {
+    static TEMPLATE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let start = Start::new(ORDERS).file("schema.sql", "");
+        start.succeeds(&["migrate"]);
+        std::fs::read(start.folder.path().join("sekali.db")).unwrap()
+    });
+    std::fs::write(file, &*TEMPLATE).unwrap();
+}
+
+/// Limits that a slow machine could reach, with values that it does not. These cause no warning.
+///
+/// A test that is about one of them sets it. `worker.lease` and `worker.effect_timeout` depend on
+/// each other, so a test that sets the first keeps the default of the second.
+const PATIENT_LIMITS: [(&str, &str, &str); 4] = [
+    ("server", "answer_within", "2m"),
+    ("worker", "apply_budget", "1s"),
+    ("worker", "effect_timeout", "15s"),
+    ("worker", "filter_timeout", "2m"),
+];
+
+/// Puts ports, database and [`PATIENT_LIMITS`] into the tables of a config file, or appends the tables.
 pub(super) fn complete(config: &str) -> String {
     let mut config = config
         .lines()
@@ -145,19 +195,32 @@ pub(super) fn complete(config: &str) -> String {
                 .any(|key| line.starts_with(key))
         })
         .fold(String::new(), |text, line| text + line + "\n");
-    for (table, keys) in [
-        (
-            "[server]\n",
-            "listen = \"127.0.0.1:0\"\ninternal_listen = \"127.0.0.1:0\"\n",
-        ),
-        (
-            "[store]\n",
-            "url = \"sqlite:sekali.db\"\nsetup = \"schema.sql\"\n",
-        ),
-    ] {
-        match config.find(table) {
-            Some(at) => config.insert_str(at + table.len(), keys),
-            None => config += &format!("\n{table}{keys}"),
+    let written: toml::Table = config.parse().unwrap_or_default();
+    let mut insert = |table: &str, keys: &str| {
+        let head = format!("[{table}]\n");
+        match config.find(&head) {
+            Some(at) => config.insert_str(at + head.len(), keys),
+            None => config += &format!("\n{head}{keys}"),
+        }
+    };
+    insert(
+        "server",
+        "listen = \"127.0.0.1:0\"\ninternal_listen = \"127.0.0.1:0\"\n",
+    );
+    insert(
+        "store",
+        "url = \"sqlite:sekali.db\"\nsetup = \"schema.sql\"\n",
+    );
+
+    let has = |table: &str, key: &str| {
+        written
+            .get(table)
+            .is_some_and(|keys| keys.get(key).is_some())
+    };
+    for (table, key, value) in PATIENT_LIMITS {
+        let is_chosen = has(table, key) || (key == "effect_timeout" && has(table, "lease"));
+        if !is_chosen {
+            insert(table, &format!("{key} = \"{value}\"\n"));
         }
     }
     config
@@ -172,12 +235,18 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts `serve`; the error is the log of a process that ended instead of becoming ready.
-    pub(super) fn spawn(start: &Start, log: &Arc<Mutex<String>>) -> Result<Self, String> {
-        let mut child = start
-            .command(&["serve", "--config", "sekali.toml"])
-            .stdout(Stdio::null())
+    pub(super) fn spawn(
+        start: &Start,
+        log: &Arc<Mutex<String>>,
+        steps: &Arc<Steps>,
+    ) -> Result<Self, String> {
+        let mut command = start.command(&["serve", "--config", "sekali.toml"]);
+        let mut child = command
+            .env("SEKALI_TEST_STEPS", start.steps)
             .spawn()
             .unwrap();
+        steps.clone().follow(child.stdout.take().unwrap());
+
         let stderr = BufReader::new(child.stderr.take().unwrap());
         let (say, said) = channel();
         let kept = log.clone();

@@ -172,6 +172,7 @@ insert into billing_subscription (account_id, stripe_id, status, price)
     from generate_series(1, 300) n where n <> 7";
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn the_guide_takes_a_stripe_business_live() {
     const TABLE: &str = " --table billing_subscription\n";
     let guide = manual("use/switch");
@@ -273,6 +274,7 @@ insert into shop_order (product_id, total, order_id, transaction_status, paid_at
     (1, 10000, 'after', null, null, now())";
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn the_guide_takes_a_midtrans_shop_live() {
     const INIT: &str = "sekali init --preset midtrans";
     const TABLE: &str = " --table shop_order\n";

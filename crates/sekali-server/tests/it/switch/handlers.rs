@@ -9,19 +9,21 @@ use ring::hmac;
 use sekali_testkit::{free_port, program, run, signal};
 
 use super::{Example, Kind, Language, TestStore, guide_block, read_sql};
-use crate::support::{Connection, Group, PATIENCE, Start, eventually, within};
+use crate::support::{Connection, Group, Start, eventually};
 
 const GATEWAY_SECRET: &str = "fake-gateway-secret";
 const APP_SECRET: &str = "fake-application-secret-for-tests";
 const SENDERS: usize = 3;
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn express_is_moved() {
     let database = TestStore::on(Kind::Postgres);
     is_moved(Language::Node, &database, ["--table", "processed_webhooks"]);
 }
 
 #[test]
+#[ignore = "needs PHP and MariaDB"]
 fn php_is_moved_on_mariadb() {
     let database = TestStore::on(Kind::MARIADB);
     is_moved(
@@ -32,6 +34,7 @@ fn php_is_moved_on_mariadb() {
 }
 
 #[test]
+#[ignore = "needs the programs of the guide"]
 fn python_is_moved() {
     is_moved(
         Language::Python,
@@ -127,7 +130,7 @@ struct Provider<'a> {
 impl Provider<'_> {
     fn send_all(&self) {
         let (mut next, mut was_refused) = (0, false);
-        within(PATIENCE * 3, "all events are acknowledged", || {
+        eventually("all events are acknowledged", || {
             match self.send(next) {
                 Some(200) => {
                     next += 1;

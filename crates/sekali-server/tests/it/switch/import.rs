@@ -163,6 +163,7 @@ fn queries_only_read(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PHP and MariaDB"]
 fn the_laravel_query_skips_failed_calls_on_mariadb() {
     let database = TestStore::on(Kind::MARIADB);
     database.run(

@@ -1,12 +1,12 @@
 //! Synchronous sources on two nodes: concurrent duplicates, shared answers, and a node that dies during a request.
 
-use std::time::{Duration, Instant};
-
 use sekali_testkit::redis::Redis;
 
 use crate::payments;
+use crate::support::steps::POLL;
 use crate::support::{
-    Connection, Database, Kind, Pair, Start, at_once, eventually, hook, on_each_server, order,
+    Connection, Database, Kind, Pair, Start, asked, at_once, counted, eventually, hook,
+    on_each_server, order,
 };
 
 on_each_server! {
@@ -16,16 +16,10 @@ on_each_server! {
     an_effect_that_takes_too_long_is_answered_and_finished;
 }
 
-/// How long a request holds its event here.
-const LEASE: Duration = Duration::from_secs(3);
-
-fn start(kind: Kind) -> Pair {
-    start_with(kind, "")
-}
-
-fn start_with(kind: Kind, more: &str) -> Pair {
-    let synchronous = "id = \"orders\"\nmode = \"sync\"\nlease = \"3s\"";
-    let configure = |config: &str| config.replace("id = \"orders\"", synchronous) + more;
+/// Starts two nodes with a synchronous source. `configure` changes their file further.
+fn start(kind: Kind, configure: impl Fn(&str) -> String) -> Pair {
+    let synchronous = "id = \"orders\"\nmode = \"sync\"\nlease = \"10m\"";
+    let configure = |config: &str| configure(&config.replace("id = \"orders\"", synchronous));
     Pair::configured(kind, |_| {}, configure)
 }
 
@@ -36,6 +30,7 @@ fn the_shop_of_the_example_sells_each_book_once(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn statements_run_without_the_temporary_privilege_on_postgres() {
     let database = Database::borrow(Kind::Postgres, &["shop"]);
     database.sql(
@@ -84,12 +79,12 @@ fn concurrent_duplicates_on_two_nodes_have_one_effect_and_one_answer(kind: Kind)
     let redis = Redis::start(&[]);
     let lock = format!("\n[lock]\nurl = \"{}\"\n", redis.url());
     for more in ["", &lock] {
-        twins(&start_with(kind, more));
+        twins(&start(kind, |config| format!("{config}{more}")));
     }
 }
 
 fn twins(pair: &Pair) {
-    for round in 0..races() {
+    for round in 0..asked("SEKALI_RACES", 20) {
         let id = format!("twin-{round}");
         let says = at_once(12, |number| pair.send(number, &id, order(&id, 1, "paid")));
         for says in &says {
@@ -109,20 +104,23 @@ fn twins(pair: &Pair) {
 }
 
 fn a_node_that_dies_leaves_its_event_to_the_next_delivery(kind: Kind) {
-    let mut pair = start(kind);
-    let id = "slow2000-e";
+    let mut pair = start(kind, str::to_owned);
+    let id = "held-e";
     let sent = hook(id, order(id, 1, "paid"));
+    let hold = pair.database.hold();
     let mut connection = Connection::open(pair.nodes[0].address());
     connection.write(&[sent.head(), sent.content()].concat());
-    let held = "select count(*) from webhook_inbox where processing_status = 'processing'";
-    pair.until("a request holds the event", || {
-        pair.database.count(held) == 1
-    });
-    let began = Instant::now();
+    pair.wait_until_held();
     pair.nodes[0].kill9();
+    drop(hold);
+
     // No other node may take the event until the lease expires.
+    pair.nodes[1].steps.wait_for_next(POLL);
     assert_eq!(sent.send(&pair.nodes[1]).says(), "429 in_progress");
-    pair.until("the event is taken up again", || {
+
+    pair.database
+        .sql("update webhook_inbox set lease_until = 1, next_attempt_at = 1");
+    eventually("the event is taken up again", || {
         let says = sent.send(&pair.nodes[1]).says();
         assert!(
             says == "200 processed" || says.starts_with("429 in_progress"),
@@ -130,30 +128,21 @@ fn a_node_that_dies_leaves_its_event_to_the_next_delivery(kind: Kind) {
         );
         says == "200 processed"
     });
-    assert!(began.elapsed() > LEASE / 3 * 2);
     assert_eq!(pair.runs(id), 1);
 }
 
 fn an_effect_that_takes_too_long_is_answered_and_finished(kind: Kind) {
-    let pair = start(kind);
-    let id = "slow4000-e";
+    let pair = start(kind, counted::with_quick_answers);
+    let id = "held-e";
     let body = order(id, 1, "paid");
+
     // The sender is told that it is stored, and gets the answer once there is one.
+    let hold = pair.database.hold();
     assert_eq!(pair.send(0, id, &body), "202 accepted");
     assert_eq!(pair.send(1, id, &body), "429 in_progress");
-    pair.until("the event is processed", || {
+    drop(hold);
+    eventually("the event is processed", || {
         pair.send(1, id, &body) == "200 processed"
     });
     assert_eq!(pair.runs(id), 1);
-}
-
-/// Returns the number of payments with concurrent duplicates, which `SEKALI_RACES` overrides.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a longer run is asked for in the environment"
-)]
-fn races() -> usize {
-    std::env::var("SEKALI_RACES")
-        .ok()
-        .map_or(20, |count| count.parse().expect("SEKALI_RACES is a number"))
 }

@@ -2,15 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use sekali_testkit::postgres::{self, Postgres};
-
 use super::{
     ACCEPTED, QUERY, TABLES, WRONG, assert_no_secret, config, pay, payment, platform, receiver,
     secret_of, sign_up,
 };
+use crate::support::steps::POLL;
 use crate::support::{
     Connection, Database, Kind, Shop, Start, TestStore, assert_has, at_once, eventually, hook,
-    on_each_server, on_each_store, within,
+    now_ms, on_each_server, on_each_store,
 };
 
 on_each_store! {
@@ -221,7 +220,7 @@ fn a_removed_tenant_stops_although_no_request_fails() {
 
     store.run("update shops set active = 0");
     let removed = Instant::now();
-    within(Duration::from_secs(90), "the shop is refused", || {
+    eventually("the shop is refused", || {
         let age = removed.elapsed();
         let answer = payment("a", "a", "o1").send(&shop.server);
         // This counts from before the request, so a busy machine cannot fail it.
@@ -264,6 +263,7 @@ fn requests_that_wait_for_the_query_leave_memory_for_the_others() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_slow_query_still_finds_a_new_tenant_and_is_not_logged_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let start = receiver(&store, &["a"], "");
@@ -314,73 +314,36 @@ fn a_reload_waits_until_its_new_query_runs() {
 }
 
 #[test]
-fn a_tenant_costs_no_statement_and_a_flood_one_run_a_second_on_postgres() {
-    let server = Postgres::start(&["shared_preload_libraries=pg_stat_statements", "fsync=off"]);
-    let sql = |sql: &str| server.sql("postgres", sql).trim().to_owned();
-    sql("create extension pg_stat_statements");
-    let calls = |like: &str| -> u64 {
-        let matching = format!("query like '{like}' and query not like '%pg_stat_%'");
-        sql(&format!(
-            "select coalesce(sum(calls), 0) from pg_stat_statements where {matching}"
-        ))
-        .parse()
-        .unwrap()
-    };
+fn a_tenant_costs_no_query_and_a_flood_one_run_a_second() {
+    const QUERY_STEP: &str = "read secrets";
+    let store = TestStore::sqlite();
+    let shop = platform(&store, &["a"], "");
+    let steps = &shop.server.steps;
+    assert_eq!(pay(&shop.server, "a", "first"), ACCEPTED);
 
-    // The second source has the same settings with `secrets`. The node only receives.
-    let url = server.database();
-    postgres::query(&url, &format!("{TABLES} {}", sign_up(&["a"])));
-    let plain = config("")
-        .replace("edition = 2", "")
-        .replace("id = \"shops\"", "id = \"plain\"")
-        .replace(
-            &format!("secrets_query = {QUERY:?}"),
-            "secrets = [\"env:PLAIN\"]",
-        );
-    let node = Start::new(&format!("{}{plain}\n[worker]\ncount = 0\n", config("")))
-        .store(&format!("url = {url:?}\nallow_unsafe_durability = true"))
-        .file("schema.sql", "")
-        .env("PLAIN", &secret_of("a"))
-        .serve();
-
-    // Heartbeats and the like may fall into a round, but nothing makes one cheaper than it is.
-    let mut sent = 0;
-    let mut cheapest = |source: &str| {
-        let rounds = (0..10).map(|_| {
-            sent += 1;
-            sql("select pg_stat_statements_reset()");
-            assert_eq!(
-                payment("a", "a", &format!("o{sent}"))
-                    .to(source)
-                    .send(&node)
-                    .says(),
-                ACCEPTED
-            );
-            calls("%")
-        });
-        rounds.min().unwrap()
-    };
-    let (with_secrets, with_query) = (cheapest("plain/a"), cheapest("shops/a"));
-    println!(
-        "statements for an event: {with_secrets} with secrets, {with_query} with secrets_query"
+    // The query runs again if its result is older than half a minute.
+    let (began, began_ms) = (Instant::now(), now_ms());
+    for number in 0..20 {
+        assert_eq!(pay(&shop.server, "a", &format!("o{number}")), ACCEPTED);
+    }
+    steps.wait_for_next(POLL);
+    let runs = steps.count_after(began_ms, QUERY_STEP);
+    assert!(
+        runs as u64 <= began.elapsed().as_secs().div_ceil(30),
+        "{runs}"
     );
-    assert!((1..=with_secrets).contains(&with_query));
 
-    let began = Instant::now();
-    sql("select pg_stat_statements_reset()");
+    let (began, began_ms) = (Instant::now(), now_ms() - 1);
     at_once(100, |sender| {
         for round in 0..3 {
             let name = format!("unknown-{sender}-{round}");
-            assert!(matches!(
-                payment(&name, &name, "o1").send(&node).status,
-                401 | 429
-            ));
+            let status = payment(&name, &name, "o1").send(&shop.server).status;
+            assert!(matches!(status, 401 | 429));
         }
     });
-    let runs = calls("%from shops%");
-    println!("300 unknown names: {runs} runs in {:?}", began.elapsed());
+    let runs = steps.count_after(began_ms, QUERY_STEP) as u64;
     assert!(
-        (1..=began.elapsed().as_secs() + 2).contains(&runs),
+        (1..=began.elapsed().as_secs() + 1).contains(&runs),
         "{runs}"
     );
 }

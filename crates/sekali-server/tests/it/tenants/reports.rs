@@ -93,6 +93,7 @@ fn one_tenant_s_mistake_is_a_note_that_names_only_known_tenants() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn several_refused_tenants_are_a_problem_until_one_succeeds_on_any_node_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let shops = ["a", "b", "c", "d"];

@@ -90,6 +90,7 @@ fn floats_are_compared_with_all_their_digits(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_present_time_hides_neither_a_duration_nor_a_document_on_postgres() {
     let set = "until = now() + make_interval(days => :p::int), data = jsonb_build_object('days', :p::int, 'at', clock_timestamp())";
     let config = unordered(
@@ -110,6 +111,7 @@ fn the_present_time_hides_neither_a_duration_nor_a_document_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn what_varies_hides_nothing_beside_it_on_postgres() {
     for (column, value) in [
         ("v text unique default gen_random_uuid()", ":p::text"),
@@ -158,6 +160,7 @@ fn a_duration_after_the_arrival_is_compared() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_reference_without_a_foreign_key_or_a_fitting_name_is_learnt_on_postgres() {
     let schema = "create sequence numbers; create table users (id SERIAL, name text unique, code text unique default 'U-' || nextval('numbers'));
         create table posts (title text unique, author integer, id SERIAL)";

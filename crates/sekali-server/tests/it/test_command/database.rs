@@ -111,6 +111,7 @@ fn tables_with_rows_are_refused(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_deferred_foreign_key_makes_an_event_wait_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let schema = "create table plans (id text primary key); create table users (name text primary key, plan text references plans initially deferred)";
@@ -126,6 +127,7 @@ fn a_deferred_foreign_key_makes_an_event_wait_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_table_without_transactions_is_refused_on_mariadb() {
     let store = TestStore::on(Kind::MARIADB);
     let bench = Bench::new(
@@ -151,6 +153,7 @@ fn a_table_without_transactions_is_refused_on_mariadb() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_sequence_is_put_back_and_another_database_is_refused_on_mariadb() {
     let store = TestStore::on(Kind::MARIADB);
     let schema = "create sequence numbers; create table users (id integer primary key default (next value for numbers), name varchar(20) unique)";
@@ -169,6 +172,7 @@ fn a_sequence_is_put_back_and_another_database_is_refused_on_mariadb() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_role_that_could_not_put_a_sequence_back_is_refused_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let bench = bench(&store, 1);

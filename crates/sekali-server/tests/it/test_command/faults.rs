@@ -4,8 +4,8 @@ use super::{Bench, SOURCE, events};
 use crate::support::{TestStore, on_each_store};
 
 on_each_store! {
-    a_late_update_is_shown_by_its_two_events;
-    a_credit_before_its_customer_is_lost;
+    a_late_update_is_shown_by_its_two_events: rule;
+    a_credit_before_its_customer_is_lost: rule;
 }
 
 const USERS: &str = "create table users (id SERIAL, name varchar(20) unique, status varchar(20), credits integer not null default 0)";

@@ -158,6 +158,7 @@ fn the_remedy_for_a_live_source_with_only_test_events_works_as_printed() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn two_replays_on_two_nodes_pay_each_event_once_on_postgres() {
     let store = TestStore::on(Kind::Postgres);
     let shop = start(&store);

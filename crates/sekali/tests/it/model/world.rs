@@ -13,6 +13,7 @@ use sekali::{
     Clock, Database, Engine, EngineOptions, Limits, Outcome, Schema, Source, Sources, Store,
     StoreOptions,
 };
+use sekali_testkit::PATIENCE;
 use sekali_verify::NoDocuments;
 use tokio::runtime::{Builder, Runtime};
 
@@ -20,11 +21,10 @@ use super::answers::Request;
 use super::events::Body;
 use super::injector::{CommitSide, FaultInjector};
 use crate::partial::contacts;
-use crate::support::{DOCS, START_MS, TestDatabase, query, script, sources, store_name};
+use crate::support::{DOCS, NEVER, START_MS, TestDatabase, query, script, sources, store_name};
 
 /// The number of nodes on a database server. On SQLite, a single node gets all deliveries.
 pub(super) const NODES: usize = 3;
-const TIMEOUT: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(30);
 /// Each node's clock skew, in milliseconds.
 const SKEWS: [i64; NODES] = [0, 600_000, -600_000];
@@ -141,7 +141,7 @@ impl World {
             allow_unsafe_durability: true,
             ..StoreOptions::serving(database)
         };
-        let end = Instant::now() + TIMEOUT;
+        let end = Instant::now() + PATIENCE;
         loop {
             match Store::open(options.clone()).await {
                 Ok(store) => return store,
@@ -170,6 +170,8 @@ impl World {
                 // Small batches make the workers contend.
                 claim_len: 4,
                 apply_len: 2,
+                // The model holds whether or not a budget splits a batch. A timeout would use up attempts.
+                effect_timeout: NEVER,
                 ..Limits::default()
             },
             clock: clock.clone(),
@@ -213,7 +215,7 @@ impl World {
         self.runtime.block_on(async {
             let mut outcomes = Vec::new();
             for answer in answers {
-                let Ok(answer) = tokio::time::timeout(TIMEOUT, answer).await else {
+                let Ok(answer) = tokio::time::timeout(PATIENCE, answer).await else {
                     let errors = self.errors.lock().unwrap();
                     panic!("seed {}: a request has no answer: {errors:?}", self.seed);
                 };
@@ -256,7 +258,7 @@ impl World {
         std::thread::sleep(fault.after);
         self.inject(index, fault.side);
         let node = self.nodes.remove(index);
-        node.runtime.shutdown_timeout(TIMEOUT);
+        node.runtime.shutdown_timeout(PATIENCE);
         drop((node.engine, node.injector));
         let outcomes = self.await_all(answers);
         let node = self.node(index);
@@ -286,7 +288,7 @@ impl World {
         injector.arm(side);
         while injector.hits() == hits || (injector.hits() < hits + 3 && began.elapsed() < MORE) {
             assert!(
-                began.elapsed() < TIMEOUT,
+                began.elapsed() < PATIENCE,
                 "seed {}: nothing commits",
                 self.seed
             );
@@ -301,7 +303,7 @@ impl World {
     pub(super) fn restart(&mut self, node: usize) {
         let index = self.index(node);
         let node = self.nodes.remove(index);
-        node.runtime.block_on(node.engine.stop(TIMEOUT));
+        node.runtime.block_on(node.engine.stop(PATIENCE));
         // The proxy must outlive the runtime that uses it.
         drop((node.runtime, node.injector));
         let node = self.node(index);
@@ -348,7 +350,7 @@ impl World {
             > 0
         {
             assert!(
-                began.elapsed() < TIMEOUT,
+                began.elapsed() < PATIENCE,
                 "seed {}: events stay pending",
                 self.seed
             );

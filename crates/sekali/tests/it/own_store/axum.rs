@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -15,10 +14,14 @@ use sekali::event::StoredAnswer;
 use sekali::handler::{Event, Handled, Handler, Tx};
 use sekali::receive::{Receiver, ReceiverOptions};
 use sekali::{Database, Engine, EngineOptions, Source, SourceConfig, Sources, Store, StoreOptions};
+use sekali_testkit::PATIENCE;
 use sekali_testkit::postgres::Postgres;
 use serde_json::{Value, json};
 use sha2::Sha256;
+use tokio::sync::Notify;
 use tower::ServiceExt as _;
+
+use crate::support::{limits, settle};
 
 #[path = "../../../examples/payments.rs"]
 #[expect(dead_code, reason = "the test calls `start`, not `main`")]
@@ -37,7 +40,10 @@ mod example_of_0_1_1;
 async fn engine(folder: &tempfile::TempDir, sources: Vec<Source>) -> Engine {
     let database = Database::Sqlite(folder.path().join("test.db"));
     let store = Store::open(StoreOptions::serving(database)).await.unwrap();
-    let options = EngineOptions::new(Sources::new(sources).unwrap());
+    let options = EngineOptions {
+        limits: limits(),
+        ..EngineOptions::new(Sources::new(sources).unwrap())
+    };
     Engine::start(store, options).await.unwrap()
 }
 
@@ -97,7 +103,7 @@ async fn a_handler_answers_webhooks_in_an_application() {
     let (status, _) = ask(&app, "/hooks/nobody", &[], "{}").await;
     assert_eq!(status, StatusCode::NOT_FOUND);
     drop((app, webhooks));
-    engine.stop(Duration::from_secs(5)).await;
+    engine.stop(PATIENCE).await;
 }
 
 /// Returns the account that the request's token belongs to.
@@ -173,7 +179,7 @@ async fn a_route_with_idempotency_does_its_work_once() {
     let kept = std::fs::read(stored).unwrap();
     assert!(!kept.windows(11).any(|part| part == b"Bearer fake"));
     drop((app, hooks, webhooks));
-    engine.stop(Duration::from_secs(5)).await;
+    engine.stop(PATIENCE).await;
 }
 
 #[tokio::test]
@@ -185,11 +191,11 @@ async fn a_route_that_finishes_during_shutdown_stores_its_answer() {
         let engine = engine(&folder, vec![Source::route("payments").unwrap()]).await;
         let webhooks = Receiver::new(&engine, ReceiverOptions::default()).unwrap();
         let counted = calls.clone();
-        let began = Arc::new(tokio::sync::Notify::new());
-        let begin = began.clone();
+        let [began, may_finish] = <[Arc<Notify>; 2]>::default();
+        let [begin, finishing] = [began.clone(), may_finish.clone()];
         let pay = async move || {
             begin.notify_one();
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            finishing.notified().await;
             counted.fetch_add(1, Ordering::SeqCst).to_string()
         };
         let once = webhooks.idempotent("payments", account).unwrap();
@@ -205,12 +211,18 @@ async fn a_route_that_finishes_during_shutdown_stores_its_answer() {
             assert_eq!(asked.await, (StatusCode::OK, "0".to_owned()))
         }
         drop((app, webhooks));
-        engine.stop(Duration::from_secs(10)).await;
+
+        let finish_during_stop = async {
+            settle().await;
+            may_finish.notify_one();
+        };
+        tokio::join!(biased; engine.stop(PATIENCE), finish_during_stop);
     }
     assert_eq!(calls.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_example_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
         example::start(database, secret.into()).await.unwrap()
@@ -219,6 +231,7 @@ async fn the_example_ships_an_order_once_on_postgres() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_example_of_0_1_0_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
         example_of_0_1_0::start(database, secret.into())
@@ -229,6 +242,7 @@ async fn the_example_of_0_1_0_ships_an_order_once_on_postgres() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_example_of_0_1_1_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
         example_of_0_1_1::start(database, secret.into())
@@ -269,5 +283,5 @@ async fn assert_ships_once(start: impl AsyncFn(Database, &'static str) -> (Engin
         .unwrap();
     assert_eq!(stock, 9);
     drop(app);
-    engine.stop(Duration::from_secs(5)).await;
+    engine.stop(PATIENCE).await;
 }

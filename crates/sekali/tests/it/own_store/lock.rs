@@ -1,14 +1,12 @@
 //! The lock against a real Redis, both healthy and failing.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions};
+use futures_util::FutureExt as _;
+use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions, TTL};
 use sekali_testkit::redis::Redis;
 
-/// The timeout for every wait in a test.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest that `acquire` may take while Redis is down. It exceeds the lock's timeout to allow for a busy machine.
-const FAIL_FAST: Duration = Duration::from_secs(2);
+use crate::support::eventually;
 
 const KEY: LockKey<'_> = LockKey {
     source: "orders",
@@ -20,11 +18,12 @@ fn other_key(event_id: &str) -> LockKey<'_> {
     LockKey { event_id, ..KEY }
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !holds().await {
-        assert!(Instant::now() < end, "never came true: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+/// Returns options with the longest timeout that a lock of this duration may have.
+fn options(url: String, ttl: Duration) -> LockOptions {
+    LockOptions {
+        ttl,
+        timeout: ttl / 5,
+        ..LockOptions::new(url)
     }
 }
 
@@ -35,7 +34,7 @@ async fn started(options: LockOptions) -> Lock {
 }
 
 async fn on(redis: &Redis) -> Lock {
-    started(LockOptions::new(redis.url())).await
+    started(options(redis.url(), *TTL.end())).await
 }
 
 fn held(acquired: Acquired) -> LockGuard {
@@ -45,11 +44,9 @@ fn held(acquired: Acquired) -> LockGuard {
     }
 }
 
-/// Tries to acquire a lock, and returns whether Redis was unavailable. Panics if that takes long.
+/// Tries to acquire a lock, and returns whether Redis was unavailable.
 async fn is_unavailable(lock: &Lock, event_id: &str) -> bool {
-    let asked = Instant::now();
     let acquired = lock.acquire(other_key(event_id)).await;
-    assert!(asked.elapsed() < FAIL_FAST, "{:?}", asked.elapsed());
     matches!(acquired, Acquired::Unavailable)
 }
 
@@ -61,6 +58,7 @@ fn stored(redis: &Redis) -> (String, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn one_of_two_nodes_holds_a_lock_and_then_the_other() {
     let redis = Redis::start(&[]);
     let (one, other) = (on(&redis).await, on(&redis).await);
@@ -69,13 +67,14 @@ async fn one_of_two_nodes_holds_a_lock_and_then_the_other() {
     held(other.acquire(other_key("e-2")).await).release().await;
     let (key, _) = stored(&redis);
     let left: u64 = redis.run(&["pttl", &key]).parse().unwrap();
-    assert!((1..=15_000).contains(&left), "{left}");
+    assert!((1..=30_000).contains(&left), "{left}");
     guard.release().await;
     held(other.acquire(KEY).await);
     assert_eq!((one.stats().held, other.stats().busy), (1, 1));
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn dropping_the_guard_releases_the_lock() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
@@ -84,6 +83,7 @@ async fn dropping_the_guard_releases_the_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn exactly_one_concurrent_caller_gets_the_lock() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
@@ -104,6 +104,7 @@ async fn exactly_one_concurrent_caller_gets_the_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_late_release_does_not_free_the_next_holders_lock() {
     let redis = Redis::start(&[]);
     let (one, other) = (on(&redis).await, on(&redis).await);
@@ -119,27 +120,30 @@ async fn a_late_release_does_not_free_the_next_holders_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_lock_lasts_as_long_as_its_guard() {
     let redis = Redis::start(&[]);
-    let ttl = Duration::from_secs(10);
-    let lock = started(LockOptions {
-        ttl,
-        ..LockOptions::new(redis.url())
-    })
-    .await;
+    let lock = started(options(redis.url(), *TTL.start())).await;
     let guard = held(lock.acquire(KEY).await);
-    tokio::time::sleep(ttl + Duration::from_secs(2)).await;
+
+    // A renewal moves the end of the lock.
+    let (key, _) = stored(&redis);
+    let end = || redis.run(&["pexpiretime", &key]).parse::<u64>().unwrap();
+    for _ in 0..2 {
+        let before = end();
+        eventually("it is renewed", async || end() > before).await;
+    }
     assert!(!guard.is_lost());
     assert!(matches!(lock.acquire(KEY).await, Acquired::Busy));
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_lock_expires_once_renewal_stops() {
     let redis = Redis::start(&[]);
     let lock = started(LockOptions {
-        ttl: Duration::from_secs(10),
         max_run: Duration::from_secs(1),
-        ..LockOptions::new(redis.url())
+        ..options(redis.url(), *TTL.start())
     })
     .await;
     let guard = held(lock.acquire(KEY).await);
@@ -152,13 +156,10 @@ async fn a_lock_expires_once_renewal_stops() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn guards_report_locks_lost_to_a_flush() {
     let redis = Redis::start(&[]);
-    let lock = started(LockOptions {
-        ttl: Duration::from_secs(10),
-        ..LockOptions::new(redis.url())
-    })
-    .await;
+    let lock = started(options(redis.url(), *TTL.start())).await;
     let guard = held(lock.acquire(KEY).await);
     redis.run(&["flushall"]);
     let next = held(lock.acquire(KEY).await);
@@ -167,20 +168,14 @@ async fn guards_report_locks_lost_to_a_flush() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_unavailable_redis_fails_fast_and_is_used_again_after_recovery() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     let (folder, port) = redis.kill();
     eventually("it is noticed", async || is_unavailable(&lock, "a").await).await;
-    let asked = Instant::now();
-    for number in 0..1000 {
-        assert!(is_unavailable(&lock, &format!("b-{number}")).await);
-    }
-    assert!(
-        asked.elapsed() < FAIL_FAST,
-        "a thousand: {:?}",
-        asked.elapsed()
-    );
+    let without_waiting = is_unavailable(&lock, "b").now_or_never();
+    assert_eq!(without_waiting, Some(true));
     assert!(!lock.stats().is_up);
     let _redis = Redis::resume(folder, port, &[]);
     eventually("it is used again", async || {
@@ -197,9 +192,10 @@ async fn the_lock_starts_without_redis() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_hanging_redis_counts_as_unavailable() {
     let redis = Redis::start(&[]);
-    let lock = on(&redis).await;
+    let lock = started(LockOptions::new(redis.url())).await;
     redis.process().signal("STOP");
     eventually("it is noticed", async || is_unavailable(&lock, "a").await).await;
     assert!(!lock.stats().is_up);
@@ -211,6 +207,7 @@ async fn a_hanging_redis_counts_as_unavailable() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_redis_that_refuses_writes_counts_as_unavailable() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;

@@ -14,12 +14,13 @@ use sekali::{
     Clock, Database, Engine, EngineOptions, Error, Limits, Result, Source, SourceConfig, Sources,
     Store, StoreOptions, chain,
 };
+use sekali_testkit::PATIENCE;
 use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::{self, Postgres};
+use sekali_testkit::proxy::Proxy;
 use sekali_verify::NoDocuments;
 
-/// The timeout for every wait in a test.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::support::{NEVER, eventually, limits};
 
 fn options(url: &str) -> StoreOptions {
     StoreOptions {
@@ -56,6 +57,7 @@ async fn assert_refused_unless_allowed(url: &str, setting: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn unsafe_durability_is_refused_unless_allowed_on_postgres() {
     // The shared server does not sync to disk.
     assert_refused_unless_allowed(&postgres::server().database(), "fsync").await;
@@ -64,6 +66,7 @@ async fn unsafe_durability_is_refused_unless_allowed_on_postgres() {
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn unsafe_durability_is_refused_unless_allowed_on_mariadb() {
     let shared = mysql::server(Flavor::MariaDb).database();
     assert_refused_unless_allowed(&shared, "innodb_flush_log_at_trx_commit").await;
@@ -90,6 +93,7 @@ impl Transaction for QueryText {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn commits_are_durable_whatever_the_role_says_on_postgres() {
     let server = Postgres::start(&["synchronous_commit=off"]);
     for (role, setting) in [("a", "off"), ("b", "local"), ("c", "remote_apply")] {
@@ -109,9 +113,12 @@ async fn commits_are_durable_whatever_the_role_says_on_postgres() {
 }
 
 async fn assert_fails_at_once(url: &str) {
-    let began = Instant::now();
-    let text = refused(options(url)).await;
-    assert!(began.elapsed() < options(url).connect_within / 2, "{text}");
+    let patient = StoreOptions {
+        connect_within: NEVER,
+        ..options(url)
+    };
+    let text = tokio::time::timeout(PATIENCE, refused(patient)).await;
+    let text = text.expect("it waits for the database");
     assert!(
         text.contains("not_there") || text.contains("denied"),
         "{text}"
@@ -123,11 +130,13 @@ async fn assert_fails_at_once(url: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn permanent_connection_errors_fail_at_once_on_postgres() {
     assert_fails_at_once(&postgres::server().url("not_there")).await;
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn permanent_connection_errors_fail_at_once_and_hide_the_password_on_mariadb() {
     let server = mysql::server(Flavor::MariaDb);
     assert_fails_at_once(&server.url("not_there")).await;
@@ -163,12 +172,20 @@ async fn waiting_for_an_unreachable_database_times_out() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_database_that_starts_during_the_wait_is_used_on_postgres() {
     let server = Postgres::start(&[]);
     let url = server.database();
     let (folder, port) = server.kill();
-    let waiting = tokio::spawn(Store::open(options(&url)));
-    tokio::time::sleep(Duration::from_millis(300)).await;
+
+    // The proxy only counts the tries.
+    let proxy = Proxy::start(port);
+    let patient = StoreOptions {
+        connect_within: PATIENCE,
+        ..options(&url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port())))
+    };
+    let waiting = tokio::spawn(Store::open(patient));
+    eventually("it has tried again", async || proxy.came() > 1).await;
     assert!(!waiting.is_finished());
     let _server = tokio::task::spawn_blocking(move || Postgres::resume(folder, port, &[]))
         .await
@@ -199,6 +216,7 @@ impl Transaction for Sleep {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn hanging_transactions_are_killed_and_leak_no_connections_on_postgres() {
     let running = "select count(*) from pg_stat_activity where query like '%pg_sleep%' and pid <> pg_backend_pid()";
     let url = postgres::server().database();
@@ -206,6 +224,7 @@ async fn hanging_transactions_are_killed_and_leak_no_connections_on_postgres() {
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn hanging_transactions_are_killed_and_leak_no_connections_on_mariadb() {
     let running =
         "select count(*) from information_schema.processlist where info like 'select sleep%'";
@@ -223,15 +242,33 @@ async fn assert_sleeps_are_killed(url: &str, sleep: &'static str, running: &str)
     for slept in sleeps.collect::<Vec<_>>() {
         assert!(slept.await.unwrap().is_err());
     }
-    let end = Instant::now() + TIMEOUT;
     // The ping queues behind the requests that kill the statements.
-    while let Err(error) = store.read(Ping).await {
-        assert!(Instant::now() < end, "{}", chain(&error));
-    }
-    while query(url, running) != "0" {
-        assert!(Instant::now() < end, "statements still run at the server");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("a ping works", async || store.read(Ping).await.is_ok()).await;
+    eventually("no statement runs", async || query(url, running) == "0").await;
+}
+
+/// The database ends a transaction that idles for a lease. That frees the locks of a frozen node.
+async fn assert_idles_for_a_lease(url: &str, setting: &'static str) {
+    let options = StoreOptions {
+        lease: Duration::from_secs(77),
+        ..options(url)
+    };
+    let store = Store::open(options).await.unwrap();
+    assert_eq!(store.write(QueryText(setting)).await.unwrap(), "77s");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_transaction_may_idle_for_a_lease_on_postgres() {
+    let setting = "select current_setting('idle_in_transaction_session_timeout')";
+    assert_idles_for_a_lease(&postgres::server().database(), setting).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MariaDB"]
+async fn a_transaction_may_idle_for_a_lease_on_mariadb() {
+    let setting = "select concat(@@idle_transaction_timeout, 's')";
+    assert_idles_for_a_lease(&mysql::server(Flavor::MariaDb).database(), setting).await;
 }
 
 /// Writes two rows. On the first run, the transaction is silently rolled back between them.
@@ -259,6 +296,7 @@ impl Transaction for WriteTwoRows {
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn a_transaction_that_the_server_aborts_midway_is_not_partly_committed_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let store = Store::open(options(&url)).await.unwrap();
@@ -309,8 +347,8 @@ async fn node_of(url: &str, workers: usize, source: &str) -> Engine {
         retired: Vec::new(),
         limits: Limits {
             // Only a notification can wake a worker.
-            poll: Duration::from_secs(3600),
-            ..Limits::default()
+            poll: NEVER,
+            ..limits()
         },
         clock: Clock::System,
         observer: Arc::new(Silent),
@@ -345,18 +383,14 @@ async fn admit(node: &Engine, id: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_node_that_stored_an_event_wakes_the_workers_of_another_on_postgres() {
     let server = postgres::server();
     let url = server.database();
     let name = url.rsplit('/').next().unwrap().split('?').next().unwrap();
     let (receives, applies) = (node(&url, 0).await, node(&url, 1).await);
-    let drained = async || {
-        let end = Instant::now() + TIMEOUT;
-        while receives.store().read(ReadDepth).await.unwrap().pending() > 0 {
-            assert!(Instant::now() < end, "nobody woke the worker");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
+    let is_drained = async || receives.store().read(ReadDepth).await.unwrap().pending() == 0;
+    let drained = async || eventually("the worker is woken", &is_drained).await;
     for number in 0..5 {
         admit(&receives, &format!("a-{number}")).await;
         drained().await;
@@ -368,11 +402,12 @@ async fn a_node_that_stored_an_event_wakes_the_workers_of_another_on_postgres() 
     assert_eq!(server.sql("postgres", &cut).trim(), "t");
     admit(&receives, "b").await;
     drained().await;
-    receives.stop(TIMEOUT).await;
-    applies.stop(TIMEOUT).await;
+    receives.stop(PATIENCE).await;
+    applies.stop(PATIENCE).await;
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn an_effect_that_commits_fails_its_event_and_no_other_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let store = Store::open(options(&url)).await.unwrap();
@@ -397,16 +432,14 @@ async fn an_effect_that_commits_fails_its_event_and_no_other_on_mariadb() {
         admit(&node, id).await;
     }
     let statuses = "select group_concat(concat(event_id, ' ', processing_status) order by event_id) from webhook_inbox";
-    let began = Instant::now();
-    while query(&url, statuses) != "bad dead_letter,good processed" {
-        let text = query(&url, statuses);
-        assert!(began.elapsed() < TIMEOUT, "{text}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("only the bad one has failed", async || {
+        query(&url, statuses) == "bad dead_letter,good processed"
+    })
+    .await;
     let why = query(
         &url,
         "select error_message from webhook_inbox where event_id = 'bad'",
     );
     assert!(why.contains("a statement committed"), "{why}");
-    node.stop(TIMEOUT).await;
+    node.stop(PATIENCE).await;
 }

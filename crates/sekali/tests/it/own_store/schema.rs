@@ -39,8 +39,10 @@ macro_rules! on_each_database {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn on_sqlite() { super::$name(TestDatabase::sqlite()).await; }
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs PostgreSQL"]
             async fn on_postgres() { super::$name(TestDatabase::postgres()).await; }
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs MariaDB"]
             async fn on_mariadb() { super::$name(TestDatabase::mariadb()).await; }
         })*
     };
@@ -215,6 +217,7 @@ async fn assert_schema_of_sqlite(test_db: TestDatabase, translate: fn(String) ->
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_schema_agrees_with_sqlite_on_postgres() {
     // On PostgreSQL, the chunk tables' key is the queue order, and `id` has only a hash index.
     let own = |index: String| match index.split_once("parcels ") {
@@ -226,11 +229,13 @@ async fn the_schema_agrees_with_sqlite_on_postgres() {
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn the_schema_agrees_with_sqlite_on_mariadb() {
     assert_schema_of_sqlite(TestDatabase::mariadb(), std::convert::identity).await;
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn no_name_on_mariadb_is_a_reserved_word_of_mysql() {
     let mariadb = TestDatabase::mariadb();
     mariadb.open(Schema::Make).await.unwrap();
@@ -275,6 +280,7 @@ async fn a_schema_of_a_later_version_is_refused(test_db: TestDatabase) {
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn an_interrupted_migration_is_finished_by_the_next_start_on_mariadb() {
     // MySQL commits each DDL statement separately.
     let statements: Vec<&str> = MYSQL

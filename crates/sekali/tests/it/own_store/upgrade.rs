@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use sekali::observer::Silent;
 use sekali::store::ReadDepth;
-use sekali::{
-    Clock, Database, Engine, EngineOptions, Limits, Source, Sources, Store, StoreOptions,
-};
+use sekali::{Clock, Database, Engine, EngineOptions, Source, Sources, Store, StoreOptions};
 use sekali_testkit::mysql::{self, Flavor};
-use sekali_testkit::postgres;
+use sekali_testkit::{PATIENCE, postgres};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+
+use crate::support::limits;
 
 const BODY: &str = "{}";
 
@@ -161,7 +161,7 @@ async fn start(url: &str) -> Engine {
     let options = EngineOptions {
         sources: Sources::new(vec![source.unwrap()]).unwrap(),
         retired: Vec::new(),
-        limits: Limits::default(),
+        limits: limits(),
         clock: Clock::System,
         observer: Arc::new(Silent),
         workers: 2,
@@ -172,8 +172,7 @@ async fn start(url: &str) -> Engine {
 
 /// Waits until nothing is pending. The timeout grows with `events`, because leased events are taken over one by one.
 async fn wait_until_done(store: &Store, kind: &str, events: usize) {
-    let limit =
-        Duration::from_secs(30) + Duration::from_millis(10) * u32::try_from(events).unwrap();
+    let limit = PATIENCE + Duration::from_millis(10) * u32::try_from(events).unwrap();
     let began = Instant::now();
     loop {
         let looked = Instant::now();
@@ -196,6 +195,7 @@ async fn events_of_the_first_schema_continue_on_sqlite() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn events_of_the_first_schema_continue_on_postgres() {
     assert_events_continue(
         "postgres",
@@ -205,6 +205,7 @@ async fn events_of_the_first_schema_continue_on_postgres() {
 }
 
 #[tokio::test]
+#[ignore = "needs MariaDB"]
 async fn events_of_the_first_schema_continue_on_mariadb() {
     assert_events_continue(
         "mysql",
@@ -246,5 +247,5 @@ async fn assert_events_continue(kind: &'static str, schema: &str) {
     let ids = "(select distinct id from applied) ids";
     assert_eq!(old.count(ids), 3 * per_state, "{kind}");
     assert_eq!(old.count("applied"), 3 * per_state, "{kind}: applied twice");
-    engine.stop(Duration::from_secs(10)).await;
+    engine.stop(PATIENCE).await;
 }

@@ -1,7 +1,6 @@
 //! A state's column may have a value that Sekali did not write.
 
 use std::sync::Mutex;
-use std::time::Duration;
 
 use sekali::db::{Conn, Transaction};
 use sekali::store::{Cursor, Erase, Prune, Retention};
@@ -270,7 +269,8 @@ impl Transaction for SlowClerk {
 }
 
 impl Shop {
-    /// Starts `work` while a transaction has run `sql`. A moment later, it runs `meanwhile`, and commits that transaction.
+    /// Starts `work` while a transaction has run `sql`. Once the work waits for that transaction,
+    /// this runs `meanwhile`, and commits the transaction.
     async fn beside_clerk(&self, sql: &'static str, work: impl Future, meanwhile: Option<&str>) {
         let (written, is_written) = oneshot::channel();
         let (commit, commits) = oneshot::channel();
@@ -279,7 +279,7 @@ impl Shop {
         let clerk = tokio::spawn(async move { store.write(SlowClerk { sql, signals }).await });
         is_written.await.unwrap();
         tokio::join!(work, async {
-            tokio::time::sleep(Duration::from_millis(400)).await;
+            self.rig.blocked().await;
             if let Some(sql) = meanwhile {
                 self.rig.script(sql).await.unwrap();
             }

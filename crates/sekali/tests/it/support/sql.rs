@@ -1,9 +1,9 @@
 //! Raw SQL on the engine's database.
 
-use sekali::Result;
-use sekali::Store;
 use sekali::db::{Conn, Row, Setup, Transaction};
 use sekali::error::DbError;
+use sekali::{Database, Result, Store};
+use sekali_testkit::{mysql, postgres};
 
 use super::Rig;
 
@@ -26,6 +26,19 @@ impl Rig {
         let rows = self.query(sql).await;
         rows.concat().join(" ")
     }
+
+    /// Waits until a session on a database server is waiting for a lock.
+    pub(crate) async fn blocked(&self) {
+        let is_postgres = matches!(self.engine.store().database(), Database::Postgres(_));
+        self.until("a session waits for a lock", async || {
+            if is_postgres {
+                return self.column(postgres::LOCK_WAITS).await != "0";
+            }
+            tokio::time::sleep(mysql::lock_waits_pause()).await;
+            self.column(mysql::LOCK_WAITS).await != "0"
+        })
+        .await;
+    }
 }
 
 /// Runs a query and returns every value as text, with null as `-`.
@@ -47,13 +60,15 @@ pub(crate) async fn script(store: &Store, sql: &str) {
     }
 }
 
+pub(super) const QUERY_STEP: &str = "run a test's query";
+
 struct Query {
     sql: String,
 }
 
 impl Transaction for Query {
     type Output = Vec<Vec<String>>;
-    const STEP: &'static str = "run a test's query";
+    const STEP: &'static str = QUERY_STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         if let Conn::Postgres { .. } = conn {

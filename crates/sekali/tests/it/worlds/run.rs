@@ -10,6 +10,8 @@ use sekali_repair::rebuild::RebuildScope;
 use super::history::{Event, OLD_QUANTITY, generate};
 use super::names::{Names, RENAMABLE};
 use super::oracle::Tables;
+use sekali_testkit::PATIENCE;
+
 use crate::support::{Options, Rig, sources, store_name};
 
 const TABLES: [(&str, &str); 7] = [
@@ -140,12 +142,9 @@ pub(super) async fn play(seeds: &[u64]) {
     }
     run.finish().await;
     run.audit().await;
-    run.rig
-        .engine
-        .stop(std::time::Duration::from_secs(30))
-        .await;
+    run.rig.engine.stop(PATIENCE).await;
     if let Some(other) = run.other {
-        other.stop(std::time::Duration::from_secs(30)).await;
+        other.stop(PATIENCE).await;
     }
 }
 
@@ -267,7 +266,7 @@ impl Run {
         );
         rebuild.await.unwrap().pass(None, |_| {}).await.unwrap();
         if let Some(other) = self.other.take() {
-            other.stop(std::time::Duration::from_secs(30)).await;
+            other.stop(PATIENCE).await;
             self.other = Some(self.rig.second_node(self.sources()).await);
         }
         let sources = self.sources();

@@ -22,26 +22,31 @@ const GO: Stack = Stack(Language::Go, "database/sql");
 const RAILS: Stack = Stack(Language::Ruby, "rails");
 
 #[test]
+#[ignore = "needs Go"]
 fn go_on_sqlite() {
     conforms(GO, &TestStore::sqlite());
 }
 
 #[test]
+#[ignore = "needs Go and PostgreSQL"]
 fn go_on_postgres() {
     conforms(GO, &TestStore::on(Kind::Postgres));
 }
 
 #[test]
+#[ignore = "needs Rails"]
 fn rails_on_sqlite() {
     conforms(RAILS, &TestStore::sqlite());
 }
 
 #[test]
+#[ignore = "needs Rails and PostgreSQL"]
 fn rails_on_postgres() {
     conforms(RAILS, &TestStore::on(Kind::Postgres));
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn the_readme_for_go_passes_a_storm() {
     let page = Page::new("127.0.0.1:8001", free_port());
     copy("examples/go/.", page.folder.path());
@@ -53,6 +58,7 @@ fn the_readme_for_go_passes_a_storm() {
 }
 
 #[test]
+#[ignore = "needs Rails"]
 fn the_readme_for_rails_passes_a_storm() {
     require_rails();
     let port = free_port();

@@ -1,7 +1,5 @@
 //! The cases for `when`, `lock` and tasks.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use super::{Setup, attempt, payment, state};
@@ -90,8 +88,7 @@ impl Setup<'_> {
         std::thread::scope(|scope| {
             let forward =
                 scope.spawn(|| Connection::open(address).ask("POST /hooks/sync", &[], &event));
-            // Lets it reach the lock.
-            std::thread::sleep(Duration::from_millis(200));
+            self.database.wait_until_blocked();
             assert!(!self.app.file("at-inside-locked-2").exists());
             drop((first, second));
             assert!(forward.join().unwrap().status < 300);

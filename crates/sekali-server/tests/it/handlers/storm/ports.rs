@@ -5,13 +5,15 @@ use std::process::Stdio;
 use sekali_testkit::free_port;
 
 use crate::handlers::SECRET;
-use crate::storm::{faults, with_cache};
+use crate::storm::faults;
 use crate::support::{Group, Language, Server, TestStore, at_once, eventually, on_each_store};
 use crate::test_command::Ended;
 
 on_each_store! {
-    rounds_with_payment_states_do_not_see_each_other;
-    a_failure_that_a_newer_event_hides_is_a_fault;
+    #[ignore = "needs Python"]
+    rounds_with_payment_states_do_not_see_each_other: rule;
+    #[ignore = "needs Python"]
+    a_failure_that_a_newer_event_hides_is_a_fault: rule;
 }
 
 /// The space before `url` keeps the receiver from taking that line for the store's.
@@ -81,7 +83,8 @@ impl Port {
     fn start(name: &str, store: &TestStore) -> Self {
         let (database, port) = (TestStore::sqlite(), free_port());
         database.run(SCHEMA);
-        let sekali = with_cache(store.receiver(CONFIG, ""))
+        let sekali = store
+            .receiver(CONFIG, "")
             .env("PROVIDER_SECRET", "whsec_fake_for_a_port")
             .env("SEKALI_APP_SECRET", SECRET)
             .env("APP_URL", &format!("http://127.0.0.1:{port}/"))
@@ -125,6 +128,7 @@ fn storm(port: &str, check: &str, words: &str) -> Ended {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_function_for_each_type_is_found() {
     let story = "stripe subscription --only order";
     at_once(3, |index| match index {
@@ -153,6 +157,7 @@ fn a_function_for_each_type_is_found() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_handler_without_a_branch_for_refunds_is_found() {
     let story = "lemon license --only order";
     let wrong = storm("no_branch_for_refunds", PLAN, story);
@@ -172,6 +177,7 @@ fn a_handler_without_a_branch_for_refunds_is_found() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn several_orders_that_write_one_plan_are_found() {
     let story = "lemon two-orders --only order";
     let ports = [
@@ -206,6 +212,7 @@ fn a_failure_that_a_newer_event_hides_is_a_fault(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_failure_that_a_retry_mends_is_a_note() {
     let ended = storm(
         "fails_once",
@@ -218,6 +225,7 @@ fn a_failure_that_a_retry_mends_is_a_note() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_rejection_is_a_fault_if_it_depends_on_the_order() {
     let story = "stripe subscription --only order-2";
     storm("rejects_before_its_row", PURCHASES, story).expect(
@@ -237,6 +245,7 @@ fn a_rejection_is_a_fault_if_it_depends_on_the_order() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_final_event_without_a_handler_gets_a_note() {
     let story = "stripe subscription --only duplicates-1";
     storm("no_handler_for_the_end", PLAN, story).expect(
@@ -250,12 +259,14 @@ fn a_final_event_without_a_handler_gets_a_note() {
 
 /// The protocol lets a receiver leave out the handler's name.
 #[test]
+#[ignore = "needs Python"]
 fn a_nameless_wait_does_not_stop_a_burst() {
     let ended = storm("nameless_wait", PLAN, "stripe subscription --only burst-1");
     ended.expect(0, &["ok    burst", "the application waits: no row"]);
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_variables_of_other_sources_need_not_be_set() {
     let store = TestStore::sqlite();
     let port = Port::start("whole_subscription", &store);
@@ -270,6 +281,7 @@ fn the_variables_of_other_sources_need_not_be_set() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_burst_that_overtakes_a_prepare_is_awaited() {
     let ended = storm("slow_prepare", PLAN, "stripe subscription --only burst-1");
     ended.expect(0, &[r#"plan = "free++++++""#, "ok    burst", "none failed"]);
@@ -297,6 +309,7 @@ fn rounds_with_payment_states_do_not_see_each_other(store: &TestStore) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_order_that_is_paid_and_ends_as_expired_gets_a_note() {
     let story = "stateless two-attempts --only order-1 --html storm.html";
     let store = TestStore::sqlite();
@@ -316,6 +329,7 @@ fn an_order_that_is_paid_and_ends_as_expired_gets_a_note() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn test_says_that_it_ran_no_handler_and_its_storm_does() {
     let store = TestStore::sqlite();
     let port = Port::start("whole_subscription", &store);

@@ -16,6 +16,7 @@ const TYPES: [&str; 2] = ["settlement", "refund"];
 const ORDERS: usize = 30;
 
 #[test]
+#[ignore = "needs Python"]
 fn without_a_log_in_python() {
     for_each_seed(play);
 }

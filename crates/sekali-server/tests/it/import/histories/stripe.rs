@@ -12,11 +12,13 @@ const MOVED_LATER: &str = "invoice.paid";
 const STEPS: usize = 60;
 
 #[test]
+#[ignore = "needs Python"]
 fn with_full_events_in_python() {
     for_each_seed(|story, random| play(story, random, false));
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn with_thin_events_in_python() {
     for_each_seed(|story, random| play(story, random, true));
 }

@@ -12,6 +12,7 @@ use crate::handlers::model::{Model, Route, settle};
 use crate::handlers::operations::{SOURCE, event};
 use crate::handlers::order::{STRIPE, send_as_stripe};
 use crate::handlers::post;
+use crate::support::steps::CHECK_ALERTS;
 use crate::support::{Application, Kind, Server, Start, TestStore, assert_has, eventually, hook};
 
 const CONFIG: &str = r#"
@@ -217,31 +218,31 @@ fn payments_and_lists_stay_right(store: &TestStore) {
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn payments_and_lists_stay_right_on_postgres() {
     payments_and_lists_stay_right(&TestStore::on(Kind::Postgres));
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn payments_and_lists_stay_right_on_mariadb() {
     payments_and_lists_stay_right(&TestStore::on(Kind::MARIADB));
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn rows_stay_right_on_postgres() {
     rows_stay_right(&TestStore::on(Kind::Postgres));
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn rows_stay_right_on_mariadb() {
     rows_stay_right(&TestStore::on(Kind::MARIADB));
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn an_old_node_sends_the_exact_bytes_that_a_node_with_compression_received() {
     for kind in [Kind::Postgres, Kind::MARIADB] {
         let (store, application) = (TestStore::on(kind), Application::answering(0, |_| 204));
@@ -265,7 +266,7 @@ fn an_old_node_sends_the_exact_bytes_that_a_node_with_compression_received() {
 
 /// The old node's file does not name the handlers. It leaves their messages alone, and a replay sends what it applied.
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn handlers_catch_up_on_what_an_old_node_applied() {
     let (store, model) = (TestStore::on(Kind::Postgres), Model::start());
     let mut old = old_node(&store, &format!("[[source]]\nid = 'shop'\n{SOURCE}"));
@@ -292,7 +293,7 @@ fn handlers_catch_up_on_what_an_old_node_applied() {
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn an_old_node_delivers_messages_that_follow_states_on_postgres() {
     let (store, model) = (TestStore::on(Kind::Postgres), Model::start());
     let config = model.config(Route::Message, STRIPE);
@@ -335,7 +336,7 @@ fn an_old_node_delivers_messages_that_follow_states_on_postgres() {
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn an_old_node_is_no_problem_and_leaves_new_alerts_alone_on_postgres() {
     let (store, config) = (
         TestStore::on(Kind::Postgres),
@@ -362,12 +363,15 @@ fn an_old_node_is_no_problem_and_leaves_new_alerts_alone_on_postgres() {
     let alerts =
         || store.query("select event_type from webhook_inbox where source = 'sekali' order by seq");
     eventually("it is raised", || !alerts().is_empty());
-    std::thread::sleep(std::time::Duration::from_secs(4));
+    // The old node has the same interval, and so at least one check between these.
+    for _ in 0..3 {
+        new.steps.wait_for_next(CHECK_ALERTS);
+    }
     assert_eq!(alerts(), "wrong_signatures.raised");
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn a_detail_code_ends_when_an_old_node_applies_the_event() {
     for kind in [Kind::Postgres, Kind::MARIADB] {
         let store = TestStore::on(kind);
@@ -399,7 +403,7 @@ fn a_detail_code_ends_when_an_old_node_applies_the_event() {
 }
 
 #[test]
-#[ignore = "./soak released runs it"]
+#[ignore = "needs a released binary: ./soak runs it"]
 fn an_old_node_knows_the_events_of_tables_that_were_moved_back() {
     let store = TestStore::on(Kind::Postgres);
     drop(old_node(&store, CONFIG));

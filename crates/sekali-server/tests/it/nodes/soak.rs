@@ -7,10 +7,10 @@ use sekali_testkit::proxy::Proxy;
 use super::fleet::{Fleet, NODES};
 use super::provider::Provider;
 use super::{check, rounds};
-use crate::support::{Database, Kind, Start, counted};
+use crate::support::{Database, Kind, Start, counted, eventually};
 
 #[test]
-#[ignore = "a long round, which ./soak runs"]
+#[ignore = "long: ./soak runs it"]
 fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost_on_postgres() {
     let database = Database::start(Kind::Postgres, &Fleet::users(), &[]);
     let proxy = Proxy::start(database.port());
@@ -36,7 +36,7 @@ fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost_on_postgres
 }
 
 #[test]
-#[ignore = "a long round, which ./soak runs"]
+#[ignore = "long: ./soak runs it"]
 fn killing_a_cluster_member_loses_nothing_on_mariadb() {
     let database = Database::start_cluster(NODES, &Fleet::users());
     // Migrate first, because the migration lock is local to each cluster member.
@@ -57,7 +57,7 @@ fn killing_a_cluster_member_loses_nothing_on_mariadb() {
             load.join().unwrap();
         });
         fleet.database.cluster().resume(member);
-        fleet.within("its node is ready again", || fleet.is_ready(member));
+        eventually("its node is ready again", || fleet.is_ready(member));
         fleet.wait_applied();
         check::holds(&fleet, &provider);
         println!("Galera, round {round}: {}", provider.summary());

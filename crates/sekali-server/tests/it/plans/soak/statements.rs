@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{ANOTHER, USER, apply_some, config, to_count, touched};
+use crate::plans::{ANOTHER, USER, apply_some, config, to_count, touched};
 use crate::support::{Database, Kind, Server, Start, counted, eventually, hook, order};
 
 /// Inserts old, finished events of the receiver's source.
@@ -28,6 +28,7 @@ const A_ROW: f64 = 60.0;
 const POLL: &str = "min(coalesce(lease_until";
 
 #[test]
+#[ignore = "long: ./soak runs it"]
 fn each_statement_touches_few_pages_in_a_full_inbox() {
     for (beside, plans, mode) in [
         ("", "auto", "sync"),
@@ -36,6 +37,8 @@ fn each_statement_touches_few_pages_in_a_full_inbox() {
         (ANOTHER, "force_custom_plan", "async"),
     ] {
         let (database, start) = to_count(mode);
+        let config = counted::with_short_lease(&start.read("sekali.toml"));
+        let start = start.file("sekali.toml", config);
         let migrated = start.command(&["migrate"]).output().unwrap();
         assert!(migrated.status.success(), "{migrated:?}");
         database.sql(&format!(
@@ -111,6 +114,7 @@ const EXAMINED_A_CALL: f64 = 100.0;
 const EXAMINED_A_ROW: f64 = 5.0;
 
 #[test]
+#[ignore = "long: ./soak runs it"]
 fn each_statement_examines_few_rows_on_mariadb_in_a_full_inbox() {
     for (beside, mode) in [
         ("", "sync"),
@@ -119,7 +123,8 @@ fn each_statement_examines_few_rows_on_mariadb_in_a_full_inbox() {
     ] {
         let database = Database::start(Kind::MARIADB, &[USER], &["--performance-schema=on"]);
         database.sql(&counted::tables(Kind::MARIADB));
-        let start = Start::new("").file("sekali.toml", config(&database, mode));
+        let config = counted::with_short_lease(&config(&database, mode));
+        let start = Start::new("").file("sekali.toml", config);
         let migrated = start.command(&["migrate"]).output().unwrap();
         assert!(migrated.status.success(), "{migrated:?}");
         let _snapshot = database.snapshot();

@@ -1,6 +1,6 @@
 //! A customer's page reads a bounded part of the inbox, whatever the planner's statistics say.
 
-use super::{USER, config, to_count, touched};
+use crate::plans::{USER, config, to_count, touched};
 use crate::support::{Connection, Database, Kind, Start, counted};
 
 /// Events of which the oldest quarter has no stored customer, and the next belongs to one frequent customer.
@@ -64,12 +64,14 @@ fn assert_bounded(database: &Database, start: Start, most: i64) {
 }
 
 #[test]
+#[ignore = "long: ./soak runs it"]
 fn a_customer_s_page_touches_few_pages_of_postgres_in_a_full_inbox() {
     let (database, start) = to_count("async");
     assert_bounded(&database, start, 5_000);
 }
 
 #[test]
+#[ignore = "long: ./soak runs it"]
 fn a_customer_s_page_reads_few_rows_of_mariadb_in_a_full_inbox() {
     let database = Database::start(Kind::MARIADB, &[USER], &[]);
     database.sql(&counted::tables(Kind::MARIADB));
