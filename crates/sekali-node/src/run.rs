@@ -279,12 +279,12 @@ pub async fn run(
         }
     }
 
+    serving.refuse();
     tracing::info!(
         target: "sekali::run",
         event = "server.stopping",
         "stopping: answering new deliveries with 503 and finishing work in progress"
     );
-    serving.refuse();
     tokio::time::sleep(GRACE).await;
     let _ = stop_public.send(true);
     if let Some(public) = public {
