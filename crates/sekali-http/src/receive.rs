@@ -23,6 +23,7 @@ use sekali_engine::apply::Applier;
 use sekali_engine::engine::Engine;
 use sekali_engine::sources::source::{Addresses, Entrance, RateLimit, Sources};
 use sekali_engine::store::Ping;
+use sekali_model::timings::Timeout;
 
 use axum::response::Response;
 use axum::routing::any;
@@ -60,7 +61,7 @@ use store_health::StoreHealth;
 use throttle::Throttle;
 
 /// The timeout of the readiness check's database ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Timeout = Timeout::seconds(2);
 
 /// The limits and network settings of a [`Receiver`].
 #[derive(Clone, Debug)]
@@ -285,7 +286,7 @@ impl Receiver {
         if self.state.store_health.failed_recently() {
             return Err("a recent delivery could not be stored");
         }
-        match tokio::time::timeout(PING_TIMEOUT, self.state.store.read(Ping)).await {
+        match tokio::time::timeout(PING_TIMEOUT.get(), self.state.store.read(Ping)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err("the database is not writable"),
             Err(_) => Err("the database is not responding"),

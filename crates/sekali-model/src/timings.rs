@@ -1,10 +1,13 @@
 //! How long a fault must last until Sekali reports it, and how often Sekali checks for faults.
 //!
 //! These times depend on each other, so a test of the binary can only shorten all of them by one factor. They affect
-//! what is reported, never what is stored or applied. Leases, timeouts and retries do not belong here.
+//! what is reported, never what is stored or applied. Leases, timeouts and retries do not belong among them.
+//!
+//! A [`Timeout`] is the opposite: a test makes it so long that it cannot fire.
 
 use std::num::NonZeroU32;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::clock::millis;
@@ -62,5 +65,35 @@ impl Timing {
     /// Returns the duration in milliseconds.
     pub fn ms(self) -> i64 {
         millis(self.get())
+    }
+}
+
+static ARE_TIMEOUTS_LONG: AtomicBool = AtomicBool::new(false);
+
+/// Makes every [`Timeout`] of this process a hundred times as long.
+pub fn lengthen_timeouts() {
+    ARE_TIMEOUTS_LONG.store(true, Ordering::Relaxed);
+}
+
+/// A fixed time after which Sekali stops waiting, and gives up or falls back on another way.
+///
+/// On a busy machine, such a time may pass although nothing is wrong. A fallback may also hide that
+/// the usual way is broken. So a test calls [`lengthen_timeouts`], unless it is about one of them.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeout(pub Duration);
+
+impl Timeout {
+    /// Creates a timeout of whole seconds.
+    pub const fn seconds(seconds: u64) -> Self {
+        Self(Duration::from_secs(seconds))
+    }
+
+    /// Returns the duration.
+    pub fn get(self) -> Duration {
+        if ARE_TIMEOUTS_LONG.load(Ordering::Relaxed) {
+            self.0.saturating_mul(100)
+        } else {
+            self.0
+        }
     }
 }

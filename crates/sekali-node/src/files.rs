@@ -7,12 +7,12 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
-use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
+use sekali_model::timings::Timeout;
 
 /// How long a named pipe may be without a writer. A script may start both ends at once.
-const WRITER_WITHIN: Duration = Duration::from_secs(3);
+const WRITER_WITHIN: Timeout = Timeout::seconds(3);
 /// The most that is read from a pipe or a device.
 const MAX_STREAM_BYTES: u64 = 64 << 20;
 
@@ -52,7 +52,7 @@ fn open_pipe(path: &Path) -> io::Result<File> {
     let (sender, opened) = std::sync::mpsc::sync_channel(1);
     let owned = path.to_owned();
     std::thread::Builder::new().spawn(move || sender.send(File::open(owned)))?;
-    opened.recv_timeout(WRITER_WITHIN).unwrap_or_else(|_| {
+    opened.recv_timeout(WRITER_WITHIN.get()).unwrap_or_else(|_| {
         // Unblock the thread by opening the writing end. Otherwise the thread would take the next writer away from a later reload.
         let _ = rustix::fs::open(path, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty());
         Err(io::Error::new(

@@ -436,7 +436,7 @@ async fn within_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let no_answer = |_| Error::Unreachable {
         problem: NO_ANSWER.to_owned(),
     };
-    tokio::time::timeout(REPORT_TIMEOUT, work)
+    tokio::time::timeout(REPORT_TIMEOUT.get(), work)
         .await
         .map_err(no_answer)?
 }

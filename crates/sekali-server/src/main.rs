@@ -12,17 +12,21 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> std::process::ExitCode {
     sekali_engine::sources::effect::FilterSandbox::default().enable();
     if cfg!(debug_assertions) {
-        speed_up_for_tests();
+        adapt_timings_to_tests();
     }
     cli::main()
 }
 
 /// Shortens the server's timings by the factor in `SEKALI_TEST_SPEED`, so that a test need not wait half a minute to see a problem.
-fn speed_up_for_tests() {
+/// Lengthens its timeouts if `SEKALI_TEST_PATIENT` is set, so that a busy machine does not reach them.
+fn adapt_timings_to_tests() {
     if let Some(factor) = sekali_node::config::environment("SEKALI_TEST_SPEED") {
         let factor = factor
             .parse()
             .expect("SEKALI_TEST_SPEED is a positive whole number");
         sekali_model::timings::speed_up(factor);
+    }
+    if sekali_node::config::environment("SEKALI_TEST_PATIENT").is_some() {
+        sekali_model::timings::lengthen_timeouts();
     }
 }

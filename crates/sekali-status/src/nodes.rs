@@ -265,7 +265,7 @@ impl Transaction for ReadNodes {
     const STEP: &'static str = "read the nodes";
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Nodes> {
@@ -339,7 +339,7 @@ impl Transaction for RenewNode {
     const STEP: &'static str = "write to the database";
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
@@ -370,7 +370,7 @@ impl Transaction for JoinNodes {
     const STEP: &'static str = RenewNode::STEP;
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
@@ -492,7 +492,7 @@ impl Transaction for Leave {
     const STEP: &'static str = "record the shutdown";
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
@@ -533,7 +533,7 @@ impl Transaction for ProbeStore {
     const STEP: &'static str = RenewNode::STEP;
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {

@@ -11,12 +11,13 @@ use std::time::Duration;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::timings::Timeout;
 
 /// How long an outage that needs no settling is kept.
 pub const RECENT_MS: i64 = 24 * 3_600_000;
 
 /// The time limit of a node's statements.
-pub const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const REPORT_TIMEOUT: Timeout = Timeout::seconds(5);
 
 /// What was unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +117,7 @@ impl Transaction for RecordOutage {
     const STEP: &'static str = "record an outage";
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
@@ -139,7 +140,7 @@ impl Transaction for ReadOutages {
     const STEP: &'static str = "read the outages";
 
     fn within(&self) -> Duration {
-        REPORT_TIMEOUT
+        REPORT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Outage>> {

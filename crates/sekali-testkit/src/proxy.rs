@@ -411,6 +411,9 @@ mod tests {
 
         proxy.spoil(Fault::BlackHole);
         let meanwhile = open(&proxy);
+        while proxy.came() < 2 {
+            std::thread::yield_now();
+        }
         assert!(is_silent(&meanwhile, "never"));
         proxy.resume();
         assert!(is_silent(&stream, "never"));

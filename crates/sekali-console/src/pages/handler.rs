@@ -1,7 +1,6 @@
 //! The steps that page handlers share: checking the session, reading a form, and building the response.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -11,6 +10,7 @@ use maud::{Markup, html};
 use sekali_access::actor::Actor;
 use sekali_access::idempotency::RequestKey;
 use sekali_model::text::unsafe_text::escape;
+use sekali_model::timings::Timeout;
 use sekali_status::health::Health;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -26,7 +26,7 @@ use crate::state::ConsoleState;
 const MAX_FORM_BYTES: usize = 64 << 10;
 
 /// How long a page waits for the health check. After that, the page is shown without the health verdict.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+const HEALTH_TIMEOUT: Timeout = Timeout::seconds(3);
 
 /// A page's main content, or the reason it cannot be shown.
 pub(super) type PageResult = Result<Markup, PageError>;
@@ -143,7 +143,7 @@ async fn visitor(console: &ConsoleState, request: &Parts) -> Result<Visitor, Res
 
 async fn health(console: &ConsoleState) -> Option<Health> {
     tokio::time::timeout(
-        HEALTH_TIMEOUT,
+        HEALTH_TIMEOUT.get(),
         Health::read_all(&console.store, &console.settings.health),
     )
     .await

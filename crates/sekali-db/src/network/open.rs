@@ -6,6 +6,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sekali_model::timings::Timeout;
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::{ConnectOptions as _, Connection as _};
 
@@ -26,7 +27,7 @@ const NORMAL_CONNECTIONS: usize = 8;
 const READ_ONLY_CONNECTIONS: usize = 4;
 /// Admission's lock timeout and idle transaction timeout. A node that freezes during admission holds locks on keys that
 /// other nodes need to insert.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(4);
+const ADMISSION_TIMEOUT: Timeout = Timeout::seconds(4);
 /// The lock timeout of all other statements. On MySQL it only ends the statement, and a frozen node keeps its earlier
 /// locks until the idle timeout. So other nodes may wait for the sum of both timeouts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,8 +59,8 @@ impl<DB: Driver> NetworkStore<DB> {
         }
 
         let mut admission = SessionSettings {
-            lock_wait: ADMISSION_TIMEOUT,
-            idle: ADMISSION_TIMEOUT,
+            lock_wait: ADMISSION_TIMEOUT.get(),
+            idle: ADMISSION_TIMEOUT.get(),
             is_admission: true,
             is_pooled,
             durability: Durability::from(settings),

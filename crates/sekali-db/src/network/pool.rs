@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use sekali_model::timings::Timeout;
 use sqlx::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
@@ -18,7 +19,7 @@ use crate::error::DbError;
 use crate::statement_batch::SessionFunctions;
 
 /// How long a transaction waits for a connection.
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
+const ACQUIRE_TIMEOUT: Timeout = Timeout::seconds(5);
 /// The maximum lifetime of a connection, so that a recovered server gets its part of the load again.
 const MAX_AGE: Duration = Duration::from_secs(1800);
 /// How long an unused connection stays in the pool.
@@ -91,7 +92,7 @@ impl<DB: Driver> ConnectionPool<DB> {
 
     /// Waits for a free slot, then takes an idle connection or opens a new one.
     pub(super) async fn acquire(&self) -> Result<PooledConnection<DB>, DbError> {
-        let deadline = Instant::now() + ACQUIRE_TIMEOUT;
+        let deadline = Instant::now() + ACQUIRE_TIMEOUT.get();
         let too_slow = |_| DbError::Network(sqlx::Error::PoolTimedOut);
         let slot = timeout_at(deadline, self.slots.clone().acquire_owned())
             .await

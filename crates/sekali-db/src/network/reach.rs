@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sekali_model::error::{chain, seconds};
+use sekali_model::timings::Timeout;
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -13,7 +14,7 @@ use crate::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 
 /// The timeout of one connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Timeout = Timeout::seconds(5);
 /// The delay between connection attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// MySQL's error number for an authentication plugin that is not loaded.
@@ -46,7 +47,7 @@ pub(crate) async fn reach<DB: Driver>(
     let mut has_logged = false;
     loop {
         let attempt = timeout_at(
-            Instant::now() + CONNECT_TIMEOUT,
+            Instant::now() + CONNECT_TIMEOUT.get(),
             connect::<DB>(options.clone(), warnings.clone()),
         );
         let error = match attempt.await {
@@ -68,7 +69,7 @@ pub(crate) async fn reach<DB: Driver>(
                 return Err(DbError::Network(error)).step(step);
             }
             Ok(Err(error)) => DbError::Network(error),
-            Err(_) => DbError::TooSlow(CONNECT_TIMEOUT),
+            Err(_) => DbError::TooSlow(CONNECT_TIMEOUT.get()),
         };
 
         if Instant::now() + RETRY_DELAY >= deadline {

@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
+use sekali_model::timings::Timeout;
 
 /// The number of new pages in the log that starts a pass.
 ///
@@ -18,7 +19,7 @@ use rusqlite::Connection;
 /// 21 ms for the answers. At that load, this many pages accumulate in a few dozen milliseconds.
 const PASS_PAGES: i64 = 1024;
 /// After this long without a write, a pass runs even if there are fewer new pages.
-const PAUSE: Duration = Duration::from_secs(30);
+const PAUSE: Timeout = Timeout::seconds(30);
 /// A node's heartbeats add up to this many pages in a pause. They neither count as writes nor cause a pass.
 const IDLE_PAGES: i64 = 8;
 /// The minimum time between passes while the writer is busy. Passes every 20 ms cost a tenth of the maximum throughput.
@@ -91,7 +92,7 @@ impl CheckpointState {
 
             (should_stop, _) = self
                 .changed
-                .wait_timeout(should_stop, if is_grown { RECHECK } else { PAUSE })
+                .wait_timeout(should_stop, if is_grown { RECHECK } else { PAUSE.get() })
                 .unwrap_or_else(PoisonError::into_inner);
 
             // Writes have paused: the log has pages to copy, and only heartbeats were added during the wait.

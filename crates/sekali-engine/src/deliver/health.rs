@@ -116,6 +116,8 @@ mod tests {
         assert!(!health.is_paused());
         let pause = record(&health, &failure).flatten().unwrap();
         assert!(pause >= PAUSES.first / 2 && pause <= PAUSES.first);
+        // The real pause might end before this test does.
+        *health.0.lock().unwrap().paused_until.as_mut().unwrap() += Duration::from_hours(1);
         assert!(health.is_paused());
         assert_eq!(record(&health, &failure), None, "it was already in flight");
         assert_eq!(record(&health, &Answer::refused("never")), None);

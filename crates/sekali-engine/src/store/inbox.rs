@@ -60,6 +60,7 @@ use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::{Delivery, EntityKey, InitialState, Receipt, RequestLease};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_model::timings::Timeout;
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, details, markers, payloads, positions, queue};
@@ -82,7 +83,7 @@ pub use reconciled::discard_reconciled;
 use known::{ExistingEvent, admit_not_inserted, find_known};
 
 /// Timeout for an admission transaction.
-const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
+const ADMIT_TIMEOUT: Timeout = Timeout::seconds(8);
 
 /// Admits a batch of deliveries in one transaction.
 pub struct Admit {
@@ -139,7 +140,7 @@ impl Transaction for Admit {
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
-        ADMIT_TIMEOUT
+        ADMIT_TIMEOUT.get()
     }
 
     /// On MySQL, this skips the savepoint that detects a commit by a user's statement. A member of a cluster still sets it.

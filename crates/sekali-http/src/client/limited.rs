@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::{HeaderValue, header};
 use http_body_util::Full;
 use sekali_db::error::{Error, Result};
+use sekali_model::timings::Timeout;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -19,7 +20,7 @@ use super::{DocumentFetcher, FetchError, FetchInFlight, FetchRequest, Method};
 
 const USER_AGENT: &str = concat!("sekali/", env!("CARGO_PKG_VERSION"));
 /// The connect timeout per address, so that an unresponsive address leaves time to try the next.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Timeout = Timeout::seconds(2);
 
 /// The limits on the requests of one client.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +64,7 @@ impl FetchClient {
             let connector = Connector {
                 tls: tls.clone(),
                 allows_private,
-                timeout_per_address: CONNECT_TIMEOUT,
+                timeout_per_address: CONNECT_TIMEOUT.get(),
             };
             Transport::new(connector, limits.max_body_bytes)
         };

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use sekali_testkit::{PATIENCE, free_port};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -135,8 +136,17 @@ async fn answer(request: http::Request<Incoming>) -> Result<Response<Full<Bytes>
     Ok(answer)
 }
 
+/// Returns the default limits, with timeouts that a busy machine does not reach.
+fn patient_limits() -> FetchLimits {
+    sekali_model::timings::lengthen_timeouts();
+    FetchLimits {
+        within: PATIENCE,
+        ..FetchLimits::default()
+    }
+}
+
 fn client() -> FetchClient {
-    FetchClient::new(FetchLimits::default(), Some(CA)).unwrap()
+    FetchClient::new(patient_limits(), Some(CA)).unwrap()
 }
 
 async fn code(client: &FetchClient, request: FetchRequest) -> &'static str {
@@ -159,7 +169,7 @@ async fn requests_arrive_unchanged() {
 #[tokio::test]
 async fn response_size_is_limited() {
     let server = Server::start(None).await;
-    let largest = FetchLimits::default().max_body_bytes;
+    let largest = patient_limits().max_body_bytes;
     let fits = server.get(&format!("/bytes?{largest}"));
     assert_eq!(client().fetch(fits).await.unwrap().len(), largest);
     let more = server.get(&format!("/bytes?{}", largest + 1));
@@ -182,7 +192,7 @@ async fn an_unresponsive_server_times_out() {
     let limits = FetchLimits {
         within: Duration::from_millis(100),
         max_in_flight: 1,
-        ..FetchLimits::default()
+        ..patient_limits()
     };
     let client = FetchClient::new(limits, None).unwrap();
     let (first, second) = (server.get("/never"), server.get("/never"));
@@ -248,7 +258,7 @@ async fn server_certificates_are_verified() {
     let answer = client().fetch(server.get_tls("localhost")).await;
     assert_eq!(answer.unwrap(), "hello");
     let other_name = code(&client(), server.get_tls("127.0.0.1")).await;
-    let usual = FetchClient::new(FetchLimits::default(), None).unwrap();
+    let usual = FetchClient::new(patient_limits(), None).unwrap();
     let other_authority = code(&usual, server.get_tls("localhost")).await;
     assert_eq!((other_name, other_authority), ("tls", "tls"));
     assert_eq!(server.requests(), 1);
@@ -258,11 +268,8 @@ async fn server_certificates_are_verified() {
 
 #[tokio::test]
 async fn a_closed_port_is_a_connection_error() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    drop(listener);
     let nobody = Server {
-        port,
+        port: free_port(),
         requests: Arc::default(),
         connections: Arc::default(),
     };
@@ -275,7 +282,7 @@ async fn a_closed_port_is_a_connection_error() {
 fn keep_alive_client() -> FetchClient {
     let limits = FetchLimits {
         keep_alive: true,
-        ..FetchLimits::default()
+        ..patient_limits()
     };
     FetchClient::new(limits, Some(CA)).unwrap()
 }
@@ -450,16 +457,17 @@ async fn a_timeout_closes_the_connection() {
         let limits = FetchLimits {
             within: Duration::from_millis(500),
             keep_alive: true,
-            ..FetchLimits::default()
+            ..patient_limits()
         };
         let client = FetchClient::new(limits, None).unwrap();
         let serve_until_closed = async {
             let (mut stream, _) = listener.accept().await.unwrap();
-            stream.read_u8().await.unwrap();
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            stream.read_to_end(&mut Vec::new()).await.unwrap();
+            // If the timeout comes early, these fail because the connection is closed already.
+            let _ = stream.read_u8().await;
+            let _ = stream.write_all(answer.as_bytes()).await;
+            let _ = stream.read_to_end(&mut Vec::new()).await;
         };
-        let closed = tokio::time::timeout(Duration::from_secs(30), serve_until_closed);
+        let closed = tokio::time::timeout(PATIENCE, serve_until_closed);
         let (code, closed) = tokio::join!(code(&client, get), closed);
         assert_eq!((code, closed), ("timeout", Ok(())), "{answer}");
     }
@@ -467,6 +475,6 @@ async fn a_timeout_closes_the_connection() {
 
 #[test]
 fn a_ca_file_must_contain_a_certificate() {
-    assert!(FetchClient::new(FetchLimits::default(), Some(b"")).is_err());
-    assert!(FetchClient::new(FetchLimits::default(), Some(KEY)).is_err());
+    assert!(FetchClient::new(patient_limits(), Some(b"")).is_err());
+    assert!(FetchClient::new(patient_limits(), Some(KEY)).is_err());
 }

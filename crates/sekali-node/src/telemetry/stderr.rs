@@ -7,12 +7,13 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use sekali_model::text::unsafe_text::escape_json;
+use sekali_model::timings::Timeout;
 
 use crate::config::LogFormat;
 
 /// How many bytes of lines may wait.
 const MAX_QUEUED: usize = 4 << 20;
-const FLUSH_WITHIN: Duration = Duration::from_secs(1);
+const FLUSH_WITHIN: Timeout = Timeout::seconds(1);
 
 /// The queue of the log's thread. Each write is a whole line, and never blocks or fails.
 pub(super) struct LogQueue {
@@ -113,7 +114,7 @@ pub struct FlushGuard(pub(super) Arc<LogQueue>);
 impl Drop for FlushGuard {
     fn drop(&mut self) {
         let began = Instant::now();
-        while self.0.queued_bytes.load(Relaxed) > 0 && began.elapsed() < FLUSH_WITHIN {
+        while self.0.queued_bytes.load(Relaxed) > 0 && began.elapsed() < FLUSH_WITHIN.get() {
             std::thread::sleep(Duration::from_millis(1));
         }
     }

@@ -25,6 +25,7 @@ use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::Status;
+use sekali_model::timings::Timeout;
 use tokio::runtime::Handle;
 
 use super::floods::should_log;
@@ -33,7 +34,7 @@ use crate::config::{Config, TraceFormat};
 /// The time limit for one export.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for the last export. It is shorter because the shutdown has already had its drain time.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Timeout = Timeout::seconds(3);
 
 /// Builds spans, and exports them in batches.
 pub(crate) struct Traces {
@@ -72,7 +73,7 @@ impl Traces {
 
     /// Exports the remaining spans.
     pub(crate) fn finish(&self) {
-        if let Err(error) = self.processor.shutdown_with_timeout(SHUTDOWN_TIMEOUT) {
+        if let Err(error) = self.processor.shutdown_with_timeout(SHUTDOWN_TIMEOUT.get()) {
             tracing::warn!(target: "sekali::telemetry::traces", event = "trace.flush_failed", %error, "the last traces could not be sent");
         }
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
@@ -11,6 +10,7 @@ use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::{or_dash, time};
+use sekali_model::timings::Timeout;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
@@ -25,7 +25,7 @@ use serde::Serialize;
 use super::audit;
 
 /// How long `test` waits for the database, which it needs only to record the test.
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
+const AUDIT_TIMEOUT: Timeout = Timeout::seconds(3);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DestinationsCommand {
@@ -275,7 +275,7 @@ impl TestDestinationArgs {
         }
 
         // The test itself needs no database, so a database that is down only causes a note.
-        match tokio::time::timeout(AUDIT_TIMEOUT, run::open_store(&config)).await {
+        match tokio::time::timeout(AUDIT_TIMEOUT.get(), run::open_store(&config)).await {
             Ok(Ok(store)) => {
                 audit::record(&store, "destination.test", &self.id).await;
                 if let Some(report) = &delivery.report

@@ -17,6 +17,7 @@ use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::counted;
+use sekali_model::timings::Timeout;
 use sekali_model::warning::WarningCommand;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
@@ -39,7 +40,7 @@ mod disk;
 mod endpoint;
 mod handlers;
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Timeout = Timeout::seconds(3);
 /// The tolerated difference between this process's clock and the database's.
 const MAX_CLOCK_SKEW_MS: i64 = 1000;
 /// How long before a secret expires the warning starts.
@@ -467,13 +468,15 @@ async fn check_redis(lock: &LockConfig, config: &Config) -> anyhow::Result<Docto
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    Ok(match tokio::time::timeout(PROBE_TIMEOUT, is_up).await {
-        Ok(()) => passed("Redis is reachable".to_owned()),
-        Err(_) => warned(
-            "Redis is unreachable".to_owned(),
-            "start Redis or correct lock.url; until then, synchronous sources run without the lock",
-        ),
-    })
+    Ok(
+        match tokio::time::timeout(PROBE_TIMEOUT.get(), is_up).await {
+            Ok(()) => passed("Redis is reachable".to_owned()),
+            Err(_) => warned(
+                "Redis is unreachable".to_owned(),
+                "start Redis or correct lock.url; until then, synchronous sources run without the lock",
+            ),
+        },
+    )
 }
 
 /// Sends an unsigned request to the source's public URL, and expects Sekali's rejection in return.
@@ -505,7 +508,7 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
     let mut replies = Vec::<SendReply>::new();
     let probe = send(&target, requests, identity, rate, &bar, &mut replies);
     // Any failure leaves `replies` empty.
-    let _ = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
+    let _ = tokio::time::timeout(PROBE_TIMEOUT.get(), probe).await;
 
     // Only Sekali's replies name an outcome. Those of another server have "-".
     match replies.pop() {
@@ -523,8 +526,9 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
         }
         None => failed(
             format!(
-                "source {} is not reachable at {url} within {PROBE_TIMEOUT:?}",
-                source.id
+                "source {} is not reachable at {url} within {:?}",
+                source.id,
+                PROBE_TIMEOUT.get()
             ),
             REMEDY,
         ),

@@ -67,9 +67,10 @@ on_each_store! {
 
 /// Builds an event that is `age` seconds old. Its id has the address in it, as derived ids do.
 pub(crate) fn event(email: &str, age: i64, name: &str) -> Value {
-    static START: std::sync::LazyLock<i64> = std::sync::LazyLock::new(now);
+    // Each test has a thread, and so a start, of its own.
+    thread_local!(static START: i64 = now());
     let phones = [json!({ "number": format!("phone-of-{}", &email[..3]) })];
-    json!({ "id": format!("{email}:{age}"), "type": "changed", "shop": "a", "email": email, "at": *START - age, "name": name, "phones": phones })
+    json!({ "id": format!("{email}:{age}"), "type": "changed", "shop": "a", "email": email, "at": START.with(|start| start - age), "name": name, "phones": phones })
 }
 
 pub(crate) fn send(server: &Server, event: &Value) -> String {

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::support::{Connection, Hook, ORDERS, Server, Start, hook, order};
+use super::support::{Connection, Hook, ORDERS, PATIENCE, Server, Start, hook, order};
 
 /// The default for `SEKALI_KILL_ROUNDS`.
 const ROUNDS: usize = 30;
@@ -83,8 +83,10 @@ fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::R
     let delay = Duration::from_millis(dice.u64(10..200));
     std::thread::scope(|scope| {
         for _ in 0..SENDERS {
-            scope.spawn(|| send_until_stopped(&address, sent, round, &next, &stopped));
+            let connection = Connection::open(&address);
+            scope.spawn(|| send_until_stopped(connection, sent, round, &next, &stopped));
         }
+        wait_for_commit(server);
         std::thread::sleep(delay);
         // Every other round waits for the next commit, since its answers follow within a fraction of a millisecond.
         if round % 2 == 1 {
@@ -107,7 +109,7 @@ fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::R
     }
 }
 
-/// Waits until something is stored, at most for a moment.
+/// Waits until something is stored.
 fn wait_for_commit(server: &Server) {
     let db = server.db();
     let mut newest = db.prepare("select max(seq) from webhook_inbox").unwrap();
@@ -116,18 +118,19 @@ fn wait_for_commit(server: &Server) {
             .query_row([], |row| row.get::<_, Option<i64>>(0))
             .unwrap()
     };
-    let (before, end) = (stored(), Instant::now() + Duration::from_millis(200));
-    while stored() == before && Instant::now() < end {}
+    let (before, end) = (stored(), Instant::now() + PATIENCE);
+    while stored() == before {
+        assert!(Instant::now() < end, "nothing is stored");
+    }
 }
 
 fn send_until_stopped(
-    address: &str,
+    mut connection: Connection,
     sent: &Sent,
     round: usize,
     next: &AtomicUsize,
     stopped: &AtomicBool,
 ) {
-    let mut connection = Connection::open(address);
     while !stopped.load(Ordering::SeqCst) {
         let id = format!("r{round}-{}", next.fetch_add(1, Ordering::SeqCst));
         sent.lock().unwrap().insert(id.clone(), false);

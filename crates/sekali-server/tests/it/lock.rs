@@ -34,16 +34,12 @@ fn a_redis_outage_is_reported_and_fails_no_delivery() {
     eventually("it is seen to be away", || !is_up(&server));
     assert_eq!(send(&server, "b"), "202 accepted");
     assert_eq!(server.internal("/readyz").status, 200);
-    assert!(
-        server.log().contains("Redis is unavailable"),
-        "{}",
-        server.log()
-    );
+    server.wait_for_log("Redis is unavailable");
     let _redis = Redis::resume(folder, port, &[]);
     eventually("it is seen again", || is_up(&server));
     assert_eq!(send(&server, "b"), "200 duplicate");
     server.wait_applied();
-    let log = server.log();
+    let log = server.wait_for_log("Redis is back");
     assert_eq!(log.matches("Redis is unavailable").count(), 1, "{log}");
     assert_eq!(log.matches("Redis is back").count(), 1, "{log}");
 }

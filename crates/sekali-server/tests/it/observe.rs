@@ -98,12 +98,10 @@ fn all_promised_metrics_are_exported() {
     let source = "source=\"orders\"";
     for (line, expected) in NUMBERS {
         let line = format!("sekali_{} ", line.replace('S', source));
+        server.wait_for_metric(&line, *expected);
         let text = server.internal("/metrics").text();
-        let found = text
-            .lines()
-            .find_map(|found| found.strip_prefix(line.as_str()))
-            .unwrap_or_else(|| panic!("{line}is not in\n{text}"));
-        assert_eq!(found.trim().parse(), Ok(*expected), "{line}");
+        let is_exported = text.lines().any(|found| found.starts_with(&line));
+        assert!(is_exported, "{line}is not in\n{text}");
     }
     let reply = server.internal("/metrics");
     let content_type = reply.header("content-type").unwrap_or_default();

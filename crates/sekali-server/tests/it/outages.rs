@@ -6,7 +6,7 @@ use std::time::Duration;
 use sekali_testkit::proxy::Fault;
 
 use super::support::steps::{APPLY, POLL};
-use super::support::{Kind, eventually, on_each_server};
+use super::support::{Kind, counted, eventually, on_each_server};
 
 mod connections;
 pub(crate) mod disk;
@@ -25,6 +25,8 @@ on_each_server! {
     a_database_without_a_free_connection_is_waited_for: as_on_mariadb;
     a_read_only_database_is_waited_for: as_on_mariadb;
     a_full_disk_is_waited_for: as_on_mariadb;
+    intercontinental_latency_fails_nothing: as_on_mariadb;
+    the_limit_of_an_answer_holds_without_any_other_timeout: rule;
     a_slow_or_silent_network_does_not_delay_answers_past_their_limit: as_on_mariadb;
     cut_or_silently_dropped_connections_are_replaced: as_on_mariadb;
     a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice: as_on_mariadb;
@@ -83,11 +85,22 @@ fn a_full_disk_is_waited_for(kind: Kind) {
     harness.check();
 }
 
+fn intercontinental_latency_fails_nothing(kind: Kind) {
+    let harness = Harness::start_patient(kind, str::to_owned);
+    harness.proxy.spoil(Fault::Delay(Duration::from_millis(40)));
+    assert_eq!(harness.send_some(), [202; 6]);
+    harness.wait_applied();
+    harness.check();
+}
+
+fn the_limit_of_an_answer_holds_without_any_other_timeout(kind: Kind) {
+    let harness = Harness::start_patient(kind, counted::with_quick_answers);
+    harness.proxy.spoil(Fault::Stall);
+    assert_eq!(harness.send_some(), [503; 6]);
+}
+
 fn a_slow_or_silent_network_does_not_delay_answers_past_their_limit(kind: Kind) {
     let harness = Harness::start(kind);
-    harness.take_some();
-    // Intercontinental latency slows everything down but fails nothing.
-    harness.proxy.spoil(Fault::Delay(Duration::from_millis(40)));
     harness.take_some();
     harness.proxy.spoil(Fault::Delay(Duration::from_secs(2)));
     harness.refuse_all("the network is slow");

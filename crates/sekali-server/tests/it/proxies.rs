@@ -1,6 +1,8 @@
 //! The client address of a delivery that came through trusted or untrusted proxies.
 
-use crate::support::{Hook, ORDERS, Server, Start, hook, order, orders_with};
+use std::net::Ipv4Addr;
+
+use crate::support::{Hook, ORDERS, Server, Start, eventually, hook, order, orders_with};
 
 /// Allows an address one wrong signature.
 const STRICT: &str = "unverified_rate = { per_second = 1, burst = 1 }";
@@ -31,9 +33,13 @@ fn a_header_of_an_untrusted_peer_is_ignored() {
     assert_eq!(address_of(&server, "o-1"), "127.0.0.1");
     // The limit applies to the peer's real address, whatever the header claims.
     let first = forged("o-2").header("X-Forwarded-For", "203.0.113.7");
-    let second = forged("o-3").header("Forwarded", "for=203.0.113.8");
     assert_eq!(first.send(&server).status, 401);
-    assert_eq!(second.send(&server).status, 429);
+    for (name, prefix) in [("X-Forwarded-For", ""), ("Forwarded", "for=")] {
+        eventually("the peer is slowed down", || {
+            let claimed = format!("{prefix}{}", Ipv4Addr::from(fastrand::u32(..)));
+            forged("o-3").header(name, claimed).send(&server).status == 429
+        });
+    }
 }
 
 #[test]
@@ -49,9 +55,12 @@ fn a_header_of_a_trusted_proxy_identifies_the_client() {
     assert_eq!(delivery("o-3").send(&server).says(), "202 accepted");
     assert_eq!(address_of(&server, "o-3"), "127.0.0.1");
     // The forger is slowed down, and nobody else behind the same proxy.
-    let forged = |id, address| forged(id).header("X-Forwarded-For", address).send(&server);
+    let forged = |id, address: &str| forged(id).header("X-Forwarded-For", address).send(&server);
     assert_eq!(forged("o-4", "203.0.113.7").status, 401);
-    assert_eq!(forged("o-5", "198.51.100.1, 203.0.113.7").status, 429);
+    eventually("the forger is slowed down", || {
+        let claimed = Ipv4Addr::from(fastrand::u32(..));
+        forged("o-5", &format!("{claimed}, 203.0.113.7")).status == 429
+    });
     assert_eq!(forged("o-6", "203.0.113.8").status, 401);
 }
 

@@ -191,6 +191,7 @@ pub(crate) fn receiver_with_a_history() -> (Server, StandIn) {
     ))
     .file("api.key", READ_KEY)
     .file("ca.pem", CA)
+    .with_real_timeouts() // `doctor` waits for the Redis, which never answers
     .serve();
     api.lose(1);
     server.start.succeeds(&["reconcile", "shop"]);

@@ -106,23 +106,34 @@ fn audit_rows_and_payloads_end_with_their_retention() {
 /// On SQLite, a delivery has to wait for the transaction that is running.
 #[test]
 fn pruning_takes_short_transactions() {
-    const ROWS: i64 = 5_000;
-    let start = Start::new(ORDERS).env("SEKALI_TEST_STEPS", "print");
-    start.succeeds(&["migrate"]);
-    let db = rusqlite::Connection::open(start.folder.path().join("sekali.db")).unwrap();
-    db.execute_batch(&format!(
-        "with recursive n(i) as (select 1 union all select i + 1 from n where i < {ROWS}) \
-         insert into webhook_deliveries (received_at, source, outcome, http_status, duration_us) \
-         select i, 'orders', 'accepted', 202, 1 from n"
-    ))
-    .unwrap();
+    const EVENTS: usize = 3_000;
+    const SOURCE: &str =
+        "[[source]]\nid = 'orders'\nunsigned = true\nbatch = ['/*']\nmap.event_id = '/id'";
+    let mut server = Server::start(SOURCE);
+    let events = Vec::from_iter((0..EVENTS).map(|id| serde_json::json!({ "id": id })));
+    for batch in events.chunks(500) {
+        let body = serde_json::to_string(batch).unwrap();
+        assert_eq!(hook("any", body).send(&server).status, 202);
+    }
+    server.wait_applied();
+    server.kill9();
 
-    let transactions = start.succeeds(&["prune"]).matches(" write prune\n").count();
-    assert!(transactions as i64 >= ROWS / 500, "{transactions}");
-    let left = db.query_row("select count(*) from webhook_deliveries", [], |row| {
-        row.get(0)
-    });
-    assert_eq!(left, Ok(0));
+    let count = |table| server.count(&format!("select count(*) from webhook_{table}"), &[]);
+    for (audit, tables) in [
+        ("1d", &["payloads"][..]),
+        ("0s", &["deliveries", "attempts"]),
+    ] {
+        assert!(tables.iter().all(|table| count(table) == EVENTS as i64));
+        server.reconfigure(&format!(
+            "[retention]\npayloads = '0s'\naudit = '{audit}'\n{SOURCE}"
+        ));
+        let mut prune = server.start.command(&["prune"]);
+        let printed = sekali_testkit::run(prune.env("SEKALI_TEST_STEPS", "print"));
+
+        assert!(tables.iter().all(|table| count(table) == 0));
+        let transactions = printed.matches(" write prune\n").count();
+        assert!(transactions >= EVENTS / 500, "{tables:?}: {transactions}");
+    }
 }
 
 #[test]

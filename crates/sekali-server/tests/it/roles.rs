@@ -270,9 +270,11 @@ fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
 fn redrives_and_prunes_keys(db: &RoleDatabase) {
     let edited = |url: &str, retention: &str, entity: &str| {
         let start = configured(url, retention);
+        // Keys are kept for longer than the tolerance. Only the keeper gets a short one, since a request may be slow.
+        let tolerance = if retention.is_empty() { "5m" } else { "2s" };
         let config = start.read("sekali.toml").replacen(
             "id = \"orders\"\n",
-            "id = \"orders\"\nunusable = 'store'\ntolerance = '2s'\n",
+            &format!("id = \"orders\"\nunusable = 'store'\ntolerance = '{tolerance}'\n"),
             1,
         );
         let config = config

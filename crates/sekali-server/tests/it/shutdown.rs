@@ -3,23 +3,23 @@
 mod mid_event;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::support::{Connection, ORDERS, Server, Start, eventually, hook, order};
+use super::support::{Connection, ORDERS, Reply, Server, Start, eventually, hook, order};
 
-/// Makes the write of an order named `slow…` take about two seconds of the database's time.
+/// Makes the write of an order named `slow…` run until it is interrupted.
 const SLOW: &str = "
 create trigger if not exists order_slow after insert on orders when new.entity_id like 'slow%'
 begin
     insert into order_writes select 'never', 'never' where (with recursive n(i) as
-        (select 1 union all select i + 1 from n where i < 20000000) select max(i) from n) = 0;
+        (select 1 union all select i + 1 from n) select max(i) from n) = 0;
 end;";
 
 #[test]
 fn a_stop_finishes_requests_in_flight_and_answers_new_ones_with_503() {
     let mut server = Server::start(ORDERS);
     let (address, stopped) = (server.address().to_owned(), AtomicBool::new(false));
-    let (mut accepted, mut refused) = (Vec::new(), 0);
+    let mut accepted = Vec::new();
     std::thread::scope(|scope| {
         let senders: Vec<_> = (0..6)
             .map(|lane| {
@@ -31,18 +31,17 @@ fn a_stop_finishes_requests_in_flight_and_answers_new_ones_with_503() {
         eventually("the senders are at work", || {
             server.count("select count(*) from webhook_inbox", &[]) > 56
         });
-        server.terminate();
+        let late = hook("late", order("late", 1, "paid"));
+        let reply = stop_during(&server, &[late.head(), late.content()].concat());
+        assert_eq!(reply.says(), "503 unavailable shutting_down");
         let status = server.wait_ended();
         stopped.store(true, Ordering::SeqCst);
         assert!(status.success(), "{status}");
         for sender in senders {
-            let (taken, answered_503) = sender.join().unwrap();
-            accepted.extend(taken);
-            refused += answered_503;
+            accepted.extend(sender.join().unwrap());
         }
     });
     assert!(accepted.len() > 50, "only {} were accepted", accepted.len());
-    assert!(refused > 0, "nobody was told that the receiver is stopping");
     for id in &accepted {
         assert_ne!(server.status(id), "", "{id} was accepted and is not there");
     }
@@ -60,9 +59,23 @@ fn a_stop_finishes_requests_in_flight_and_answers_new_ones_with_503() {
     );
 }
 
-/// Sends until the process is gone; returns what was accepted and how often the answer was 503.
-fn send_until_ended(address: &str, lane: usize, stopped: &AtomicBool) -> (Vec<String>, usize) {
-    let (mut accepted, mut refused) = (Vec::new(), 0);
+/// Stops the server while a request is arriving, and returns its answer. A new connection might come too late.
+fn stop_during(server: &Server, request: &[u8]) -> Reply {
+    let (start, rest) = request.split_at(5);
+    let mut connection = Connection::open(server.address());
+    connection.write(start);
+    // The server reads connections in the order in which they came.
+    Connection::open(server.address()).get("/healthz");
+
+    server.terminate();
+    server.wait_for_log("server.stopping");
+    connection.write(rest);
+    connection.read().expect("an answer")
+}
+
+/// Sends until the process is gone, and returns what was accepted.
+fn send_until_ended(address: &str, lane: usize, stopped: &AtomicBool) -> Vec<String> {
+    let mut accepted = Vec::new();
     for number in 0.. {
         let id = format!("l{lane}-{number}");
         // Like most senders, connect for each request. Some connections then arrive during the shutdown.
@@ -79,7 +92,6 @@ fn send_until_ended(address: &str, lane: usize, stopped: &AtomicBool) -> (Vec<St
                     reply.header("retry-after").is_some(),
                     "a 503 says when to come again"
                 );
-                refused += 1;
             }
             _ => break,
         }
@@ -87,7 +99,7 @@ fn send_until_ended(address: &str, lane: usize, stopped: &AtomicBool) -> (Vec<St
             break;
         }
     }
-    (accepted, refused)
+    accepted
 }
 
 #[test]
@@ -97,15 +109,12 @@ fn readiness_ends_before_the_process_does() {
         Connection::open(server.address()).get("/readyz").status,
         200
     );
-    server.terminate();
-    eventually("readyz says that the process is stopping", || {
-        std::net::TcpStream::connect(server.address()).is_ok_and(|_| {
-            let mut connection = Connection::open(server.address());
-            connection.write(b"GET /readyz HTTP/1.1\r\nHost: test\r\n\r\n");
-            connection.read().is_some_and(|reply| reply.status == 503)
-        })
-    });
+    let began = Instant::now();
+    let reply = stop_during(&server, b"GET /readyz HTTP/1.1\r\nHost: test\r\n\r\n");
+    assert_eq!(reply.status, 503);
     assert!(server.wait_ended().success());
+    let had_time_to_notice = began.elapsed() >= Duration::from_millis(500);
+    assert!(had_time_to_notice, "a load balancer would miss the 503");
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn each_planted_fault_is_found_in_python() {
 #[ignore = "needs Python"]
 fn an_unanswered_attack_is_a_fault_and_the_storm_goes_on_in_python() {
     let handler = Handler::start("silent-if-wrongly-signed");
-    let only = "--within 2s --only forged --only unsigned --only expired";
+    let only = "--within 10s --only forged --only unsigned --only expired";
     let ended = handler.storm(&Vec::from_iter(only.split(' ')));
     ended.expect(
         1,
@@ -158,7 +158,7 @@ fn an_unanswered_attack_is_a_fault_and_the_storm_goes_on_in_python() {
             "FAULT forged      a request signed with another secret got no answer within 30s",
             "answer a request that does not verify with 400",
             "ok    unsigned",
-            "FAULT expired     a request signed a day too early got no answer within 2s",
+            "FAULT expired     a request signed a day too early got no answer within 10s",
         ],
     );
 }

@@ -246,18 +246,12 @@ fn an_event_that_cannot_be_stored_in_time_is_refused() {
 fn a_sender_over_the_limit_is_asked_to_retry() {
     let slowly = "mode = \"sync\"\nrate_limit = { per_second = 1, burst = 1 }";
     let server = Server::start(&waiting(ORDERS).replace("mode = \"sync\"", slowly));
-    let says: Vec<String> = (0..3)
-        .map(|number| {
-            hook(&format!("e{number}"), order("o", 1, "paid"))
-                .send(&server)
-                .says()
-        })
-        .collect();
-    assert_eq!(says[0], "200 processed");
-    assert!(
-        says[1..]
-            .iter()
-            .any(|says| says.starts_with("429 throttled")),
-        "{says:?}"
-    );
+    let mut ids = (0..).map(|number| format!("e{number}"));
+    let mut send = || {
+        hook(&ids.next().unwrap(), order("o", 1, "paid"))
+            .send(&server)
+            .says()
+    };
+    assert_eq!(send(), "200 processed");
+    eventually("it is throttled", || send().starts_with("429 throttled"));
 }

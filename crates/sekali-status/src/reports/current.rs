@@ -4,7 +4,6 @@
 //! event's body with the current effects.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
@@ -19,13 +18,14 @@ use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
 use sekali_model::private::HIDDEN;
+use sekali_model::timings::Timeout;
 use sekali_order::RowOrigins;
 use sekali_verify::ValueSource;
 
 use crate::reports::ReadOrigins;
 
 /// How long to wait for a user's table, which a migration may have locked.
-const ROW_TIMEOUT: Duration = Duration::from_secs(2);
+const ROW_TIMEOUT: Timeout = Timeout::seconds(2);
 
 /// An entity as the user's tables have it now.
 #[derive(Clone, Debug, Default)]
@@ -221,7 +221,8 @@ impl<'a> RowReader<'a> {
 
         let has_private = !self.source.hidden_paths().is_empty();
         let unreadable = |why: &str| (RowLookup::Unreadable(why.to_owned()), Vec::new());
-        let (lookup, stored) = match tokio::time::timeout(ROW_TIMEOUT, store.read(read)).await {
+        let (lookup, stored) = match tokio::time::timeout(ROW_TIMEOUT.get(), store.read(read)).await
+        {
             Ok(Ok(Some(stored))) => (RowLookup::Found, stored),
             Ok(Ok(None)) => (RowLookup::Absent, Vec::new()),
             // The error may quote a private value.

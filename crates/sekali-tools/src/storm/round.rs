@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::try_join_all;
 use sekali_model::clock::Clock;
+use sekali_model::timings::Timeout;
 use sekali_verify::Outgoing;
 use tokio::sync::Barrier;
 use tokio::time::{Instant, sleep};
@@ -629,7 +630,7 @@ impl Round<'_, '_> {
             if !is_busy {
                 break;
             }
-            self.has_given_up = began.elapsed() >= self.player.within + RECORD_DELAY;
+            self.has_given_up = began.elapsed() >= Timeout(self.player.within + RECORD_DELAY).get();
             sleep(pause_after(began.elapsed())).await;
         }
         Ok(false)

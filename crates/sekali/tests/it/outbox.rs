@@ -2,10 +2,11 @@
 //! configured.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use sekali::outbox::{Answer, Message, Publisher, Sending};
 use sekali::retry::Retry;
 use sekali::store::{
@@ -400,13 +401,12 @@ async fn a_hanging_destination_does_not_block_others() {
 #[tokio::test]
 async fn an_outage_uses_up_few_attempts() {
     const EVENTS: usize = 200;
-    // The outage outlasts the first two pauses. On a slow machine there are only fewer tries.
-    let began = LazyLock::new(Instant::now);
-    let publisher = FakePublisher::new(move |_: &Message| {
-        if began.elapsed() < Duration::from_secs(2) {
-            Answer::unavailable("nobody is there")
-        } else {
+    static IS_BACK: AtomicBool = AtomicBool::new(false);
+    let publisher = FakePublisher::new(|_: &Message| {
+        if IS_BACK.load(Ordering::SeqCst) {
             Answer::taken(None)
+        } else {
+            Answer::unavailable("nobody is there")
         }
     });
     let rig = rig(
@@ -414,10 +414,20 @@ async fn an_outage_uses_up_few_attempts() {
         vec![destination("there", publisher.clone())],
     )
     .await;
-    for number in 0..EVENTS {
-        let id = format!("e{number}");
-        rig.accept("docs", update(&id, &id, 1)).await;
-    }
+    let ids = Vec::from_iter((0..EVENTS).map(|number| format!("e{number}")));
+    join_all(ids.iter().map(|id| rig.accept("docs", update(id, id, 1)))).await;
+    rig.drain().await;
+
+    // A probe shows that a pause has passed, in which all messages could have been tried.
+    rig.steps.after_polls().await;
+    let before_probe = publisher.calls();
+    assert!(before_probe < 60, "{before_probe} tries failed");
+    rig.until("the destination is probed", async || {
+        publisher.calls() > before_probe
+    })
+    .await;
+
+    IS_BACK.store(true, Ordering::SeqCst);
     sent(&rig).await;
     assert_eq!(publisher.taken().len(), EVENTS, "nothing was given up");
     let tries = publisher.calls() - EVENTS;
@@ -540,12 +550,15 @@ async fn a_stop_at_any_moment_leaves_no_lease_and_repeats_no_message() {
     let config = delivering_source("");
     let mut rig = rig(&config, vec![unordered]).await;
     let mut events = 0;
-    // Hand-overs begin once a few events have shown how quick they are. No lease expires here.
+    // Hand-overs begin once ten commits have shown how quick they are. No lease expires here.
     for round in 0..8 {
-        for _ in 0..12 + round {
+        for number in 0..22 + round {
             events += 1;
             let id = format!("e-{events}");
             rig.accept("docs", update(&id, &id, 1)).await;
+            if number < 10 {
+                rig.drain().await;
+            }
         }
         rig = rig.restart(sources(&config), &[]).await.unwrap();
     }

@@ -152,6 +152,7 @@ pub(crate) struct TestDatabase {
 impl TestDatabase {
     /// Creates a database on the store that `SEKALI_TEST_STORE` names: `sqlite`, `postgres`, `mariadb` or `mysql`.
     pub(crate) fn new() -> Self {
+        sekali_model::timings::lengthen_timeouts();
         let (database, dir) = match store_name().as_str() {
             "sqlite" => {
                 let dir = TempDir::new().unwrap();
@@ -426,7 +427,21 @@ async fn open(test_db: &TestDatabase, clock: &Clock, steps: &Arc<Steps>) -> Stor
         settings.pooler = Pooler::Transaction;
         settings.direct = Some(test_db.database.clone());
     }
-    Store::open(settings).await.unwrap()
+    open_when_released(settings).await
+}
+
+/// Opens a store. The threads of an engine that has just ended may still hold its SQLite file.
+async fn open_when_released(settings: StoreSettings) -> Store {
+    let began = Instant::now();
+    loop {
+        match Store::open(settings.clone()).await {
+            Ok(store) => return store,
+            Err(sekali::Error::Conflict { .. }) if began.elapsed() < PATIENCE => {
+                tokio::time::sleep(pause_after(began.elapsed())).await;
+            }
+            Err(error) => panic!("{}", sekali::chain(&error)),
+        }
+    }
 }
 
 #[expect(

@@ -40,7 +40,12 @@ async fn never_polling(text: &str, workers: usize, destinations: Vec<Destination
 #[tokio::test]
 async fn an_idle_worker_gets_an_event_without_a_claim() {
     let rig = never_polling(&docs(""), 1, Vec::new()).await;
-    for version in 1..=3 {
+    // The first event of a table also stores who owns its rows.
+    rig.accept("docs", update("e-1", "d", 1)).await;
+    rig.drain().await;
+    rig.steps.idle().await;
+
+    for version in 2..=4 {
         let before = rig.steps.history().len();
         let applied = rig.steps.next(APPLY);
         rig.accept("docs", update(&format!("e-{version}"), "d", version))
@@ -48,7 +53,7 @@ async fn an_idle_worker_gets_an_event_without_a_claim() {
         applied.await;
         rig.steps.idle().await;
 
-        // PostgreSQL admits with one statement, which has a name of its own.
+        // A server may admit with one statement, which has a name of its own.
         let mut steps = rig.steps.history().split_off(before);
         steps.retain(|step| *step != "look for altered tables");
         assert!(
@@ -120,7 +125,7 @@ async fn a_version_that_waited_follows_its_predecessor() {
 #[tokio::test]
 async fn a_command_reaches_the_workers() {
     let rig = if is_notified() {
-        never_polling(&docs(""), 2, Vec::new()).await
+        never_polling(&docs(""), 1, Vec::new()).await
     } else {
         Rig::start(&docs("")).await
     };

@@ -4,11 +4,11 @@
 //! refuses those that cannot work without one secret for the whole source. `admit::tenant_secrets` runs the query.
 
 use std::borrow::Cow;
-use std::time::Duration;
 
 use sekali_db::error::Result;
 use sekali_db::{ReadOnlyQuery, Sql};
 use sekali_model::text::url_encode;
+use sekali_model::timings::Timeout;
 use sekali_verify::{RequestField, Scheme, ValueSource, tail_segment};
 
 use super::{Source, SourceDefinition};
@@ -16,7 +16,7 @@ use super::{Source, SourceDefinition};
 /// The most rows that the query may return. That is enough for 100,000 tenants, even if all of them rotate their secrets at once.
 pub const MAX_SECRET_ROWS: usize = 200_000;
 /// How long the query may run. A sender waits for it, and few wait longer than ten seconds.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Timeout = Timeout::seconds(5);
 
 /// A validated `secrets_query`.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl<E> SourceDefinition<E> {
         Ok(Some(SecretsQuery {
             query: ReadOnlyQuery {
                 sql,
-                within: QUERY_TIMEOUT,
+                within: QUERY_TIMEOUT.get(),
                 // One more row shows that there are too many.
                 max_rows: MAX_SECRET_ROWS + 1,
             },

@@ -160,7 +160,7 @@ impl Transaction for FastAdmit {
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
-        ADMIT_TIMEOUT
+        ADMIT_TIMEOUT.get()
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {

@@ -260,8 +260,11 @@ async fn connect(id: &ApplicationId, address: &str) -> Result<(), DoctorFinding>
         return Err(fail(FailureCause::UnknownHost, String::new()));
     };
 
-    let connected =
-        tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(&*addresses)).await;
+    let connected = tokio::time::timeout(
+        PROBE_TIMEOUT.get(),
+        tokio::net::TcpStream::connect(&*addresses),
+    )
+    .await;
     match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {

@@ -45,7 +45,7 @@ fn replace_with_pipe(path: &std::path::Path) {
 #[test]
 fn a_pipe_without_a_writer_and_an_endless_device_are_refused() {
     at_once(FILES.len(), |index| {
-        let start = with_files();
+        let start = with_files().with_real_timeouts();
         let path = start.folder.path().join(FILES[index]);
         replace_with_pipe(&path);
         let ran = ended(spawn(&mut start.command(&["check"])));

@@ -17,7 +17,7 @@ impl<'s> Shop<'s> {
         let (source, _) = ORDERS.split_once("[[source.effect]]").unwrap();
         let config = source.replace("/entity_id", "/id") + effects;
         store.run(tables);
-        Self::serve(store, store.receiver(&config, "").with_short_timings())
+        Self::serve(store, store.receiver(&config, ""))
     }
 
     /// Sends an event that happened in this second, and waits until it is applied.

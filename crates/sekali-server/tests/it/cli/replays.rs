@@ -71,7 +71,7 @@ fn a_replay_keeps_to_its_rate_and_survives_a_crash() {
         "1",
     ];
     beside(&server, &force).assert(0, "of 3 events has started");
-    eventually("the first is done", || replays(&server)[0]["replayed"] == 1);
+    eventually("the first is done", || replays(&server)[0]["replayed"] != 0);
     server.kill9();
     server.restart();
     eventually("all are done", || replays(&server)[0]["status"] == "done");

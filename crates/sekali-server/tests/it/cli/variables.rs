@@ -50,7 +50,7 @@ fn a_reload_takes_the_new_variables_and_names_those_that_need_a_restart() {
     save("PORT=1\nKIND=test\nORDERS_SECRET=fake-second-secret");
     server.reload();
     assert_eq!(writes("applied", "fake-second-secret"), 1);
-    assert_has(&server.log(), "server.internal_listen");
+    server.wait_for_log("server.internal_listen");
     assert!(!server.log().contains("fake-second-secret"));
 }
 

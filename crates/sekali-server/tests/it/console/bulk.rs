@@ -27,9 +27,15 @@ struct Operator {
 
 impl Operator {
     fn start(store: &TestStore, answer: u16) -> Self {
+        Self::with_headers(store, answer, "")
+    }
+
+    /// Starts with header lines that every answer of the application has.
+    fn with_headers(store: &TestStore, answer: u16, headers: &'static str) -> Self {
         let answer = Arc::new(AtomicU16::new(answer));
         let shared = answer.clone();
-        let port = Application::answering(0, move |_| shared.load(Ordering::SeqCst)).port();
+        let status = move |_: &_| (shared.load(Ordering::SeqCst), String::new());
+        let port = Application::with_headers(0, headers, status).port();
         let config = format!(
             "{ORDERS}\n[[source.effect]]\nkind = \"message\"\nto = \"there\"\n[[destination]]\nid = \"there\"\n\
              retry = {{ base = \"24h\", cap = \"24h\", max_attempts = 5 }}\nkind = \"http\"\n \
@@ -186,22 +192,19 @@ fn messages_are_listed_retried_and_replayed(store: &TestStore) {
 #[test]
 fn try_now_does_not_wait_for_the_circuit_breaker() {
     let store = TestStore::sqlite();
-    let ada = Operator::start(&store, 503);
-    // Five failures start the first pause, and each further one doubles it. The fourth lasts at least 4 s.
-    for count in 1..=8 {
+    let ada = Operator::with_headers(&store, 503, "Retry-After: 60\r\n");
+    // Five failures start a pause of a minute.
+    let mut pause_ends_ms = 0;
+    for count in 1..=5 {
+        pause_ends_ms = now_ms() + 60_000;
         ada.send(&format!("e-{count}"), 1, "paid");
         ada.wait_for("/destinations/there", &format!("Try {count} failed"));
     }
     ada.answer.store(204, Ordering::SeqCst);
     ada.press(&ada.wait_for("/destinations/there", "Try now"), "Try now");
-    let pressed_ms = now_ms();
     let delivered = "select count(*) from webhook_outbox where processing_status = 'processed'";
     eventually("the message is delivered", || store.query(delivered) != "0");
-
-    // For as long as it pauses, the relay looks for a redrive once a second. The first look ends the pause.
-    let steps = &ada.console.server.steps;
-    let looks = steps.count_after(pressed_ms, "look for redriven messages");
-    assert!(looks <= 1, "the pause went on for {looks} looks");
+    assert!(now_ms() < pause_ends_ms, "it came only after the pause");
 }
 
 #[test]

@@ -168,12 +168,12 @@ fn a_silent_source_is_a_problem_until_its_next_event() {
     let overview = console.page("/", &viewer(&console)).text();
     assert_has(&overview, SILENT);
     assert_has(&overview, ">silent<");
-    assert_eq!(server.metric(METRIC), 1.0);
+    server.wait_for_metric(METRIC, 1.0);
     wait_for_alert(server, "source_silent.raised");
 
     send(server, "back");
     assert!(problems(server).is_empty());
-    assert_eq!(server.metric(METRIC), 0.0);
+    server.wait_for_metric(METRIC, 0.0);
     wait_for_alert(server, "source_silent.resolved");
 }
 

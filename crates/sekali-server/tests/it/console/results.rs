@@ -316,7 +316,7 @@ fn the_list_leaves_out_alerts_unless_asked() {
     let config = format!("{}\n{alerts}{ADMIN}", super::orders());
     let server = Start::new(&config).with_short_timings().serve();
     super::some_events(&server);
-    let raised = "select count(*) from webhook_inbox where source = 'sekali'";
+    let raised = "select count(*) from webhook_outbox where destination = 'ops'";
     eventually("an alert is raised", || server.count(raised, &[]) > 0);
     let console = Console {
         address: server.admin_address(),

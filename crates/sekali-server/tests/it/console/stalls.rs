@@ -7,6 +7,7 @@ use crate::support::{ORDERS, assert_has, eventually, hook, order};
 fn a_stall_is_shown_with_the_databases_error_within_a_minute() {
     const METRIC: &str = "sekali_inbox_stalled{source=\"orders\"}";
     const STALL: &str = "1 event is due and none is being applied";
+    assert!(sekali_model::timings::STALLED_AFTER.ms() < 60_000);
     let console = Console::start(ORDERS);
     let server = &console.server;
     server.edit("alter table webhook_entities rename to hidden");
@@ -21,13 +22,14 @@ fn a_stall_is_shown_with_the_databases_error_within_a_minute() {
         let line = shown.lines().find(|line| line.contains(STALL));
         assert_has(line.unwrap(), "no such table: webhook_entities");
     }
-    assert_eq!(server.metric(METRIC), 1.0);
+    server.wait_for_metric(METRIC, 1.0);
     assert_eq!(server.internal("/readyz").status, 200);
 
     server.edit("alter table hidden rename to webhook_entities");
     eventually("the end is logged", || {
         server.log().contains("events are being applied again")
     });
-    assert_eq!((server.metric(METRIC), server.writes("e")), (0.0, 1));
+    server.wait_for_metric(METRIC, 0.0);
+    assert_eq!(server.writes("e"), 1);
     server.start.succeeds(&["doctor"]);
 }

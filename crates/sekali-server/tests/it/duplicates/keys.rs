@@ -31,7 +31,7 @@ fn another_event_under_a_known_id_is_inconsistent_and_counted() {
     );
     let line =
         "sekali_deliveries_total{source=\"orders\",outcome=\"rejected_inconsistent_duplicate\"}";
-    assert_eq!(server.metric(line), 1.0);
+    server.wait_for_metric(line, 1.0);
     let warning = "WARN delivery rejected_inconsistent_duplicate";
     eventually("a warning is logged", || server.log().contains(warning));
     server.wait_applied();

@@ -1,5 +1,7 @@
 //! An import reads the provider's log, and `status` says whether anything does.
 
+use std::io::{BufRead as _, BufReader};
+
 use serde_json::json;
 
 use super::lost::{ONLY_PAID, START, paid};
@@ -231,12 +233,21 @@ fn a_forward_takes_no_imports() {
 fn a_slow_answer_shows_progress() {
     let store = TestStore::sqlite();
     let shop = StripeShop::start(&store, 1, &[CUSTOMERS]);
-    let mut pause = Some(std::time::Duration::from_secs(7));
+    let (answer, may_answer) = std::sync::mpsc::channel::<()>();
     shop.stripe.intercept(move |_| {
-        std::thread::sleep(pause.take()?);
+        let _ = may_answer.recv();
         None
     });
-    shop.import("", &["still waiting for the provider's answer"]);
+
+    let mut import = shop.server.spawn(&["import", "shop"]);
+    let mut lines = BufReader::new(import.0.stderr.take().unwrap()).lines();
+    assert!(lines.any(|line| {
+        line.unwrap()
+            .contains("still waiting for the provider's answer")
+    }));
+    drop(answer);
+    lines.for_each(drop);
+    assert!(import.0.wait().unwrap().success());
 }
 
 #[test]

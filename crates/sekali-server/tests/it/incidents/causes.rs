@@ -130,6 +130,18 @@ fn application() -> impl Fn(&str) -> String {
     }
 }
 
+/// Runs a command that calls the route `hang` with an event that does not hang, and so gets more time.
+fn succeeds_patiently(server: &Server, arguments: &[&str]) -> String {
+    let config = patient(&server.start.read("sekali.toml"));
+    std::fs::write(server.folder().join("patient.toml"), config).unwrap();
+    let arguments = [arguments, &["--config", "patient.toml"]].concat();
+    server.start.succeeds(&arguments)
+}
+
+fn patient(config: &str) -> String {
+    config.replace("timeout = '1s'", "timeout = '10s'")
+}
+
 const RETRY: &str = "retry = { base = '200ms', cap = '1s', max_attempts = 1000 }";
 
 fn destination(id: &str, kind: &str, target: &str) -> String {
@@ -196,7 +208,7 @@ fn each_failure_of_an_application_is_named() {
     let destinations = CAUSES.map(|(route, _)| destination(route, "app", &target(route)));
     let server = serve(&destinations.concat());
     // A library lists its handlers with any answer, and this one has had no request yet.
-    server.start.succeeds(&["destinations", "test", "hang"]);
+    succeeds_patiently(&server, &["destinations", "test", "hang"]);
     send_order(&server, "orders", "first", "order.updated");
     for (route, cause) in CAUSES {
         expect(&server, &[&format!("{route} "), cause]);
@@ -268,7 +280,7 @@ fn failures_of_forwards_and_plain_destinations_are_named() {
 fn a_handler_that_hangs_for_some_events_is_named_while_others_pass() {
     let server = serve(&destination("app", "app", &application()("hang")));
     assert_has(
-        &server.start.succeeds(&["doctor"]),
+        &succeeds_patiently(&server, &["doctor"]),
         "its handlers accept a test",
     );
     send_order(&server, "orders", "stuck", "order.updated");
@@ -287,7 +299,7 @@ fn a_handler_that_hangs_for_some_events_is_named_while_others_pass() {
 #[test]
 fn a_hang_is_blamed_on_the_handler_of_the_oldest_message() {
     let server = serve(&destination("app", "app", &application()("hang")));
-    server.start.succeeds(&["destinations", "test", "app"]);
+    succeeds_patiently(&server, &["destinations", "test", "app"]);
     send_order(&server, "orders", "stuck", "order.updated");
     send_order(&server, "orders", "behind", "customer.created");
     expect(&server, &["the handler add_credits does not finish"]);
@@ -346,7 +358,7 @@ fn doctor_advises_a_retry_once_the_cause_is_removed() {
     let server = serve(&config("stopped"));
     send_order(&server, "orders", "first", "ping");
     expect(&server, &["app unreachable"]);
-    server.reconfigure(&with_alerts(&config("hang")));
+    server.reconfigure(&with_alerts(&patient(&config("hang"))));
     server.reload();
     let doctor = server.start.succeeds(&["doctor"]);
     assert_has(

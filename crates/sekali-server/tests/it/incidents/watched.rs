@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::support::{
     Connection, ORDERS_SECRET, PATIENCE, Server, Start, assert_has, eventually, hook, order,
-    within, without_coverage,
+    with_patient_limits, within, without_coverage,
 };
 
 pub(super) const SOURCE: &str = "
@@ -45,14 +45,15 @@ impl Watched {
 
     pub(super) fn start_with(url: &str, sources: &str, prepare: impl Fn(Start) -> Start) -> Self {
         let config = format!(
-            "server = {{ listen = '127.0.0.1:{}', internal_listen = '127.0.0.1:0' }}\nadmin.listen = '127.0.0.1:0'\n\
+            "admin.listen = '127.0.0.1:0'\n\
              store = {{ url = '{url}', setup = 'schema.sql', allow_unsafe_durability = true }}\n\
              alerts.effect = [{{ kind = 'message', to = 'ops' }}]\n\
+             [server]\nlisten = '127.0.0.1:{}'\ninternal_listen = '127.0.0.1:0'\n\
              [[destination]]\nid = 'ops'\nkind = 'file'\npath = 'alerts.jsonl'\n{sources}",
             free_port()
         );
-        let server = prepare(Start::new(""))
-            .file("sekali.toml", config)
+        let server = prepare(Start::new("").with_real_timeouts())
+            .file("sekali.toml", with_patient_limits(config))
             .file("schema.sql", "create table if not exists orders (id varchar(40) primary key, status varchar(20))")
             .file("secret", ORDERS_SECRET)
             .env("APP_SECRET", "whsec_bm90LWEtcmVhbC1zZWNyZXQtb2YtdGhpcy10ZXN0")

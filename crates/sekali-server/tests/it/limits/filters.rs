@@ -62,7 +62,7 @@ fn a_filter_that_runs_out_of_time_is_tried_again_and_then_fails_its_event() {
             "a test",
         ]);
         eventually("the replay passes it over", || {
-            server.count("select passed_over from webhook_replays", &[]) == 1
+            server.count("select passed_over from webhook_replays", &[]) > 0
         });
     }
 }

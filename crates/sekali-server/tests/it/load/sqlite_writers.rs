@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{Connection, ORDERS, Server, hook, order};
+use crate::support::{Connection, ORDERS, Server, eventually, hook, order};
 
 const CONNECTIONS: usize = 50;
 const TIME: Duration = Duration::from_secs(4);
@@ -16,6 +16,8 @@ fn fifty_connections_beside_retention_and_lists_lose_nothing() {
     let is_over = AtomicBool::new(false);
     let accepted: Vec<String> = std::thread::scope(|scope| {
         let is_over = &is_over;
+        let ending = SetOnDrop(is_over);
+        let began = Instant::now();
         let beside = [
             &["prune", "--json"][..],
             &["events", "list", "--json"],
@@ -32,21 +34,22 @@ fn fifty_connections_beside_retention_and_lists_lose_nothing() {
         let senders: Vec<_> = (0..CONNECTIONS)
             .map(|lane| {
                 let address = server.address();
-                scope.spawn(move || send(address, lane))
+                scope.spawn(move || send(address, lane, is_over))
             })
             .collect();
-        let accepted = senders
+        let pruned = "select count(*) from webhook_inbox where seq not in (select seq from webhook_payloads)";
+        eventually("the load has lasted, and has met retention", || {
+            began.elapsed() >= TIME && server.count(pruned, &[]) > 0
+        });
+        drop(ending);
+        senders
             .into_iter()
             .flat_map(|sender| sender.join().unwrap())
-            .collect();
-        is_over.store(true, Ordering::SeqCst);
-        accepted
+            .collect()
     });
     server.wait_applied();
     println!("{} events over {CONNECTIONS} connections", accepted.len());
     assert_applied_once(&server, &accepted);
-    let kept = server.count("select count(*) from webhook_payloads", &[]);
-    assert!(kept < accepted.len() as i64, "retention removed nothing");
     let log = server.log();
     assert!(!log.contains("locked") && !log.contains("busy"), "{log}");
     let mode: String = server
@@ -54,6 +57,15 @@ fn fifty_connections_beside_retention_and_lists_lose_nothing() {
         .query_row("pragma journal_mode", [], |row| row.get(0))
         .unwrap();
     assert_eq!(mode, "wal");
+}
+
+/// Ends the threads that watch a flag, also if the test fails.
+struct SetOnDrop<'f>(&'f AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
 }
 
 /// Runs a command, which may fail only because the entity does not exist yet.
@@ -64,10 +76,9 @@ fn run_beside(server: &Server, arguments: &[&str]) {
     assert!(is_fine, "{arguments:?}: {said}");
 }
 
-fn send(address: &str, lane: usize) -> Vec<String> {
+fn send(address: &str, lane: usize, is_over: &AtomicBool) -> Vec<String> {
     let (mut connection, mut accepted) = (Connection::open(address), Vec::new());
-    let end = Instant::now() + TIME;
-    while Instant::now() < end {
+    while !is_over.load(Ordering::SeqCst) {
         let id = format!("o-{lane}-{}", accepted.len());
         let reply = hook(&id, order(&id, 1, "paid")).send_on(&mut connection);
         assert_eq!(reply.expect("an answer").says(), "202 accepted", "{id}");

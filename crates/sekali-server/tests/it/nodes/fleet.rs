@@ -153,6 +153,7 @@ fn node(url: &str, redis: &str, offset: &str) -> Server {
     let library = faketime();
     let config = counted::with_quick_answers(&counted::with_short_lease(&counted::config(url)));
     Start::new("")
+        .with_real_timeouts()
         .file("sekali.toml", config + &lock(redis))
         .env("LD_PRELOAD", library.to_str().unwrap())
         .env("FAKETIME", offset)

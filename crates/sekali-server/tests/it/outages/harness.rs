@@ -38,6 +38,14 @@ impl Harness {
         Self::on(Database::borrow(kind, &[USER]), None)
     }
 
+    /// Starts a node that has no time limit within reach, but for those that `configure` sets.
+    pub(super) fn start_patient(kind: Kind, configure: impl Fn(&str) -> String) -> Self {
+        let database = Database::borrow(kind, &[USER]);
+        Self::serve(database, None, |config| {
+            Start::new("").file("sekali.toml", configure(config))
+        })
+    }
+
     /// Starts a database with settings of its own, and a node.
     pub(super) fn start_with(kind: Kind, settings: &[&'static str]) -> Self {
         Self::on(Database::start(kind, &[USER], settings), None)
@@ -51,12 +59,20 @@ impl Harness {
     }
 
     fn on(database: Database, disk: Option<SmallDisk>) -> Self {
+        Self::serve(database, disk, |config| {
+            let config = counted::with_quick_answers(&counted::with_short_lease(config));
+            // This also bounds how long a worker waits on a connection that stays silent.
+            let config = config.replace("effect_timeout = \"4m\"", "effect_timeout = \"5s\"");
+            Start::new("")
+                .file("sekali.toml", config)
+                .with_real_timeouts()
+        })
+    }
+
+    fn serve(database: Database, disk: Option<SmallDisk>, start: impl Fn(&str) -> Start) -> Self {
         database.sql(&counted::tables(database.kind()));
         let proxy = Proxy::start(database.port());
-        let url = database.url_at(USER, proxy.port());
-        let config =
-            counted::with_quick_answers(&counted::with_short_lease(&counted::config(&url)));
-        let server = Start::new("").file("sekali.toml", config).serve();
+        let server = start(&counted::config(&database.url_at(USER, proxy.port()))).serve();
         Self {
             server,
             proxy,
@@ -66,13 +82,16 @@ impl Harness {
         }
     }
 
-    /// Sends some events, all of which must be taken, and waits until they are applied.
+    /// Sends some events until they are acknowledged, and waits until they are applied.
     pub(super) fn take_some(&self) {
-        for (id, status) in self.send_at_once(&self.new_events(AT_ONCE)) {
-            assert_eq!(status, 202, "{id}");
-        }
-        assert!(self.is_ready(), "deliveries are taken");
-        self.wait_applied();
+        self.new_events(AT_ONCE);
+        self.resend_open();
+    }
+
+    /// Sends some events once, and returns the status of each answer.
+    pub(super) fn send_some(&self) -> Vec<u16> {
+        let answers = self.send_at_once(&self.new_events(AT_ONCE));
+        answers.into_iter().map(|(_, status)| status).collect()
     }
 
     /// Sends events that cannot be stored, checks that they are refused, and returns their ids.
@@ -102,6 +121,12 @@ impl Harness {
 
     /// Waits until the same process has accepted all unacknowledged events and some new ones.
     pub(super) fn recover(&self) {
+        self.resend_open();
+        self.take_some();
+    }
+
+    /// Resends the unacknowledged events, as a sender does, until all are applied and the node is ready.
+    fn resend_open(&self) {
         eventually("everything is acknowledged", || {
             let open = self.sent.lock().unwrap().clone().into_iter();
             let open: Vec<String> = open
@@ -114,7 +139,6 @@ impl Harness {
         });
         eventually("the node is ready again", || self.is_ready());
         self.wait_applied();
-        self.take_some();
     }
 
     /// Checks that what was acknowledged is there, and that it was applied once.
@@ -164,7 +188,7 @@ impl Harness {
         }
     }
 
-    fn wait_applied(&self) {
+    pub(super) fn wait_applied(&self) {
         let sql = "select count(*) from webhook_inbox \
             where processing_status in ('received', 'processing', 'failed')";
         eventually("nothing is pending", || self.database.count(sql) == 0);

@@ -14,7 +14,9 @@ on_each_server! {
 fn start(url: &str, connect_within: &str) -> Start {
     let table = format!("[store]\nconnect_within = \"{connect_within}\"\n");
     let config = counted::config(url).replace("[store]\n", &table);
-    Start::new("").file("sekali.toml", config)
+    Start::new("")
+        .file("sekali.toml", config)
+        .with_real_timeouts()
 }
 
 fn a_start_waits_for_its_database_and_says_so(kind: Kind) {

@@ -119,10 +119,7 @@ fn a_key_is_fetched_once_and_a_new_one_is_looked_for() {
 #[test]
 fn an_unreachable_key_server_asks_for_a_retry_and_never_verifies() {
     let issuer = Issuer::new("k-1");
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    drop(listener);
-    let server = Start::new(&config(address.port()))
+    let server = Start::new(&config(sekali_testkit::free_port()))
         .file("ca.pem", CA)
         .serve();
     let reply = send(&server, &issuer, "e-1");

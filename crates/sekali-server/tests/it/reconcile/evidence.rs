@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::senders::{GITHUB, POLAR};
 use super::stand_in::{Attempt, reply, time};
 use super::{
-    MINUTE_MS, RECONCILE, RECORD, STRIPE, StandIn, applied, missing, prepare, report, serve,
+    MINUTE_MS, RECONCILE, RECORD, START, STRIPE, StandIn, applied, missing, prepare, report, serve,
 };
 use crate::support::{Server, assert_has, eventually, now_ms};
 
@@ -168,8 +168,12 @@ fn a_redelivery_of_an_event_from_before_the_start_is_not_new() {
 #[test]
 fn a_pruned_key_is_not_new_after_retention_is_raised() {
     let short = "tolerance = '2s'\n[retention]\npayloads = '1s'\naudit = '1s'\nkeys = '4s'";
-    let (api, server) = serve(&STRIPE, short);
+    let (api, server) = serve(&STRIPE, "");
     api.deliver(1);
+    // Only the commands get this tolerance, which a slow request would exceed.
+    let config = server.start.read("sekali.toml");
+    let config = config.replace(START, &format!("{START}{short}\n"));
+    std::fs::write(server.folder().join("sekali.toml"), config).unwrap();
     eventually("the key is pruned", || {
         server.start.succeeds(&["prune"]);
         server.count("select count(*) from webhook_inbox", &[]) == 0

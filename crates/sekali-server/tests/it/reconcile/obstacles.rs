@@ -33,7 +33,7 @@ fn events_from_before_the_first_webhook_are_filled_on_request() {
         missing(&server, &["--fill"]),
         "evt_1 older, evt_3 reconciled"
     );
-    assert_eq!(server.metric(MISSING), 0.0);
+    server.wait_for_metric(MISSING, 0.0);
     assert_eq!(applied(&server), ["evt_2", "evt_3"]);
     assert_eq!(
         missing(&server, &["--fill", "--include-older"]),
@@ -76,7 +76,7 @@ fn redacted_and_oversize_payloads_are_never_resent() {
         missing(&server, &["--fill"]),
         "evt_1 redacted, evt_2 no_payload"
     );
-    assert_eq!(server.metric(MISSING), 2.0);
+    server.wait_for_metric(MISSING, 2.0);
     assert_eq!(
         missing(&server, &["--fill", "--include-redacted"]),
         "evt_1 reconciled, evt_2 no_payload"

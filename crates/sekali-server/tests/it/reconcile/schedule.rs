@@ -20,7 +20,7 @@ fn the_command_and_the_schedule_fill(store: &TestStore) {
     api.deliver(1);
     api.lose(2);
     assert_eq!(missing(&server, &[]), "evt_2 missing");
-    assert_eq!(server.metric(MISSING), 1.0);
+    server.wait_for_metric(MISSING, 1.0);
     assert_eq!(missing(&server, &["--fill"]), "evt_2 reconciled");
     store.wait_applied();
     drop(server);
@@ -52,7 +52,7 @@ fn without_fill_a_missing_event_is_reported_until_it_arrives() {
         alerts(&server).contains("events_missing.raised")
     });
     assert_has(&alerts(&server), "source shop is missing 1 event");
-    assert_eq!(server.metric(MISSING), 1.0);
+    server.wait_for_metric(MISSING, 1.0);
     let get = console(&server);
     assert_has(&get("/").text(), "events missing: 1");
     assert_eq!(
@@ -61,7 +61,7 @@ fn without_fill_a_missing_event_is_reported_until_it_arrives() {
     );
 
     assert_eq!(api.send(&api.event(1)).outcome(), "accepted");
-    assert_eq!(server.metric(MISSING), 0.0);
+    server.wait_for_metric(MISSING, 0.0);
     assert_has(&get("/").text(), "events missing: 0");
     eventually("the alert is resolved", || {
         alerts(&server).contains("events_missing.resolved")
@@ -84,7 +84,7 @@ fn a_gap_that_is_longer_than_the_log_is_a_warning() {
     server.reconfigure(&api.source("reconcile.every = '1h'"));
     server.restart();
     eventually("the gap is logged", || server.log().contains(WARNING));
-    assert_eq!(server.metric(FAILED), 1.0);
+    server.wait_for_metric(FAILED, 1.0);
 }
 
 #[test]

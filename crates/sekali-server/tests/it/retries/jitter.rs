@@ -31,6 +31,7 @@ fn five_hundred_failures_of_one_second_are_spread_over_the_window() {
     }
     assert!(buckets.iter().all(|count| *count >= 20), "{buckets:?}");
     // Among so many events, one may already have been retried.
-    let retries = server.metric("sekali_worker_retries_total{source=\"orders\"} ");
-    assert!((500.0..510.0).contains(&retries), "{retries}");
+    let retries = || server.metric("sekali_worker_retries_total{source=\"orders\"} ");
+    eventually("the retries are counted", || retries() >= 500.0);
+    assert!(retries() < 510.0, "{}", retries());
 }

@@ -23,9 +23,8 @@ fn without_workers() -> String {
 }
 
 /// Starts the workers. Checks that `poison` becomes a dead letter and the others succeed at their first attempt.
-fn assert_only_poison_fails(server: &mut Server, effect_timeout: &str) {
-    let worker = format!("[worker]\neffect_timeout = \"{effect_timeout}\"\n");
-    server.reconfigure(&format!("{}\n{worker}", orders_with(RETRY)));
+fn assert_only_poison_fails(server: &mut Server, further_effect: &str) {
+    server.reconfigure(&format!("{}\n{further_effect}", orders_with(RETRY)));
     server.restart();
     let others = "select count(*) from webhook_inbox where processing_status = 'processed'";
     eventually("the others are applied", || {
@@ -55,7 +54,7 @@ fn a_row_that_the_database_refuses_fails_alone_and_at_once() {
         "create trigger order_refused before insert on orders when new.entity_id = 'poison'
         begin select raise(abort, 'no poison here'); end",
     );
-    assert_only_poison_fails(&mut server, "15s");
+    assert_only_poison_fails(&mut server, "");
     assert_eq!(poison(&server, "status_reason"), "constraint");
     assert_eq!(poison(&server, "attempts"), "1");
     let error = poison(&server, "error_message");
@@ -65,14 +64,11 @@ fn a_row_that_the_database_refuses_fails_alone_and_at_once() {
 #[test]
 fn an_event_that_fails_every_time_is_given_up_after_its_last_attempt() {
     let mut server = received();
-    server.edit(
-        "create trigger order_endless after insert on orders when new.entity_id = 'poison'
-        begin
-            insert into order_writes select 'never', 'never' where (with recursive n(i) as
-                (select 1 union all select i + 1 from n) select max(i) from n) = 0;
-        end",
-    );
-    assert_only_poison_fails(&mut server, "100ms");
+    // Only the poison has a timeout that it can reach.
+    let endless = "[[source.effect]]\nkind = 'sql'\ntimeout = '100ms'\ncondition = '.entity_id == \"poison\"'\n\
+        statements = ['''insert into order_writes select 'never', 'never' where (with recursive n(i) as \
+        (select 1 union all select i + 1 from n) select max(i) from n) = 0''']";
+    assert_only_poison_fails(&mut server, endless);
     assert_eq!(poison(&server, "status_reason"), "effect_timeout");
     assert_eq!(poison(&server, "attempts"), "3");
     assert_ne!(poison(&server, "error_message"), "-");
@@ -82,10 +78,7 @@ fn an_event_that_fails_every_time_is_given_up_after_its_last_attempt() {
         server.column(attempts, &[]),
         ["failed", "failed", "dead_letter"]
     );
-    assert_eq!(
-        server.metric("sekali_inbox_dead_letters{source=\"orders\"} "),
-        1.0
-    );
+    server.wait_for_metric("sekali_inbox_dead_letters{source=\"orders\"} ", 1.0);
 }
 
 #[test]
@@ -112,7 +105,7 @@ fn a_damaged_payload_fails_only_its_event() {
         let mut server = received();
         server.edit("drop trigger webhook_payloads_append_only");
         server.edit(damage);
-        assert_only_poison_fails(&mut server, "15s");
+        assert_only_poison_fails(&mut server, "");
         assert_eq!(poison(&server, "status_reason"), reason, "{damage}");
         let attempts = match reason {
             // A row that is not visible yet may appear later.

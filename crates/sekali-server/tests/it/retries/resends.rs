@@ -39,10 +39,7 @@ fn a_resend_does_not_hide_a_dead_letter() {
     assert_eq!(send(), "200 duplicate");
     assert_eq!(server.status("e"), "dead_letter", "a resend arms nothing");
     assert_eq!(attempts(&server), 2);
-    assert_eq!(
-        server.metric("sekali_inbox_dead_letters{source=\"orders\"} "),
-        1.0
-    );
+    server.wait_for_metric("sekali_inbox_dead_letters{source=\"orders\"} ", 1.0);
     assert_eq!(
         server.count(
             "select count(*) from webhook_deliveries where outcome = 'duplicate'",

@@ -1,6 +1,6 @@
 //! A process is stopped or killed while it applies an event.
 
-use crate::support::{ORDERS, Server, eventually, hook, order};
+use crate::support::{ORDERS, Server, Start, eventually, hook, order};
 
 /// Makes the first write of some orders take very long, or one or two seconds.
 fn slow(orders: &str, steps: u64) -> String {
@@ -15,7 +15,9 @@ fn slow(orders: &str, steps: u64) -> String {
 
 /// Starts to apply one slow event with three more of its entity and ten of others behind it.
 fn processing(orders: &str, steps: u64) -> Server {
-    let mut server = Server::start(&format!("{ORDERS}\n[worker]\ncount = 0\n"));
+    // A start's first report waits for the slow event until it times out.
+    let start = Start::new(&format!("{ORDERS}\n[worker]\ncount = 0\n"));
+    let mut server = start.with_real_timeouts().serve();
     for number in 1..=14 {
         let (entity, version) = match number {
             1..=4 => ("slow".to_owned(), number),

@@ -77,10 +77,19 @@ fn an_entry_of_another_version_does_not_verify() {
 
 #[test]
 fn a_secret_retires_at_its_time_without_a_restart() {
-    let until = jiff::Timestamp::from_millisecond(now_ms() + 1500).unwrap();
-    let server = start(&format!("{{ from = \"env:OLD\", until = \"{until}\" }}"));
-    let send = |id: &str, secret| hook(id, order(id, 1, "paid")).secret(secret).send(&server);
-    assert_eq!(send("before", OLD).says(), "202 accepted");
+    let start_with_end_in = |ms: i64| {
+        let until = jiff::Timestamp::from_millisecond(now_ms() + ms).unwrap();
+        (
+            start(&format!("{{ from = \"env:OLD\", until = \"{until}\" }}")),
+            until,
+        )
+    };
+    let signed = |id: &str, secret| hook(id, order(id, 1, "paid")).secret(secret);
+    let (server, _) = start_with_end_in(3_600_000);
+    assert_eq!(signed("before", OLD).send(&server).says(), "202 accepted");
+
+    let (server, until) = start_with_end_in(3000);
+    let send = |id: &str, secret| signed(id, secret).send(&server);
     eventually("the old secret is retired", || {
         send("before", OLD).status == 401
     });

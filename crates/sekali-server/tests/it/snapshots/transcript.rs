@@ -2,7 +2,7 @@
 
 use regex_lite::{Captures, Regex};
 
-use crate::support::{CA, Server, Start, TestStore, hook, now, now_ms, sign};
+use crate::support::{CA, Server, Start, TestStore, hook, now, now_ms, sign, with_patient_limits};
 
 pub(super) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/snapshots");
 
@@ -60,7 +60,10 @@ impl<'s> Transcript<'s> {
             "[server]\nlisten = '127.0.0.1:0'\ninternal_listen = '127.0.0.1:0'\n[store]\n{}\n",
             store.settings
         );
-        let start = start.file("sekali.toml", format!("{config}\n{own}"));
+        let start = start.file(
+            "sekali.toml",
+            with_patient_limits(format!("{config}\n{own}")),
+        );
 
         if let Ok(tables) = read("schema.sql") {
             store.run(&tables);

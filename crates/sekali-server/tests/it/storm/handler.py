@@ -9,11 +9,12 @@ import sqlite3
 import sys
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 PORT, DATABASE, FAULT = int(sys.argv[1]), sys.argv[2], sys.argv[3]
 LATER = queue.Queue()
+BOTH_HAVE_READ = threading.Barrier(2, timeout=1)
 
 
 def is_genuine(header, body):
@@ -30,7 +31,9 @@ def apply(db, event):
     if event["type"] == "payment_intent.succeeded" and FAULT == "lost-update":
         db.commit()
         [[credits]] = db.execute("select credits from accounts").fetchall()
-        time.sleep(0.05)
+        with suppress(threading.BrokenBarrierError):
+            BOTH_HAVE_READ.wait()
+        BOTH_HAVE_READ.reset()
         db.execute("update accounts set credits = ?", (credits + thing["amount"],))
     elif event["type"] == "payment_intent.succeeded":
         db.execute("update accounts set credits = credits + ? where id = ?", (thing["amount"], thing["customer"]))

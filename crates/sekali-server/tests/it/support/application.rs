@@ -43,6 +43,15 @@ impl Application {
         port: u16,
         answer: impl Fn(&Asked) -> (u16, String) + Send + Sync + 'static,
     ) -> Self {
+        Self::with_headers(port, "", answer)
+    }
+
+    /// Like [`Self::with_bodies`], with header lines that every answer has.
+    pub(crate) fn with_headers(
+        port: u16,
+        headers: &'static str,
+        answer: impl Fn(&Asked) -> (u16, String) + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let asked = Arc::<Mutex<Vec<_>>>::default();
@@ -53,7 +62,7 @@ impl Application {
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let (kept, answer) = (kept.clone(), answer.clone());
-                std::thread::spawn(move || serve(stream, &kept, &*answer));
+                std::thread::spawn(move || serve(stream, &kept, &*answer, headers));
             }
         });
         Self { port, asked }
@@ -70,7 +79,7 @@ impl Application {
 }
 
 /// Reads requests, each with its headers and its body, and answers them.
-fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer) {
+fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer, headers: &str) {
     let mut read = Vec::new();
     loop {
         let head = read.windows(4).position(|end| end == b"\r\n\r\n");
@@ -101,7 +110,7 @@ fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer) {
             } else {
                 format!("Content-Length: {}\r\n", body.len())
             };
-            let answer = format!("HTTP/1.1 {status} Said\r\n{len}\r\n{body}");
+            let answer = format!("HTTP/1.1 {status} Said\r\n{headers}{len}\r\n{body}");
             if stream.write_all(answer.as_bytes()).is_err() {
                 return;
             }

@@ -85,6 +85,17 @@ impl Server {
         value.map_or(0.0, |value| value.trim().parse().unwrap())
     }
 
+    /// Waits until a metric has a value. The server may count after it has stored or logged.
+    pub(crate) fn wait_for_metric(&self, line: &str, value: f64) {
+        eventually(&format!("{line}is {value}"), || self.metric(line) == value);
+    }
+
+    /// Waits until the log has a text, and returns all of it. The server writes it in the background.
+    pub(crate) fn wait_for_log(&self, text: &str) -> String {
+        eventually(&format!("the log has {text}"), || self.log().contains(text));
+        self.log()
+    }
+
     /// Opens the database for reading.
     pub(crate) fn db(&self) -> rusqlite::Connection {
         let path = self.folder().join("sekali.db");

@@ -36,6 +36,7 @@ impl Start {
             env: vec![
                 ("ORDERS_SECRET".into(), ORDERS_SECRET.into()),
                 ("RESEARCH_WEBHOOK_SECRET".into(), RESEARCH_SECRET.into()),
+                ("SEKALI_TEST_PATIENT".into(), "yes".into()),
                 // A storm keeps its timeline there. Without this, all tests would share one.
                 ("XDG_CACHE_HOME".into(), cache),
             ],
@@ -77,7 +78,7 @@ impl Start {
         printed
     }
 
-    /// Sets an environment variable. By default, the environment has only the secrets and the cache.
+    /// Sets an environment variable. By default, the environment has little more than the secrets.
     pub(crate) fn env(mut self, name: &str, value: &str) -> Self {
         self.env.retain(|(known, _)| known != name);
         self.env.push((name.into(), value.into()));
@@ -87,6 +88,11 @@ impl Start {
     /// Makes the binary report problems four times as soon. On a busy machine, it may then also report false ones.
     pub(crate) fn with_short_timings(self) -> Self {
         self.env("SEKALI_TEST_SPEED", "4")
+    }
+
+    /// Lets the binary keep its fixed timeouts, for a test in which something does not answer.
+    pub(crate) fn with_real_timeouts(self) -> Self {
+        self.without_env("SEKALI_TEST_PATIENT")
     }
 
     /// Makes the server name its transactions to a proxy that records them.
@@ -195,23 +201,22 @@ pub(super) fn complete(config: &str) -> String {
                 .any(|key| line.starts_with(key))
         })
         .fold(String::new(), |text, line| text + line + "\n");
-    let written: toml::Table = config.parse().unwrap_or_default();
-    let mut insert = |table: &str, keys: &str| {
-        let head = format!("[{table}]\n");
-        match config.find(&head) {
-            Some(at) => config.insert_str(at + head.len(), keys),
-            None => config += &format!("\n{head}{keys}"),
-        }
-    };
     insert(
+        &mut config,
         "server",
         "listen = \"127.0.0.1:0\"\ninternal_listen = \"127.0.0.1:0\"\n",
     );
     insert(
+        &mut config,
         "store",
         "url = \"sqlite:sekali.db\"\nsetup = \"schema.sql\"\n",
     );
+    with_patient_limits(config)
+}
 
+/// Adds those of [`PATIENT_LIMITS`] that a config file does not set. An inline table stays as it is.
+pub(crate) fn with_patient_limits(mut config: String) -> String {
+    let written: toml::Table = config.parse().unwrap_or_default();
     let has = |table: &str, key: &str| {
         written
             .get(table)
@@ -219,11 +224,21 @@ pub(super) fn complete(config: &str) -> String {
     };
     for (table, key, value) in PATIENT_LIMITS {
         let is_chosen = has(table, key) || (key == "effect_timeout" && has(table, "lease"));
-        if !is_chosen {
-            insert(table, &format!("{key} = \"{value}\"\n"));
+        let is_inline = written.contains_key(table) && !config.contains(&format!("[{table}]\n"));
+        if !is_chosen && !is_inline {
+            insert(&mut config, table, &format!("{key} = \"{value}\"\n"));
         }
     }
     config
+}
+
+/// Puts lines at the start of a table, or appends the table.
+fn insert(config: &mut String, table: &str, lines: &str) {
+    let head = format!("[{table}]\n");
+    match config.find(&head) {
+        Some(at) => config.insert_str(at + head.len(), lines),
+        None => *config += &format!("\n{head}{lines}"),
+    }
 }
 
 /// The process, and where it listens.
@@ -271,7 +286,8 @@ impl Process {
             }
             Err(RecvTimeoutError::Timeout) => {
                 let _ = child.kill();
-                panic!("neither ready nor ended:\n{}", log.lock().unwrap())
+                let log = log.lock().unwrap().clone();
+                panic!("neither ready nor ended:\n{log}")
             }
         }
     }

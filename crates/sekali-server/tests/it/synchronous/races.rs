@@ -6,7 +6,7 @@ use crate::payments;
 use crate::support::steps::POLL;
 use crate::support::{
     Connection, Database, Kind, Pair, Start, asked, at_once, counted, eventually, hook,
-    on_each_server, order,
+    on_each_server, order, with_patient_limits,
 };
 
 on_each_server! {
@@ -52,7 +52,7 @@ fn sells_each_book_once(database: &Database) -> i64 {
         "127.0.0.1:8686\"",
         "127.0.0.1:0\"\ninternal_listen = \"127.0.0.1:0\"",
     );
-    let start = Start::new("").file("sekali.toml", config);
+    let start = Start::new("").file("sekali.toml", with_patient_limits(config));
     let server = start
         .env("GATEWAY_WEBHOOK_SECRET", payments::SECRET)
         .serve();
@@ -139,6 +139,7 @@ fn an_effect_that_takes_too_long_is_answered_and_finished(kind: Kind) {
     // The sender is told that it is stored, and gets the answer once there is one.
     let hold = pair.database.hold();
     assert_eq!(pair.send(0, id, &body), "202 accepted");
+    pair.wait_until_held();
     assert_eq!(pair.send(1, id, &body), "429 in_progress");
     drop(hold);
     eventually("the event is processed", || {

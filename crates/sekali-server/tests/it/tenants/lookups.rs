@@ -110,7 +110,7 @@ fn the_query_cannot_write(store: &TestStore) {
 }
 
 fn a_slow_query_is_ended(store: &TestStore) {
-    let start = receiver(store, &["a"], "");
+    let start = receiver(store, &["a"], "").with_real_timeouts();
     start.succeeds(&["migrate"]);
     let query = pick(
         store,

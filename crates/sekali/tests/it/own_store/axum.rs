@@ -93,7 +93,7 @@ async fn a_handler_answers_webhooks_in_an_application() {
     let folder = tempfile::tempdir().unwrap();
     let source = source.handled_by(&[], Count(AtomicUsize::new(0)));
     let engine = engine(&folder, vec![source]).await;
-    let webhooks = Receiver::new(&engine, ReceiverOptions::default()).unwrap();
+    let webhooks = Receiver::new(&engine, patient_options()).unwrap();
     let app = Router::new().merge(webhooks.router());
     let expected = (StatusCode::OK, r#"{"calls":1,"order":7}"#.to_owned());
     for _ in 0..3 {
@@ -106,6 +106,15 @@ async fn a_handler_answers_webhooks_in_an_application() {
     engine.stop(PATIENCE).await;
 }
 
+/// Returns the default options, with time limits that a busy machine does not reach.
+fn patient_options() -> ReceiverOptions {
+    ReceiverOptions {
+        answer_within: PATIENCE,
+        body_timeout: PATIENCE,
+        ..ReceiverOptions::default()
+    }
+}
+
 /// Returns the account that the request's token belongs to.
 fn account(parts: &Parts) -> String {
     let token = parts.headers["authorization"].to_str().unwrap();
@@ -116,7 +125,7 @@ fn account(parts: &Parts) -> String {
 async fn a_route_with_idempotency_does_its_work_once() {
     let folder = tempfile::tempdir().unwrap();
     let engine = engine(&folder, vec![Source::route("payments").unwrap()]).await;
-    let webhooks = Receiver::new(&engine, ReceiverOptions::default()).unwrap();
+    let webhooks = Receiver::new(&engine, patient_options()).unwrap();
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
     let pay = async move |headers: HeaderMap, body: Bytes| {
@@ -189,7 +198,7 @@ async fn a_route_that_finishes_during_shutdown_stores_its_answer() {
     let headers = [("idempotency-key", "k"), ("authorization", "Bearer fake.1")];
     for is_stopped in [true, false] {
         let engine = engine(&folder, vec![Source::route("payments").unwrap()]).await;
-        let webhooks = Receiver::new(&engine, ReceiverOptions::default()).unwrap();
+        let webhooks = Receiver::new(&engine, patient_options()).unwrap();
         let counted = calls.clone();
         let [began, may_finish] = <[Arc<Notify>; 2]>::default();
         let [begin, finishing] = [began.clone(), may_finish.clone()];
@@ -270,9 +279,11 @@ async fn assert_ships_once(start: impl AsyncFn(Database, &'static str) -> (Engin
     mac.update(body.as_bytes());
     let signature = hex::encode(mac.finalize().into_bytes());
     let expected = r#"{"message":"Webhook processed successfully"}"#;
+    let send = async || ask(&app, "/hooks/gateway", &[("x-signature", &signature)], body).await;
+    // These programs have the default timeouts, after which a sender has to come again.
+    crate::support::eventually("it is answered", async || send().await.0 == StatusCode::OK).await;
     for _ in 0..3 {
-        let (status, answer) =
-            ask(&app, "/hooks/gateway", &[("x-signature", &signature)], body).await;
+        let (status, answer) = send().await;
         assert_eq!((status, answer.as_str()), (StatusCode::OK, expected));
     }
     let (status, _) = ask(&app, "/hooks/gateway", &[("x-signature", "00")], body).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions, TTL};
+use sekali_testkit::PATIENCE;
 use sekali_testkit::redis::Redis;
 
 use crate::support::eventually;
@@ -123,7 +124,7 @@ async fn a_late_release_does_not_free_the_next_holders_lock() {
 #[ignore = "needs Redis"]
 async fn a_lock_lasts_as_long_as_its_guard() {
     let redis = Redis::start(&[]);
-    let lock = started(options(redis.url(), *TTL.start())).await;
+    let lock = on(&redis).await;
     let guard = held(lock.acquire(KEY).await);
 
     // A renewal moves the end of the lock.
@@ -159,7 +160,7 @@ async fn a_lock_expires_once_renewal_stops() {
 #[ignore = "needs Redis"]
 async fn guards_report_locks_lost_to_a_flush() {
     let redis = Redis::start(&[]);
-    let lock = started(options(redis.url(), *TTL.start())).await;
+    let lock = on(&redis).await;
     let guard = held(lock.acquire(KEY).await);
     redis.run(&["flushall"]);
     let next = held(lock.acquire(KEY).await);
@@ -197,7 +198,10 @@ async fn a_hanging_redis_counts_as_unavailable() {
     let redis = Redis::start(&[]);
     let lock = started(LockOptions::new(redis.url())).await;
     redis.process().signal("STOP");
-    eventually("it is noticed", async || is_unavailable(&lock, "a").await).await;
+    let noticed = eventually("it is noticed", async || is_unavailable(&lock, "a").await);
+    tokio::time::timeout(PATIENCE, noticed).await.unwrap();
+    let without_waiting = is_unavailable(&lock, "b").now_or_never();
+    assert_eq!(without_waiting, Some(true));
     assert!(!lock.stats().is_up);
     redis.process().signal("CONT");
     eventually("it is used again", async || {

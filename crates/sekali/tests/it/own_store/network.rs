@@ -218,7 +218,8 @@ impl Transaction for Sleep {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn hanging_transactions_are_killed_and_leak_no_connections_on_postgres() {
-    let running = "select count(*) from pg_stat_activity where query like '%pg_sleep%' and pid <> pg_backend_pid()";
+    let running = "select count(*) from pg_stat_activity where query like '%pg_sleep%' \
+        and datname = current_database() and pid <> pg_backend_pid()";
     let url = postgres::server().database();
     assert_sleeps_are_killed(&url, "select pg_sleep(600)", running).await;
 }
@@ -226,8 +227,7 @@ async fn hanging_transactions_are_killed_and_leak_no_connections_on_postgres() {
 #[tokio::test]
 #[ignore = "needs MariaDB"]
 async fn hanging_transactions_are_killed_and_leak_no_connections_on_mariadb() {
-    let running =
-        "select count(*) from information_schema.processlist where info like 'select sleep%'";
+    let running = "select count(*) from information_schema.processlist where info like 'select sleep%' and db = database()";
     let url = mysql::server(Flavor::MariaDb).database();
     assert_sleeps_are_killed(&url, "select sleep(600)", running).await;
 }
@@ -312,7 +312,12 @@ async fn a_transaction_that_the_server_aborts_midway_is_not_partly_committed_on_
     store.read(Ping).await.unwrap();
     let open = "select count(*) from information_schema.innodb_trx t \
         join information_schema.processlist p on p.id = t.trx_mysql_thread_id where p.db = database()";
-    assert_eq!(query(&url, open).trim(), "0");
+    eventually("no transaction is open", async || {
+        // The server refreshes this list only after a time without any reader.
+        tokio::time::sleep(mysql::lock_waits_pause()).await;
+        query(&url, open) == "0"
+    })
+    .await;
 }
 
 fn query(url: &str, sql: &str) -> String {

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sekali_model::timings::Timeout;
+
 use super::SchedulingPolicy;
 use crate::queue::claims::low_water_mark::{BoundsObservation, LowWaterMark};
 use crate::store::{QueueBounds, QueueHead};
@@ -22,7 +24,7 @@ const MAX_ADMISSION_AGE: Duration = Duration::from_secs(30);
 /// After this time a transaction that schedules or wakes rows has ended. Long leases raise it.
 const MAX_WORK_AGE: Duration = Duration::from_secs(150);
 /// The time after which all marks are reset to the start of the queue.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(120);
+const SWEEP_INTERVAL: Timeout = Timeout::seconds(120);
 
 /// What decides when the next refresh and the next sweep are due.
 pub(super) struct RefreshTimer {
@@ -67,7 +69,7 @@ impl SchedulingPolicy {
         timer.refreshed_at = now;
         timer.claimed = 0;
 
-        if now.duration_since(timer.swept_at) >= SWEEP_INTERVAL {
+        if now.duration_since(timer.swept_at) >= SWEEP_INTERVAL.get() {
             timer.swept_at = now;
             for source in self.sources.values_mut() {
                 source.chunks.from = 0;
