@@ -507,19 +507,14 @@ impl Setup<'_> {
             let held = self
                 .app
                 .hold(point, &format!("{point}-1"), || self.send(&state(point, 1)));
-            let send_successor = || self.send(&state(point, 2));
+            self.send(&state(point, 2));
             if point == "prepare" {
-                send_successor();
                 self.done("prepare-2");
             } else if self.database.kind.is_some() {
-                send_successor();
                 self.database.wait_until_blocked();
             } else {
-                // SQLite does not show who waits. The lock comes right after `prepare`, though.
-                drop(
-                    self.app
-                        .hold("prepare", &format!("{point}-2"), send_successor),
-                );
+                // SQLite does not show who waits. The relay has begun to send the successor, though.
+                message(&self.sekali, &format!("{point}-2"), "processing");
             }
             drop(held);
             self.done(&format!("{point}-1"));
