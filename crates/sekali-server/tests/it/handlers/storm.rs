@@ -33,13 +33,17 @@ struct Setup {
 
 impl Setup {
     fn start(store: &TestStore) -> Self {
+        Self::start_with(store, |start| start)
+    }
+
+    fn start_with(store: &TestStore, prepare: fn(Start) -> Start) -> Self {
         let database = TestStore::sqlite();
         database.run(SCHEMA);
         let app = App::start(Stack(Language::Python, "dbapi"), &database.url);
         // No retry of one storm may reach the next.
         let config = config(app.port).replace(r#""100ms", cap = "300ms""#, r#""1h", cap = "1h""#)
             + "timeout = \"2m\"\n";
-        let sekali = with_events(store.receiver(&config, ""))
+        let sekali = with_events(prepare(store.receiver(&config, "")))
             .env("SEKALI_APP_SECRET", SECRET)
             .serve();
         Self {
@@ -169,7 +173,7 @@ fn a_failure_behind_many_newer_messages_is_a_fault() {
 #[ignore = "needs Python"]
 fn an_after_that_has_not_answered_is_not_called_ok() {
     let store = TestStore::sqlite();
-    let setup = Setup::start(&store);
+    let setup = Setup::start_with(&store, Start::with_real_timeouts);
     // The handler blocks when it opens this file.
     run(Command::new("mkfifo").arg(setup.app.file("notified")));
     let unsure = setup.storm("shop");
