@@ -468,15 +468,14 @@ async fn check_redis(lock: &LockConfig, config: &Config) -> anyhow::Result<Docto
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    Ok(
-        match tokio::time::timeout(PROBE_TIMEOUT.get(), is_up).await {
-            Ok(()) => passed("Redis is reachable".to_owned()),
-            Err(_) => warned(
-                "Redis is unreachable".to_owned(),
-                "start Redis or correct lock.url; until then, synchronous sources run without the lock",
-            ),
-        },
-    )
+    let probed = tokio::time::timeout(PROBE_TIMEOUT.get(), is_up).await;
+    Ok(match probed {
+        Ok(()) => passed("Redis is reachable".to_owned()),
+        Err(_) => warned(
+            "Redis is unreachable".to_owned(),
+            "start Redis or correct lock.url; until then, synchronous sources run without the lock",
+        ),
+    })
 }
 
 /// Sends an unsigned request to the source's public URL, and expects Sekali's rejection in return.
