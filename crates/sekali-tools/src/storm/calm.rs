@@ -82,6 +82,10 @@ async fn warm_up(player: &mut Player<'_>) -> anyhow::Result<()> {
     let len = player.names.len();
     let mut round = player.begin(&Varying::new()).await?;
     round.send_all(0..len).await?;
+
+    // This is a burst, and an application's first requests are its slowest. None of it may reach the next round.
+    round.await_handled(None).await?;
+    round.await_overtaken_prepares().await?;
     round.await_retries().await?;
 
     // These events met old payments and raced each other, so what the handlers answered is not judged.

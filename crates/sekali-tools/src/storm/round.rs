@@ -320,6 +320,11 @@ impl<'s> Player<'s> {
             (found, _) = round.settle(is_right, quiet).await?;
         }
 
+        // A handler that changes nothing in the check may still be running, and would race the next round's reset.
+        if baseline.has_handlers {
+            round.await_handled(None).await?;
+        }
+
         let has_late_handler =
             case.kind == Kind::Order && found != baseline.after && round.has_late_handler().await?;
         Ok(RoundResult {
@@ -640,7 +645,9 @@ impl Round<'_, '_> {
     pub(super) async fn await_retries(&self) -> anyhow::Result<()> {
         let (began, within) = (Instant::now(), self.player.within);
         let until_ms = Clock::System.now_ms() + i64::try_from(within.as_millis())?;
-        while !self.has_given_up && began.elapsed() < within && self.work().await?.is_busy(until_ms)
+        while !self.has_given_up
+            && began.elapsed() < Timeout(within).get()
+            && self.work().await?.is_busy(until_ms)
         {
             sleep(pause_after(began.elapsed())).await;
         }
@@ -648,7 +655,7 @@ impl Round<'_, '_> {
     }
 
     /// Waits for the events that have to run their `prepare` again, because other events overtook it. Returns whether there were any.
-    async fn await_overtaken_prepares(&self) -> anyhow::Result<bool> {
+    pub(super) async fn await_overtaken_prepares(&self) -> anyhow::Result<bool> {
         let began = Instant::now();
         let mut has_waited = false;
         while self.work().await?.has_overtaken_prepare() {

@@ -55,27 +55,31 @@ impl Setup {
     }
 
     fn storm(&self, source: &str) -> Ended {
-        self.storm_from(&self.sekali.start, source, ["--reset", RESET])
+        self.storm_from(&self.sekali.start, source, &["--reset", RESET])
     }
 
     /// Runs a storm that calls the shell command `prepare` before each round.
     fn storm_after(&self, prepare: &str) -> Ended {
-        let reset = format!(
+        let reset = self.reset_after(prepare);
+        self.storm_from(&self.sekali.start, "shop", &["--reset-command", &reset])
+    }
+
+    fn reset_after(&self, prepare: &str) -> String {
+        format!(
             r#"{prepare}
                {python} -c "import sqlite3; sqlite3.connect('{file}').executescript('''{RESET} ''')""#,
             python = installed("python/bin/python").display(),
             file = self.database.url.trim_start_matches("sqlite:"),
-        );
-        self.storm_from(&self.sekali.start, "shop", ["--reset-command", &reset])
+        )
     }
 
-    fn storm_from(&self, start: &Start, source: &str, reset: [&str; 2]) -> Ended {
+    fn storm_from(&self, start: &Start, source: &str, options: &[&str]) -> Ended {
         let (url, database) = (
             self.sekali.url(&format!("/hooks/{source}")),
             &self.database.url,
         );
         let mut arguments = vec!["storm", &url, "events.jsonl", "--database", database];
-        arguments.extend(reset);
+        arguments.extend(options);
         arguments.extend(["--check", "select amount from balances", "--source", source]);
         arguments.extend(["--destroy", database.rsplit('/').next().unwrap()]);
         arguments.extend("--only duplicates-1 --html storm.html".split(' '));
@@ -102,7 +106,7 @@ fn a_failing_after_is_a_fault_and_a_mistyped_type_a_note(store: &TestStore) {
     passed.expect(0, &["ok    handlers", "ok    duplicates", typo]);
 
     let elsewhere = with_events(Start::new(&setup.config));
-    let blind = setup.storm_from(&elsewhere, "shop", ["--reset", RESET]);
+    let blind = setup.storm_from(&elsewhere, "shop", &["--reset", RESET]);
     blind.expect(0, &["skip  handlers", "could not read their answers"]);
 }
 
@@ -130,6 +134,37 @@ fn an_after_that_fails_only_later_in_the_storm_is_a_fault() {
         1,
         &["ok    duplicates", "FAULT handlers", "notify failed: "],
     );
+}
+
+/// Prints how many messages in Sekali's store are unfinished.
+const COUNT_UNFINISHED: &str = r#"
+import sqlite3, sys
+store = sqlite3.connect(sys.argv[1], timeout=180)
+print(*store.execute("select count(*) from webhook_outbox where processing_status <> 'processed'").fetchone())
+"#;
+
+#[test]
+#[ignore = "needs Python"]
+fn no_handler_runs_into_the_next_reset() {
+    let store = TestStore::sqlite();
+    let setup = Setup::start(&store);
+    let (script, counts) = (setup.app.file("count.py"), setup.app.file("counts"));
+    std::fs::write(&script, COUNT_UNFINISHED).unwrap();
+    let reset = setup.reset_after(&format!(
+        "{} {} {} >>{}",
+        installed("python/bin/python").display(),
+        script.display(),
+        store.url.trim_start_matches("sqlite:"),
+        counts.display(),
+    ));
+
+    // The last event changes nothing in the check, so only the store shows when it is finished.
+    let options = ["--reset-command", &reset, "--only", "duplicates"];
+    let passed = setup.storm_from(&setup.sekali.start, "shop", &options);
+    passed.expect(0, &["ok    duplicates"]);
+    let counts = std::fs::read_to_string(counts).unwrap();
+    assert!(counts.lines().count() > 3, "{counts}");
+    assert!(counts.lines().all(|count| count == "0"), "{counts}");
 }
 
 /// Once a message has failed, mends the handler and adds 10,000 delivered messages to Sekali's store.
