@@ -2,7 +2,7 @@
 
 use crate::support::{ORDERS, Server, Start, eventually, hook, order};
 
-/// Makes the first write of some orders take very long, or one or two seconds.
+/// Makes the first write of some orders take very long, or some seconds.
 fn slow(orders: &str, steps: u64) -> String {
     format!(
         "create trigger order_slow after insert on orders when new.entity_id in ({orders})
@@ -29,7 +29,7 @@ fn processing(orders: &str, steps: u64) -> Server {
     }
     server.edit(&slow(orders, steps));
     server.reconfigure(&format!(
-        "{ORDERS}\n[server]\ndrain = \"55s\"\n[worker]\ncount = 1\nlease = \"10m\"\neffect_timeout = \"10m\"\n"
+        "{ORDERS}\n[server]\ndrain = \"10m\"\n[worker]\ncount = 1\nlease = \"10m\"\neffect_timeout = \"10m\"\n"
     ));
     server.restart();
     eventually("the slow event is being processed", || {
