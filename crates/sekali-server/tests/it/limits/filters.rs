@@ -7,6 +7,8 @@ use std::process::Command;
 use super::{FILTERED, helpers};
 use crate::support::{Background, ORDERS, Server, assert_has, assert_lives, eventually, hook};
 
+const ENDLESS: &str = "any(range(1e15); false)";
+
 fn ending(server: &Server, id: &str, body: &str) -> String {
     assert_eq!(hook(id, body).to("filtered").send(server).status, 202);
     server.wait_applied();
@@ -35,7 +37,6 @@ fn a_filter_that_takes_too_much_memory_fails_only_its_event() {
 
 #[test]
 fn a_filter_that_runs_out_of_time_is_tried_again_and_then_fails_its_event() {
-    const ENDLESS: &str = "any(range(1e15); false)";
     let transform = format!(
         "[[source.effect]]\nkind = 'message'\nto = 'out'\ntransform = '{ENDLESS}'\n[[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'"
     );
@@ -45,26 +46,32 @@ fn a_filter_that_runs_out_of_time_is_tried_again_and_then_fails_its_event() {
         let ending = ending(&server, "slow", r#"{"slow":true}"#);
         assert_has(&ending, "dead_letter effect_timeout 3");
         assert_has(&ending, "worker.filter_timeout");
-        assert_has(
-            &server
-                .start
-                .succeeds(&["events", "export", "--where", ENDLESS]),
-            "skipped slow",
-        );
-        self::ending(&server, "quick", "{}");
-        server.start.succeeds(&[
-            "events",
-            "replay",
-            "--force",
-            "--where",
-            &format!("if .slow then {ENDLESS} else true end"),
-            "--because",
-            "a test",
-        ]);
-        eventually("the replay passes it over", || {
-            server.count("select passed_over from webhook_replays", &[]) > 0
-        });
     }
+}
+
+#[test]
+fn a_selection_skips_an_event_whose_filter_runs_out_of_time() {
+    let mut server = Server::start(FILTERED);
+    ending(&server, "some", "{}");
+
+    // No limit is both short and safe for a filter that has to finish. So the replay is stored
+    // under a long limit while no server runs, and only then gets its endless filter.
+    server.kill9();
+    let replay = ["events", "replay", "--force", "--because", "a test"];
+    let replay_where = |filter| [&replay[..], &["--where", filter]].concat();
+    server.start.succeeds(&replay_where("true"));
+    server.edit(&format!(
+        "update webhook_replays set payload_filter = '{ENDLESS}'"
+    ));
+
+    server.reconfigure(&format!("[worker]\nfilter_timeout = '200ms'\n{FILTERED}"));
+    server.restart();
+    eventually("the replay passes it over", || {
+        server.count("select passed_over from webhook_replays", &[]) == 1
+    });
+    let export = ["events", "export", "--where", ENDLESS];
+    assert_has(&server.start.succeeds(&export), "skipped some");
+    assert_has(&server.start.fails(&replay_where(ENDLESS)), "skipped some");
 }
 
 #[test]
