@@ -9,6 +9,11 @@
 //!
 //! If a new detector reads a table that can change while the indicators stay the same, add that table to [`NUMBER_QUERIES`].
 
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "this is for those who work on this crate"
+)]
+
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};

@@ -12,6 +12,11 @@
 //!
 //! Do not teach it another name for a field. A column that only resembles a field is a question.
 
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "the table is for those who work on this crate"
+)]
+
 use std::fs::OpenOptions;
 use std::io::{BufRead, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
