@@ -83,7 +83,7 @@ async fn warm_up(player: &mut Player<'_>) -> anyhow::Result<()> {
     let mut round = player.begin(&Varying::new()).await?;
     round.send_all(0..len).await?;
 
-    // This is a burst, and an application's first requests are its slowest. None of it may reach the next round.
+    // The handlers must finish before the next reset. That may take a while if the application has just started.
     round.await_handled(None).await?;
     round.await_overtaken_prepares().await?;
     round.await_retries().await?;
@@ -151,6 +151,7 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
             other.describe()
         );
     }
+
     let entities = BTreeSet::from_iter(player.entities.iter().flatten().cloned());
     varying.extend(other.counter(&second.before, &entities));
     let after = other.without(&varying);
@@ -162,6 +163,7 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
         one.describe(),
         other.describe()
     );
+
     let routes = second.stored.iter().flat_map(|event| {
         event.fate.apps.iter().map(|app| Route {
             request: event.request,
