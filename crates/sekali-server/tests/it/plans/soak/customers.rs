@@ -4,11 +4,15 @@ use crate::plans::{USER, config, to_count, touched};
 use crate::support::{Connection, Database, Kind, Start, counted};
 
 /// Events of which the oldest quarter has no stored customer, and the next belongs to one frequent customer.
+///
+/// The long ids give the index of customers one more level than the index of event ids. Without
+/// statistics, PostgreSQL then prefers the latter if a query can use it.
 const EVENTS: &str = "
     insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, payload_hash, fingerprint,
             received_at, processing_status, customer_id)
         select 'orders', '', concat('e-', n), '', '', '', 0, '', '', 4000000000000, 'processed',
-            case when n <= 25000 then null when n <= 50000 then 'frequent' else concat('c-', n % 10000) end
+            case when n <= 25000 then null when n <= 50000 then 'frequent'
+                when n % 10000 = 7 then 'c-7' else concat(repeat('c', 200), n % 10000) end
         from NUMBERS order by n;
     insert into webhook_payloads (seq, headers, body) select seq, '{}', '{}' from webhook_inbox;";
 
