@@ -11,6 +11,7 @@ use crate::test_command::Ended;
 
 mod guards;
 mod itself;
+mod resets;
 
 const SECRET: &str = "whsec_fake_for_a_storm";
 const SCHEMA: &str = "create table accounts (id varchar(20) primary key, credits integer, status varchar(20), changed integer);
