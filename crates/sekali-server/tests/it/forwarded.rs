@@ -1,5 +1,6 @@
 //! Forwarding events to an application, and storing its answers.
 
+use std::collections::HashMap;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -192,6 +193,33 @@ fn only_final_answers_of_an_application_are_kept() {
             .iter()
             .all(|asked| asked.contains(&format!("idempotency-key: {key}\r\n")))
     );
+}
+
+#[test]
+fn the_lease_is_renewed_while_the_application_works() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let server = start_with(port, PATIENT, |config| {
+        config
+            .replace("lease = \"5m\"", "lease = \"3s\"")
+            .replace("timeout = \"10s\"", "timeout = \"10m\"")
+    });
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| send(&server, &event("e")));
+
+        // Another worker's lease would end later too, but it would have another token.
+        let lease = "select lease_token || ' ' || lease_until from webhook_inbox where lease_token is not null";
+        let mut ends = HashMap::new();
+        server.steps.until_stored("a lease is extended", || {
+            server.column(lease, &[]).iter().any(|lease| {
+                let (token, end) = lease.split_once(' ').unwrap();
+                let former_end = ends.insert(token.to_owned(), end.to_owned());
+                former_end.is_some_and(|former_end| former_end.as_str() < end)
+            })
+        });
+        drop(silent);
+    });
 }
 
 #[test]

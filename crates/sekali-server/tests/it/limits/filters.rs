@@ -75,6 +75,27 @@ fn a_selection_skips_an_event_whose_filter_runs_out_of_time() {
 }
 
 #[test]
+fn a_replay_goes_on_after_an_event_that_its_filter_cannot_judge() {
+    let mut server = Server::start(FILTERED);
+    ending(&server, "damaged", r#"{"wanted":1}"#);
+    ending(&server, "other", "{}");
+    ending(&server, "wanted", r#"{"wanted":2}"#);
+
+    // A damaged body is skipped like one whose filter runs out of time, and needs no short limit.
+    server.kill9();
+    let replay = "events replay --force --because test --where .wanted";
+    server.start.succeeds(&Vec::from_iter(replay.split(' ')));
+    server.edit("drop trigger webhook_payloads_append_only");
+    server.edit("update webhook_payloads set body = x'7b' where seq = 1");
+    server.restart();
+
+    let counts = "select replayed || ' replayed, ' || passed_over || ' skipped' \
+        from webhook_replays where ended_at is not null";
+    eventually("the replay ends", || !server.column(counts, &[]).is_empty());
+    assert_eq!(server.column(counts, &[]), ["1 replayed, 1 skipped"]);
+}
+
+#[test]
 fn a_filter_that_never_ends_holds_up_no_other_source_and_dies_with_the_server() {
     let other = ORDERS.replacen("kind =", "condition = '.status'\nkind =", 1);
     let mut server = Server::start(&format!(
