@@ -184,8 +184,9 @@ pub(super) fn copy_migrated_sqlite(file: &Path) {
 ///
 /// A test that is about one of them sets it. `worker.lease` and `worker.effect_timeout` depend on
 /// each other, so a test that sets the first keeps the default of the second.
-const PATIENT_LIMITS: [(&str, &str, &str); 4] = [
+const PATIENT_LIMITS: [(&str, &str, &str); 5] = [
     ("server", "answer_within", "2m"),
+    ("server", "drain", "2m"),
     ("worker", "apply_budget", "1s"),
     ("worker", "effect_timeout", "15s"),
     ("worker", "filter_timeout", "2m"),
