@@ -1,12 +1,14 @@
 //! Reads the index of stored customer ids.
 //!
-//! Each query repeats the condition of the partial index, and asks for an order that only this index has. Otherwise the query planner
-//! could walk the whole inbox by `seq` if it estimates that the customer has many events.
+//! Each query repeats the condition of the partial index, and asks for an order that only this
+//! index has. Otherwise the query planner could walk the whole inbox by `seq` if it estimates that
+//! the customer has many events.
 //!
-//! That is not enough on PostgreSQL. Without statistics, it expects one row for `source = ?` and a scope, and takes whichever index
-//! has fewer levels. If that is the index of event ids, it reads all events of the source. So there the queries start at a position
-//! that only this index can find, read the next few entries, and then drop those of other customers. MySQL and MariaDB cannot seek to
-//! such a position.
+//! That is not enough on PostgreSQL. Without statistics, it expects one row for `source = ?` and a
+//! scope, and takes whichever index has fewer levels. If that is the index of event ids, it reads
+//! all events of the source. So there the queries start at a position that only this index can
+//! find, read the next few entries, and then drop those of other customers. MySQL and MariaDB
+//! cannot seek to such a position.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};

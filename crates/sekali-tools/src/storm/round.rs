@@ -536,7 +536,7 @@ impl Round<'_, '_> {
             }
             self.requests.push(request);
 
-            // If Sekali has accepted the request, its handlers must finish before the check and the next reset.
+            // If Sekali accepted it, the handlers must finish before the check and the next reset.
             self.await_handled(None).await?;
 
             // The check runs after each attack, because a later one may undo this one's change.
