@@ -17,9 +17,6 @@ use connections::HeldConnections;
 use disk::SmallDisk;
 use harness::Harness;
 
-/// Identifies a commit on the wire: the keyword, or the body of an order that is stored in one statement.
-const COMMIT: &[&str] = &["COMMIT", "{\"entity_id\":"];
-
 on_each_server! {
     a_database_that_stops_is_waited_for: as_on_mariadb;
     a_database_without_a_free_connection_is_waited_for: as_on_mariadb;
@@ -146,15 +143,23 @@ fn cut_or_silently_dropped_connections_are_replaced(kind: Kind) {
     harness.check();
 }
 
+/// Returns the words that identify a commit on the wire.
+fn commit_words(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        // The statement that stores the orders' bodies commits by itself.
+        Kind::Postgres => &["COMMIT", "{\"entity_id\":"],
+        // A batch sends its bodies before its commit, so a cut after them would roll it back.
+        Kind::MySql(_) => &["COMMIT"],
+    }
+}
+
 fn a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice(kind: Kind) {
-    let harness = Harness::start(kind);
+    let harness = Harness::start_patient(kind, counted::with_short_lease);
     harness.take_some();
-    let lost = harness.proxy.lost();
-    harness.proxy.spoil(Fault::LoseAnswer(COMMIT));
-    let ids = harness.refuse_all("the answer to every commit is lost");
-    assert!(harness.proxy.lost() > lost, "no commit was sent");
-    let stored = ids.iter().filter(|id| harness.is_stored(id)).count();
-    assert!(stored > 0, "no commit reached the database");
+    harness.proxy.spoil(Fault::LoseAnswer(commit_words(kind)));
+    for id in harness.refuse_all("the answer to every commit is lost") {
+        eventually(&format!("{id} is committed"), || harness.is_stored(&id));
+    }
     // Workers lose answers, too; what they applied stays applied.
     let lost = harness.proxy.lost();
     eventually("workers lose answers", || harness.proxy.lost() > lost + 3);
