@@ -276,8 +276,8 @@ impl BatchWriter {
             match self.write(deliveries[range].into()).await {
                 Ok(receipts) => self.answer(answer, receipts),
                 Err(error) if is_database_failure(&error) => {
+                    fail_all(copy_of(&error), slots);
                     let _ = answer.send(Err(error));
-                    fail_all(Error::Busy { queue: "database" }, slots);
                     return;
                 }
                 Err(error) => {
@@ -389,14 +389,25 @@ fn is_database_failure(error: &Error) -> bool {
     }
 }
 
-/// Fails requests. An error cannot be cloned, so the first request gets `error`, and the others get `Busy`.
+/// Fails requests. An error cannot be cloned, so all but the first get a similar one.
 fn fail_all(error: Error, slots: impl IntoIterator<Item = BatchSlot>) {
-    let mut first_error = Some(error);
+    let mut slots = slots.into_iter();
+    let Some(first) = slots.next() else { return };
+
     for slot in slots {
-        let error = first_error
-            .take()
-            .unwrap_or(Error::Busy { queue: "database" });
-        let _ = slot.answer.send(Err(error));
+        let _ = slot.answer.send(Err(copy_of(&error)));
+    }
+    let _ = first.answer.send(Err(error));
+}
+
+/// Returns an error that names the same cause: a full queue, a shutdown or a failed database.
+fn copy_of(error: &Error) -> Error {
+    match error {
+        Error::Busy { queue } => Error::Busy { queue },
+        Error::Closed => Error::Closed,
+        _ => Error::Unreachable {
+            problem: chain(error),
+        },
     }
 }
 
@@ -406,5 +417,35 @@ impl QueuedRequest {
             .iter()
             .map(|delivery| delivery.event.body.len())
             .sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sekali_db::error::DbError;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[test]
+    fn every_request_of_a_failed_batch_learns_the_cause() {
+        let outage = Error::Store {
+            step: "admit deliveries",
+            source: DbError::TooSlow(std::time::Duration::from_secs(5)),
+        };
+        for error in [outage, Error::Closed, Error::Busy { queue: "database" }] {
+            let cause = chain(&error);
+            let (senders, answers): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+            let slots = senders.into_iter().map(|answer| BatchSlot {
+                range: 0..1,
+                answer,
+            });
+
+            fail_all(error, slots);
+
+            for mut answer in answers {
+                assert_eq!(chain(&answer.try_recv().unwrap().unwrap_err()), cause);
+            }
+        }
     }
 }
