@@ -19,8 +19,8 @@ mod time;
 pub use cell::Cell;
 pub use column_type::ColumnType;
 pub(crate) use column_type::Vendor;
-pub use likeness::Likeness;
 pub(crate) use likeness::likeness;
+pub use likeness::{Likeness, is_same_document_without};
 pub use number::shift_decimal;
 use number::{is_number, parse_boolean};
 

@@ -65,7 +65,7 @@ mod steps;
 mod tables;
 
 pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, TextRows, Value};
-pub use convert::{Cell, ColumnType, Likeness, shift_decimal};
+pub use convert::{Cell, ColumnType, Likeness, is_same_document_without, shift_decimal};
 pub use direct::DirectConnection;
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};

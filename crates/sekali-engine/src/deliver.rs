@@ -28,6 +28,7 @@ use crate::store::{LeasedMessage, Leases, PausedDestinations, ReadMessages, Sett
 
 mod chains;
 mod health;
+mod holds;
 mod judge;
 mod outcomes;
 mod outgoing;
@@ -39,6 +40,7 @@ mod side_paths;
 
 use chains::{by_destination, link_chains};
 use health::DestinationHealth;
+use holds::HeldSources;
 use judge::retired;
 use outcomes::PendingResults;
 use rate::RateLimiter;
@@ -64,6 +66,7 @@ pub(crate) struct Relay {
     blocking_destinations: Arc<HashSet<Arc<str>>>,
     /// The sources whose events can contradict their signatures.
     contradictable_sources: Arc<HashSet<Arc<str>>>,
+    held_sources: Arc<HeldSources>,
 }
 
 /// A destination with its limits and health.
@@ -152,6 +155,7 @@ impl Relay {
             handed_jobs: Arc::new(handed.into()),
             pending_results: Arc::default(),
             clock,
+            held_sources: Arc::new(HeldSources::of(&sources)),
             sources: Arc::new(sources),
             destinations: Arc::new(destinations.into_iter().map(id_and_state).collect()),
             blocking_destinations: Arc::new(blocking_destinations),
@@ -174,6 +178,14 @@ impl Relay {
             }
         }
 
+        let held = self.end_holds(self.sources.iter().cloned().collect()).await;
+        let relay = self.clone();
+        tasks.spawn(async move {
+            let supervisor = relay.claims.store.supervisor().clone();
+            supervisor
+                .keep("holds", || relay.watch_holds(held.clone()))
+                .await;
+        });
         let relay = self.clone();
         tasks.spawn(async move {
             let supervisor = relay.claims.store.supervisor().clone();
@@ -355,6 +367,7 @@ impl Relay {
         messages: Vec<LeasedMessage>,
         leases: &Mutex<Leases>,
     ) -> Vec<SettledMessage> {
+        let messages = self.put_held_aside(messages, leases).await;
         let began = Instant::now();
         let len = messages.len();
         let Some(destination) = &messages.first().map(|message| message.destination.clone()) else {

@@ -34,6 +34,7 @@ mod destinations;
 pub mod details;
 pub mod entities;
 pub mod erasures;
+mod first_import;
 mod handshakes;
 mod held;
 mod inbox;
@@ -75,6 +76,10 @@ pub(crate) use deliveries::WriteRejected;
 pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{decode_origins, lock_entities, read_entity, save_entities};
+pub use first_import::{
+    CompleteFirstImport, FirstImport, HELD_MESSAGE, ReadFirstImport, ScheduleFirstImport,
+};
+pub(crate) use first_import::{held_message, wake_held_messages};
 pub use handshakes::{HandshakeOutcome, NoteHandshake};
 pub(crate) use held::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
 pub use inbox::{AdmissionResult, Admit, FastAdmit, WorkerLease};

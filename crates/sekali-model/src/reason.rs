@@ -234,7 +234,7 @@ codes! {
         TransformFailed = "transform_failed", "The message could not be built from the payload.";
         DestinationUnavailable = "destination_unavailable", "The destination is unreachable or is not accepting messages.";
         MessageRefused = "message_refused", "The destination or application rejected the message permanently.";
-        WaitingForMessage = "waiting_for_message", "Another message about the same entity or event has to be sent first.";
+        WaitingForMessage = "waiting_for_message", "Another message about the same entity or event has to be sent first, or the source's first import has to end.";
         DestinationRetired = "destination_retired", "The destination is no longer configured.";
         AttemptsExhausted = "attempts_exhausted", "The maximum number of attempts was reached.";
         // Operators.

@@ -12,6 +12,7 @@ use sekali_engine::sources::objects::{EndpointsApi, FetchRules};
 use sekali_engine::sources::source::Source;
 use sekali_model::error::chain;
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
+use sekali_order::RowChange;
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_status::health::set_to_test;
@@ -291,6 +292,15 @@ impl EndpointCheck {
             ));
         }
 
+        let creations = self.unsubscribed_creations(&subscribed, needed_types);
+        if !creations.is_empty() {
+            causes.push(format!(
+                "the endpoint does not subscribe to {}, so a new object has no row until it \
+                 changes; add that in {place}. {catch_up}",
+                creations.join(", ")
+            ));
+        }
+
         let endings = self.unsubscribed_endings(&subscribed, needed_types);
         if !endings.is_empty() {
             causes.push(format!(
@@ -325,6 +335,63 @@ impl EndpointCheck {
                 .chain(always_sent.iter().cloned()),
         );
         self.source.mapping.rules.with_actions(&subscribed)
+    }
+
+    /// Lists the types that create an object, that a pattern of an upsert matches, and to which no endpoint subscribes.
+    ///
+    /// Example: an upsert takes `customer.subscription.*`, and the endpoint gets `.updated` and `.deleted`. A customer who has just
+    /// subscribed again then seems to have only her cancelled subscription.
+    fn unsubscribed_creations(
+        &self,
+        subscribed: &[String],
+        needed_types: &BTreeSet<String>,
+    ) -> Vec<String> {
+        let is_subscribed = |own: &str| {
+            let own = self.at_provider(own);
+            subscribed.iter().any(|name| patterns_overlap(name, &own))
+        };
+        let upserts = self.source.effects.iter().filter(|effect| {
+            effect
+                .row()
+                .is_some_and(|row| row.change() == RowChange::Upsert)
+        });
+        let patterns = Vec::from_iter(upserts.flat_map(|effect| effect.type_patterns()));
+
+        let mut lacking = BTreeSet::new();
+        for own in self.creating_types() {
+            // A type that an effect names is reported already. An object of which the endpoint gets nothing does not count.
+            let family = format!(
+                "{}.*",
+                own.rsplit_once('.').map_or(&*own, |(family, _)| family)
+            );
+            let is_in_pattern = !needed_types.contains(&own)
+                && patterns
+                    .iter()
+                    .any(|pattern| matches_pattern(pattern, &own));
+            if is_in_pattern && is_subscribed(&family) && !is_subscribed(&own) {
+                lacking.insert(self.at_provider(&own));
+            }
+        }
+        lacking.into_iter().collect()
+    }
+
+    /// Lists the known types that are the first of their object.
+    fn creating_types(&self) -> Vec<String> {
+        let payloads = self
+            .source
+            .preset
+            .map(|preset| preset.payloads())
+            .unwrap_or_default();
+        let of_objects = self
+            .source
+            .objects
+            .objects
+            .iter()
+            .flat_map(|object| &object.types);
+        let known = payloads.types.iter().chain(of_objects);
+        let named_otherwise = payloads.objects.values().flat_map(|object| &object.created);
+        let by_name = known.filter(|name| name.ends_with(".created"));
+        by_name.chain(named_otherwise).cloned().collect()
     }
 
     /// Lists the types that end or delete an object, that a needed pattern matches, and to which no endpoint subscribes.

@@ -9,20 +9,24 @@
 //! 5. An event that changes something is stored and applied like any other. So is one that only becomes the origin of rows which
 //!    are right, and have none. `narrow::right_rows` has those rules.
 //!
+//! With `import.handlers`, the event that changes something also gets a message for the `latest` handlers. `first` runs the import
+//! that those messages wait for.
+//!
 //! Only the last step writes a row, and the order protects it. So a run can be killed or repeated at any point.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::Store;
-use sekali_db::error::Result;
+use sekali_db::error::{Error, Result};
 use sekali_engine::engine::EngineOptions;
+use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::{ImportSettings, ReconcileSettings, Source, SourceDefinition};
 use sekali_model::error::chain;
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 
 use crate::api::ProviderApi;
-use crate::api::state::{FinishRun, RunLease, RunStart, ScheduleRetry};
+use crate::api::state::{FinishRun, LeasedState, RunLease, RunStart, ScheduleRetry};
 use crate::reconcile::Reconciler;
 use run::Turn;
 
@@ -32,6 +36,7 @@ mod by_id;
 mod checkpoint;
 mod claims;
 mod file;
+mod first;
 mod history;
 mod kinds;
 mod lists;
@@ -96,6 +101,8 @@ pub struct ImportOptions {
     pub scope: Scope,
     /// Whether it writes.
     pub write: bool,
+    /// Whether it writes only the tables of the mirror, and reports the differences in all others.
+    pub writes_only_mirror: bool,
     /// Whether it creates rows again that the application has deleted.
     pub include_deleted: bool,
     /// The event types of the `latest` handlers that get each object. `*` matches any text.
@@ -140,7 +147,12 @@ impl Importer {
         } = &importer;
         narrow::check_columns(source.importing_effects(), &settings.columns)
             .map_err(|problem| config.error("import.columns", problem))?;
-        if settings.every.is_some() {
+        if source.imports_to_handlers && !source.effects.iter().any(Effect::is_for_app) {
+            let problem = "the source has no `message` effect to a destination with kind = \"app\"; \
+                add one with `sekali init --add --app FRAMEWORK`, or remove this key";
+            return Err(config.error("import.handlers", problem));
+        }
+        if settings.every.is_some() || source.imports_to_handlers {
             kinds::to_read(source, &importer.options())
                 .map_err(|problem| config.error("import.objects", problem))?;
         }
@@ -204,6 +216,10 @@ impl Importer {
         progress: OnProgress<'_>,
     ) -> Result<Report> {
         let job = input.job();
+        if options.write && self.source.imports_to_handlers {
+            // This run may be the first import, although no server has noticed the first webhook yet.
+            self.read_first_import(store).await?;
+        }
         let lease = RunLease::new(job.key(&self.source.id));
         let leased = lease
             .wait_for(store, self.host(), || {
@@ -227,8 +243,9 @@ impl Importer {
             && !report.continues
             && options.scope == self.options().scope
         {
+            let findings = self.conclude(store, job, options, report).await?;
             store
-                .write(SaveFindings(lease.source.clone(), report.findings(job)))
+                .write(SaveFindings(lease.source.clone(), findings))
                 .await?;
         }
         store.write(FinishRun::manual(lease, turn.rest)).await?;
@@ -243,13 +260,7 @@ impl Importer {
                 .run_if_due(store, job, every, &mut retry)
                 .await
                 .unwrap_or_else(|error| {
-                    tracing::warn!(
-                        target: "sekali::import",
-                        event = "import.failed",
-                        source = &*self.source.id,
-                        error = chain(&error),
-                        "could not compare the rows with the provider's objects"
-                    );
+                    self.log_failure(&error);
                     RunLease::DURATION
                 });
             tokio::time::sleep(wait.min(every)).await;
@@ -269,6 +280,20 @@ impl Importer {
             RunStart::Leased(leased) => leased,
             RunStart::Wait(wait) => return Ok(wait),
         };
+        self.run_scheduled(store, job, (lease, leased), &self.options(), retry)
+            .await?;
+        Ok(every)
+    }
+
+    /// Runs a job of the server under its lease, and records the result.
+    async fn run_scheduled(
+        &self,
+        store: &Store,
+        job: ProviderJob,
+        (lease, leased): (RunLease, LeasedState),
+        options: &ImportOptions,
+        retry: &mut ScheduleRetry,
+    ) -> Result<()> {
         let mut turn = Turn {
             lease: lease.clone(),
             is_scheduled: true,
@@ -283,20 +308,13 @@ impl Importer {
         let result = lease
             .during(
                 store,
-                Box::pin(run::run(
-                    self,
-                    store,
-                    input,
-                    &self.options(),
-                    &mut turn,
-                    &|_| {},
-                )),
+                Box::pin(run::run(self, store, input, options, &mut turn, &|_| {})),
             )
             .await;
 
         let failure = retry.note(&result, store.clock().now_ms());
         let findings = match &result {
-            Ok(report) => report.findings(job),
+            Ok(report) => self.conclude(store, job, options, report).await?,
             Err(_) => JobFindings {
                 failure,
                 ..store.read(ReadFindings(lease.source.clone())).await?
@@ -315,7 +333,17 @@ impl Importer {
             })
             .await?;
         result?.log();
-        Ok(every)
+        Ok(())
+    }
+
+    fn log_failure(&self, error: &Error) {
+        tracing::warn!(
+            target: "sekali::import",
+            event = "import.failed",
+            source = &*self.source.id,
+            error = chain(error),
+            "could not compare the rows with the provider's objects"
+        );
     }
 
     fn host(&self) -> &str {

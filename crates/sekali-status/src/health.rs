@@ -123,6 +123,18 @@ impl From<&SourceDefinition> for WatchedSource {
         let has_objects = built
             .as_ref()
             .is_some_and(|built| !built.objects.objects.is_empty());
+        let mut jobs = Vec::from_iter(
+            ProviderJob::scheduled_by(source)
+                .into_iter()
+                .map(|(job, _)| job),
+        );
+        let has_first_import = built
+            .as_ref()
+            .is_some_and(|built| built.imports_to_handlers);
+        if has_first_import && !jobs.contains(&ProviderJob::Import) {
+            jobs.insert(0, ProviderJob::Import);
+        }
+
         Self {
             id: source.id.clone(),
             can_ask_provider: has_objects || source.log_api().is_some(),
@@ -135,10 +147,7 @@ impl From<&SourceDefinition> for WatchedSource {
             has_log: built
                 .as_ref()
                 .map_or(source.api.is_some(), |built| built.has_log()),
-            jobs: ProviderJob::scheduled_by(source)
-                .into_iter()
-                .map(|(job, _)| job)
-                .collect(),
+            jobs,
             loses_refused: source.loses_refused(),
             built,
             secret_ends: source
@@ -197,7 +206,7 @@ impl<'a> DetectorFacts<'a> {
             queues::detect(facts, &self.queues, settings, is_alerted),
             ignored::detect(&self.ignored),
             order::detect(facts, &self.lost_order),
-            provider::detect(&self.providers),
+            provider::detect(facts, &self.providers),
             missing::detect(&self.lost_events),
         ];
         findings.into_iter().flatten().collect()

@@ -130,6 +130,20 @@ fn is_same_document(both: [&str; 2]) -> bool {
     matches!(both.map(serde_json::from_str), [Ok(one), Ok(other)] if is_same_json(&one, &other))
 }
 
+/// Returns whether two texts are the same JSON document, apart from the members at these pointers.
+pub fn is_same_document_without(both: [&str; 2], pointers: &[&str]) -> bool {
+    let parse = |text: &str| {
+        let mut document: Value = serde_json::from_str(text).ok()?;
+        for (parent, name) in pointers.iter().filter_map(|path| path.rsplit_once('/')) {
+            if let Some(Value::Object(members)) = document.pointer_mut(parent) {
+                members.remove(name);
+            }
+        }
+        Some(document)
+    };
+    matches!(both.map(parse), [Some(one), Some(other)] if is_same_json(&one, &other))
+}
+
 fn is_same_json(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {

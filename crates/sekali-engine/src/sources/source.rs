@@ -151,6 +151,9 @@ pub struct Source {
     /// How objects are read from the provider's API.
     #[doc(hidden)]
     pub objects: ObjectApi,
+    /// Whether `import.handlers` applies. Messages to applications are then held until the first import is complete.
+    #[doc(hidden)]
+    pub imports_to_handlers: bool,
     /// Whether the source has `fetch = true`.
     fetches: bool,
     /// Whether there is a description of the provider's event log.
@@ -255,8 +258,15 @@ impl Source {
 
         Ok(Self {
             id: sender.id.clone(),
-            ignored_keys: config.ignored_keys(&schemes, &mapping, &effects, &sender.answers),
+            ignored_keys: config.ignored_keys(
+                &schemes,
+                &mapping,
+                &effects,
+                &sender.answers,
+                &objects,
+            ),
             sender,
+            imports_to_handlers: config.imports_to_handlers(&objects),
             objects,
             fetches: config.fetches(),
             knows_log: config.log_api().is_some(),
@@ -546,6 +556,18 @@ impl Source {
         self.effects
             .iter()
             .filter(|effect| effect.takes_imports(self.mapping.id_places()))
+    }
+
+    /// Lists the tables of the source's mirror.
+    #[doc(hidden)]
+    pub fn mirror_tables(&self) -> impl Iterator<Item = &str> {
+        let writes_mirror = |effect: &&Effect| {
+            let mut objects = self.objects.objects.iter();
+            objects.any(|object| effect.writes_mirror(object.at()))
+        };
+        self.importing_effects()
+            .filter(writes_mirror)
+            .filter_map(|effect| Some(effect.key()?.table()))
     }
 
     /// Lists the effects that an imported object does not run.

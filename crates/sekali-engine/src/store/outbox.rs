@@ -31,6 +31,7 @@ mod settle;
 
 pub(crate) use settle::ATTEMPTS;
 pub use settle::wake;
+pub(super) use settle::wake_seqs;
 pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
 
 /// Maximum total body size per insert, because MySQL receives a statement as one packet.

@@ -283,6 +283,15 @@ impl Config {
         written.map(build).transpose()
     }
 
+    /// Returns the destinations for a process that only queues messages. They cannot send, and need no secrets.
+    pub(super) fn destinations_for_queueing(&self) -> Vec<Destination> {
+        let queue = |to: &DestinationConfig| Destination {
+            in_order: to.order == MessageOrder::Entity,
+            ..Destination::fetched(&to.id)
+        };
+        self.destination.iter().map(queue).collect()
+    }
+
     /// Validates and builds the destinations, and reads their secrets.
     pub fn destinations(&self, forwarder: &Arc<dyn Forwarder>) -> anyhow::Result<Vec<Destination>> {
         for (index, destination) in self.destination.iter().enumerate() {

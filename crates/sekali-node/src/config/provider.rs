@@ -8,7 +8,6 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{Fetcher, Fetchers};
 use sekali_engine::engine::EngineOptions;
-use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, SourceDefinition, Sources};
 use sekali_provider::api::{ObjectSample, ProviderApi, ReadSecret};
 use sekali_provider::endpoint::EndpointCheck;
@@ -36,6 +35,8 @@ pub enum ProviderSchedule {
     Reconcile(Arc<Reconciler>),
     /// Compares rows with the provider's objects, at this interval.
     Import(Arc<Importer>, ProviderJob, Duration),
+    /// Runs the import that the handlers wait for. It ends after that.
+    FirstImport(Arc<Importer>),
     /// Checks the endpoint at the provider, at this interval.
     Endpoint(Arc<EndpointCheck>, Duration),
 }
@@ -45,7 +46,7 @@ impl ProviderSchedule {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Reconcile(_) => "reconciling",
-            Self::Import(..) => "importing",
+            Self::Import(..) | Self::FirstImport(_) => "importing",
             Self::Endpoint(..) => "checking an endpoint",
         }
     }
@@ -56,6 +57,7 @@ impl ProviderSchedule {
             Self::Import(importer, job, every) => {
                 importer.run_on_schedule(&store, job, every).await
             }
+            Self::FirstImport(importer) => importer.run_first_import(&store).await,
             Self::Endpoint(check, every) => check.run_on_schedule(&store, every).await,
         }
     }
@@ -142,19 +144,15 @@ impl ProviderSource<'_> {
         .map_err(|error| self.config.placed(error))
     }
 
-    /// Builds the importer. It needs an API key only if it `calls_provider`, and `destinations` only if it runs handlers.
-    pub fn importer(
-        &self,
-        calls_provider: bool,
-        destinations: Vec<Destination>,
-    ) -> Result<Importer> {
+    /// Builds the importer. It needs an API key only if it `calls_provider`.
+    pub fn importer(&self, calls_provider: bool) -> Result<Importer> {
         let needs_api = calls_provider && !self.source.objects.objects.is_empty();
         let api = needs_api.then(|| self.api()).transpose()?;
         let reconciler = (needs_api && self.source.has_log())
             .then(|| self.reconciler())
             .transpose()?;
         let engine = EngineOptions {
-            destinations,
+            destinations: self.config.destinations_for_queueing(),
             limits: self.config.limits(),
             ..EngineOptions::new(self.sources.clone())
         };
@@ -196,11 +194,14 @@ impl ProviderSource<'_> {
                     .endpoint_check()?
                     .map(|check| ProviderSchedule::Endpoint(check.into(), every)),
                 _ => Some(ProviderSchedule::Import(
-                    self.importer(true, Vec::new())?.into(),
+                    self.importer(true)?.into(),
                     job,
                     every,
                 )),
             });
+        }
+        if self.source.imports_to_handlers {
+            schedules.push(ProviderSchedule::FirstImport(self.importer(true)?.into()));
         }
         Ok(schedules)
     }
@@ -215,7 +216,7 @@ impl ProviderSource<'_> {
             self.reconciler()?;
         }
 
-        self.importer(api.is_some() || self.settings.fetches(), Vec::new())?;
+        self.importer(api.is_some() || self.settings.fetches())?;
         self.schedules().map(drop)
     }
 }

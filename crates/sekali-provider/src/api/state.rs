@@ -221,6 +221,7 @@ impl Transaction for RenewRun {
 /// near its end uses up as many requests as one that succeeds.
 pub(crate) struct ScheduleRetry {
     every: Duration,
+    backoff: Backoff,
     failures: u32,
 }
 
@@ -231,13 +232,26 @@ impl ScheduleRetry {
     };
 
     pub(crate) fn new(every: Duration) -> Self {
-        Self { every, failures: 0 }
+        Self {
+            every,
+            backoff: Self::BACKOFF,
+            failures: 0,
+        }
+    }
+
+    /// Creates the retries of a run that has no schedule.
+    pub(crate) fn with_backoff(backoff: Backoff) -> Self {
+        Self {
+            every: backoff.cap,
+            backoff,
+            failures: 0,
+        }
     }
 
     /// Returns the time until the next run.
     pub(crate) fn pause(&self) -> Duration {
         match self.failures.checked_sub(1) {
-            Some(earlier) => Self::BACKOFF.delay(earlier).min(self.every),
+            Some(earlier) => self.backoff.delay(earlier).min(self.every),
             None => self.every,
         }
     }

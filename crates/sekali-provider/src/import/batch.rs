@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::import::ComparedRow;
+use sekali_engine::sources::effect::Effect;
 use sekali_model::event::NewEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
@@ -224,8 +225,16 @@ impl Run<'_> {
             }
             let needs_event = narrowed.records_right_row || !narrowed.changes.is_empty();
             if self.options.write && needs_event {
+                // The message must be one of this event, so that it commits with the row. After a crash between the two, the
+                // next import would find no difference, and the handlers would never hear of the change.
+                let allowed_effects = if self.is_for_handlers(&pass.event, &narrowed) {
+                    AllowedEffects::RowsAndLatest
+                } else {
+                    pass.event.allowed_effects
+                };
                 events.push(NewEvent {
                     context: narrowed.narrowing.to_context(),
+                    allowed_effects,
                     ..pass.event
                 });
                 writes.push((object, narrowed));
@@ -235,7 +244,15 @@ impl Run<'_> {
         }
 
         self.marks.extend(claims.new);
-        for ((object, narrowed), unprocessed) in writes.into_iter().zip(self.apply(events).await?) {
+        let sent_types = Vec::from_iter(events.iter().map(|event| {
+            (event.allowed_effects == AllowedEffects::RowsAndLatest)
+                .then(|| event.event_type.clone())
+        }));
+        let results = self.apply(events).await?.into_iter().zip(sent_types);
+        for ((object, narrowed), (unprocessed, sent_type)) in writes.into_iter().zip(results) {
+            if unprocessed.is_none() {
+                object.sent_types.extend(sent_type);
+            }
             object.is_recorded |= narrowed.records_right_row && unprocessed.is_none();
             if narrowed.changes.is_empty() {
                 object.found.extend(failure_of(&object.read, unprocessed));
@@ -244,6 +261,14 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the event that writes an object also goes to the `latest` handlers.
+    fn is_for_handlers(&self, event: &NewEvent, narrowed: &Narrowed) -> bool {
+        let mut effects = self.source.effects_for(&event.event_type);
+        self.source.imports_to_handlers
+            && !narrowed.changes.is_empty()
+            && effects.any(Effect::is_for_app)
     }
 
     /// Reads what the run's objects have claimed so far of those rows that several may name.
@@ -404,13 +429,24 @@ impl Run<'_> {
         );
     }
 
+    /// Sends the objects that `--handlers` asks for, unless they were sent with their rows. Then wakes the relays.
     async fn hand_to_handlers(&mut self, objects: Vec<Planned>) -> Result<()> {
-        let (reads, events): (Vec<_>, Vec<_>) = objects
-            .into_iter()
-            .filter_map(|object| Some((object.read, object.for_handlers?)))
-            .unzip();
-        self.state.report.for_handlers += events.len() as u64;
-        if !self.options.write || events.is_empty() {
+        let mut reads = Vec::new();
+        let mut events = Vec::new();
+        let mut for_handlers = 0;
+        for object in objects {
+            let sent_types = object.sent_types;
+            for_handlers += u64::from(object.for_handlers.is_some() || !sent_types.is_empty());
+            if let Some(event) = object.for_handlers
+                && !sent_types.contains(&event.event_type)
+            {
+                reads.push(object.read);
+                events.push(event);
+            }
+        }
+
+        self.state.report.for_handlers += for_handlers;
+        if !self.options.write || for_handlers == 0 {
             return Ok(());
         }
         for (read, unprocessed) in reads.iter().zip(self.apply(events).await?) {

@@ -81,6 +81,10 @@ impl<'n> Narrower<'n> {
                 continue;
             };
             let table = tables.entry(row.table.clone()).or_default();
+            if self.options.writes_only_mirror {
+                let mut mirror = self.source.mirror_tables();
+                table.is_held |= !mirror.any(|own| is_same_table(own, &row.table));
+            }
 
             let claimers = self.claim(row);
             self.keep_columns(row, effect, &claimers, table);

@@ -40,7 +40,10 @@ pub(super) struct Planned {
     pub(super) event: NewEvent,
     /// In the order in which they run.
     pub(super) passes: VecDeque<(Pass, Candidate)>,
+    /// The event that sends it to the `latest` handlers, if the run has `--handlers`.
     pub(super) for_handlers: Option<NewEvent>,
+    /// The types under which its passes have sent it to those handlers, because of `import.handlers`.
+    pub(super) sent_types: Vec<String>,
     /// Whether a run that writes would admit it as the provider's own event.
     pub(super) is_own_event: bool,
     /// What its passes have found.
@@ -152,6 +155,7 @@ impl Planner {
             event,
             passes,
             for_handlers,
+            sent_types: Vec::new(),
             is_own_event: false,
             found: Vec::new(),
             skipped: BTreeSet::new(),

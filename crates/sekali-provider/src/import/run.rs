@@ -131,10 +131,11 @@ pub(super) async fn run(
         undated_at: matches!(&input, Input::File(file) if file.as_of_ms.is_none())
             .then_some(turn.now_ms * 1_000_000),
     };
+    let calls_handlers = source.imports_to_handlers || !options.handler_types.is_empty();
     let left_out = source
         .left_out_effects()
         .chain(kinds::effects_without_object(source))
-        .filter(|effect| options.handler_types.is_empty() || !effect.is_for_app());
+        .filter(|effect| !(calls_handlers && effect.is_for_app()));
     let report = Report {
         source: source.id.to_string(),
         began_at: turn.now_ms,

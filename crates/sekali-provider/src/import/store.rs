@@ -8,6 +8,7 @@ use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::entities::read_entities;
+use sekali_engine::store::markers::IS_WEBHOOK;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
@@ -319,5 +320,28 @@ impl Transaction for WakeNodes {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.wake_nodes().await
+    }
+}
+
+/// Reads whether a source has received a webhook that it has not ignored.
+///
+/// An ignored one does not show that the real webhooks arrive here yet. It may be a test event at a live source.
+pub(super) struct HasWebhook(pub(super) Arc<str>);
+
+impl Transaction for HasWebhook {
+    type Output = bool;
+    const STEP: &'static str = "look for the first webhook";
+
+    fn within(&self) -> Duration {
+        Duration::from_mins(1)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        let any = format!(
+            "select seq from webhook_inbox where source = ? and {IS_WEBHOOK} \
+             and processing_status not in ('received', 'ignored_unmatched') limit 1"
+        );
+        let found = conn.query_value::<i64>(&any, &[Value::Text(&self.0)]).await;
+        Ok(found.step(Self::STEP)?.is_some())
     }
 }

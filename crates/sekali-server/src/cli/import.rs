@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::handled::HandlerKind;
@@ -93,14 +92,14 @@ impl ImportArgs {
         let config = self.config.load_for_source(Some(&self.source))?;
         let sources = config.sources()?;
         let provider = config.provider(&sources, &self.source)?;
-        let handlers = if self.handlers {
-            LatestHandlers::of(&config, &sources, &self.source).await?
+        let handler_types = if self.handlers {
+            latest_handler_types(&config, &sources, &self.source).await?
         } else {
-            LatestHandlers::default()
+            Vec::new()
         };
-        let importer = provider.importer(self.file.is_none(), handlers.destinations)?;
+        let importer = provider.importer(self.file.is_none())?;
         let options = ImportOptions {
-            handler_types: handlers.types,
+            handler_types,
             ..self.options(importer.options())
         };
         let input = match &self.file {
@@ -146,50 +145,44 @@ impl ImportArgs {
     }
 }
 
-/// The applications of a source, and the types of their `latest` handlers.
-#[derive(Default)]
-struct LatestHandlers {
-    destinations: Vec<Destination>,
-    types: Vec<String>,
-}
-
-impl LatestHandlers {
-    /// Asks each application, and fails if one would not take imported objects.
-    async fn of(config: &Config, sources: &Sources, source: &str) -> anyhow::Result<Self> {
-        let mut found = Self::default();
-        for application in config.applications() {
-            if application.id.forward_of.is_none()
-                && application.sources.iter().any(|own| own == source)
-            {
-                let client = config.app_client(application, sources)?;
-                let handlers = client.probe_import().await.map_err(|problem| {
-                    anyhow!(
-                        "{}: {problem}; nothing was imported. --handlers needs the application to \
+/// Asks each application of a source for the types of its `latest` handlers. Fails if one would not take imported objects.
+async fn latest_handler_types(
+    config: &Config,
+    sources: &Sources,
+    source: &str,
+) -> anyhow::Result<Vec<String>> {
+    let mut types = Vec::new();
+    for application in config.applications() {
+        if application.id.forward_of.is_none()
+            && application.sources.iter().any(|own| own == source)
+        {
+            let client = config.app_client(application, sources)?;
+            let handlers = client.probe_import().await.map_err(|problem| {
+                anyhow!(
+                    "{}: {problem}; nothing was imported. --handlers needs the application to \
                          be running, with a library newer than 0.1.2",
-                        client.application.id
-                    )
-                })?;
-                let latest = handlers.into_iter().filter(|handler| {
-                    handler.kind == HandlerKind::Latest && handler.source == source
-                });
-                found.types.extend(latest.flat_map(|handler| handler.types));
-                found.destinations.extend(client.destination);
-            }
+                    client.application.id
+                )
+            })?;
+            let latest = handlers
+                .into_iter()
+                .filter(|handler| handler.kind == HandlerKind::Latest && handler.source == source);
+            types.extend(latest.flat_map(|handler| handler.types));
         }
-        let is_forwarded = sources
-            .get(source)
-            .is_some_and(|own| own.forward().is_some());
-        ensure!(
-            !(found.types.is_empty() && is_forwarded),
-            "source {source} calls its application through a forward, and imported objects are \
-             never forwarded; to send them to `latest` handlers, use a `message` effect"
-        );
-        ensure!(
-            !found.types.is_empty(),
-            "no application has a `latest` handler for source {source}; leave --handlers out"
-        );
-        Ok(found)
     }
+    let is_forwarded = sources
+        .get(source)
+        .is_some_and(|own| own.forward().is_some());
+    ensure!(
+        !(types.is_empty() && is_forwarded),
+        "source {source} calls its application through a forward, and imported objects are \
+             never forwarded; to send them to `latest` handlers, use a `message` effect"
+    );
+    ensure!(
+        !types.is_empty(),
+        "no application has a `latest` handler for source {source}; leave --handlers out"
+    );
+    Ok(types)
 }
 
 /// Reads on a thread of its own, since a pipe may block.

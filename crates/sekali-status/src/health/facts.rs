@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_engine::store::{PausedDestinations, PausedRow, Stall, read_stalls};
+use sekali_engine::store::{
+    FirstImport, PausedDestinations, PausedRow, ReadFirstImport, Stall, read_stalls,
+};
 
 use super::HealthSettings;
 use crate::handlers::{ApplicationId, ApplicationRecord, HandlerOverview, ReadApplicationRecords};
@@ -34,6 +36,8 @@ pub struct HealthFacts {
     pub nodes: Nodes,
     /// The handlers of each application.
     pub handlers: Vec<HandlerOverview>,
+    /// The sources whose messages to applications are held, each with how far its first import has come.
+    pub(super) held: BTreeMap<String, FirstImport>,
     pub(super) may_read_nodes: bool,
     /// What the nodes have recorded of each application's handlers. `None` if the database role may not read that.
     pub(super) records: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
@@ -57,8 +61,22 @@ impl HealthFacts {
             if_granted(store.read(ReadApplicationRecords).await)?
         };
 
+        let mut held = BTreeMap::new();
+        for source in settings
+            .built_sources()
+            .filter(|source| source.imports_to_handlers)
+        {
+            let first_import = if_granted(store.read(ReadFirstImport(source.id.clone())).await)?;
+            if let Some(open @ (FirstImport::AwaitsWebhook | FirstImport::DueSince(_))) =
+                first_import
+            {
+                held.insert(source.id.to_string(), open);
+            }
+        }
+
         Ok(Self {
             traffic,
+            held,
             depth: store.read(ReadDepth).await?,
             paused: store.read(PausedDestinations).await?,
             completeness: read_completeness(store, &with_log).await?,

@@ -6,9 +6,12 @@ use sekali_db::Store;
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::sources::objects::FetchRules;
+use sekali_engine::store::FirstImport;
 use sekali_model::text::{counted, shell_word};
 
-use super::{DetectedProblem, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
+use super::{
+    DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, WatchedSource,
+};
 use crate::findings::unhandled::{ReadUnhandled, UnhandledObject};
 use crate::findings::{JobFindings, NEEDS_ROW, NO_ROW_ADVICE, ProviderJob, ReadFindings};
 use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
@@ -77,10 +80,13 @@ async fn read_jobs(
     Ok((jobs, dismissed.unwrap_or_default()))
 }
 
-pub(super) fn detect(all: &[ProviderFacts<'_>]) -> Vec<DetectedProblem> {
+pub(super) fn detect(health: &HealthFacts, all: &[ProviderFacts<'_>]) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     for facts in all {
-        findings.extend(facts.found_by_jobs());
+        let id = &facts.source.id;
+        let first_import = health.held.get(id);
+        findings.extend(first_import.map(|open| DetectedProblem::Note(hold_note(id, *open))));
+        findings.extend(facts.found_by_jobs(first_import.is_some()));
         findings.extend(facts.unhandled_objects().map(DetectedProblem::Problem));
         findings.extend(facts.full_events().map(DetectedProblem::Problem));
         findings.extend(facts.unknown_objects());
@@ -88,8 +94,22 @@ pub(super) fn detect(all: &[ProviderFacts<'_>]) -> Vec<DetectedProblem> {
     findings
 }
 
+/// Says what the handlers of a source are waiting for.
+fn hold_note(source: &str, first_import: FirstImport) -> String {
+    if first_import == FirstImport::AwaitsWebhook {
+        format!(
+            "the handlers of source {source} are waiting for its first webhook, and for the import that the server then runs"
+        )
+    } else {
+        format!(
+            "the handlers of source {source} are waiting until the server has imported its objects"
+        )
+    }
+}
+
 impl ProviderFacts<'_> {
-    fn found_by_jobs(&self) -> Vec<DetectedProblem> {
+    /// `is_held` says whether the source's handlers are waiting for an import.
+    fn found_by_jobs(&self, is_held: bool) -> Vec<DetectedProblem> {
         let (source, id) = (self.source, &self.source.id);
         let mut findings = Vec::new();
 
@@ -125,8 +145,13 @@ impl ProviderFacts<'_> {
         }
 
         if let Some(failure) = rows.failure {
-            let text =
-                format!("source {id} could not be fully compared with its provider's objects");
+            let text = if is_held {
+                format!(
+                    "the import of source {id} is not complete, and its handlers are waiting for it"
+                )
+            } else {
+                format!("source {id} could not be fully compared with its provider's objects")
+            };
             let problem = HealthProblem::new(ProblemKind::ImportFailed, id, 1, rows.at, text);
             findings.push(problem.with_detail(failure).into());
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::store::Stall;
+use sekali_engine::store::{FirstImport, Stall};
 use sekali_model::clock::millis;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::{Detail, Reason};
@@ -16,7 +16,7 @@ use super::{
     IsAlerted, ProblemKind, unreachable_since,
 };
 use crate::findings::NO_ROW_ADVICE;
-use crate::handlers::ApplicationId;
+use crate::handlers::{ApplicationId, ConfiguredApplication};
 use crate::reports::{
     AlertCondition, FailingItems, LastFailure, LastFailures, QueueDepth, ReadFailing,
     ReadLastFailures,
@@ -203,7 +203,7 @@ impl HealthFacts {
         let mut problems = Vec::new();
         for (queue, depth) in events.chain(messages) {
             let dead = self.dead_letters(queue, depth, last);
-            let backlog = self.backlog(queue, depth, millis(settings.backlog), is_alerted);
+            let backlog = self.backlog(queue, depth, settings, is_alerted);
             match queue {
                 WatchedQueue::Messages(id)
                     if !settings.destinations.iter().any(|other| other == id) =>
@@ -286,7 +286,7 @@ impl HealthFacts {
         &self,
         queue: WatchedQueue<'_>,
         depth: &QueueDepth,
-        max_wait_ms: i64,
+        settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
     ) -> Option<HealthProblem> {
         let (kind, list) = match queue {
@@ -302,14 +302,15 @@ impl HealthFacts {
         };
 
         let (id, [owner, item]) = (queue.id(), queue.words());
+        let max_wait_ms = millis(settings.backlog);
         // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
         let limit = if is_alerted(kind, id) {
             max_wait_ms / 2
         } else {
             max_wait_ms
         };
-        let oldest = depth
-            .oldest_received_at
+        let oldest = self
+            .waiting_since(queue, depth, settings)
             .filter(|oldest| *oldest < self.traffic.now_ms - limit)?;
 
         let text = format!(
@@ -321,6 +322,42 @@ impl HealthFacts {
             duration(self.traffic.now_ms - oldest)
         );
         Some(HealthProblem::new(kind, id, depth.pending, oldest, text).with_detail(detail))
+    }
+
+    /// Returns since when a queue's oldest item has been waiting, in milliseconds UTC.
+    ///
+    /// A message that is held for a first import counts from the source's first webhook, and not at all before that.
+    fn waiting_since(
+        &self,
+        queue: WatchedQueue<'_>,
+        depth: &QueueDepth,
+        settings: &HealthSettings,
+    ) -> Option<i64> {
+        let is_queue = |application: &&ConfiguredApplication| application.id == queue.application();
+        let application = settings.applications.iter().find(is_queue);
+        let (WatchedQueue::Messages(_), Some(application)) = (queue, application) else {
+            return depth.oldest_received_at;
+        };
+
+        let holds = Vec::from_iter(
+            application
+                .sources
+                .iter()
+                .filter_map(|id| self.held.get(id)),
+        );
+        let due_since = holds.iter().filter_map(|first_import| match first_import {
+            FirstImport::DueSince(at_ms) if depth.pending > 0 => Some(*at_ms),
+            _ => None,
+        });
+
+        // The depth leaves out the messages that a relay has put aside, but not those that none has looked at yet.
+        let is_all_held = !holds.is_empty() && holds.len() == application.sources.len();
+        let of_others = if is_all_held {
+            None
+        } else {
+            depth.oldest_received_at
+        };
+        due_since.chain(of_others).min()
     }
 
     /// Returns the waiting messages of a destination, if they have failed five times in all.

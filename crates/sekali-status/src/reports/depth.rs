@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction};
+use sekali_engine::store::HELD_MESSAGE;
 use sekali_model::limits::NEVER_MS;
 use serde::Serialize;
 
@@ -66,8 +67,10 @@ const DEAD: &str = "select source as subject, count(*) as total, max(processed_a
 const QUEUED_MESSAGES: &str = "select destination as subject, cast(sum(events) as {int}) as total, \
     min(received_at) as at_ms from webhook_outbox_parcels group by destination";
 
+/// A message that is held for a first import has no age. It may rightly wait for days, until the source's first webhook.
 const SCHEDULED_MESSAGES: &str = "select destination as subject, count(*) as total, \
-    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else created_at end) as at_ms \
+    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at \
+    when error_message like '{held}%' then null else created_at end) as at_ms \
     from webhook_outbox \
     where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing') group by destination";
 
@@ -103,7 +106,8 @@ async fn depths(
     let (never, mut depths) = ([NEVER_MS.into()], BTreeMap::<String, QueueDepth>::new());
     let queued = queued.replace("{int}", conn.integer());
     let queued = conn.query(&queued, &[], counted).await;
-    let scheduled = conn.query(scheduled, &never, counted).await;
+    let scheduled = scheduled.replace("{held}", HELD_MESSAGE);
+    let scheduled = conn.query(&scheduled, &never, counted).await;
     let pending = queued.step(STEP)?.into_iter();
     for (id, len, oldest) in pending.chain(scheduled.step(STEP)?) {
         let depth = depths.entry(id).or_default();

@@ -156,6 +156,9 @@ pub struct PayloadObject {
     pub is_part: bool,
     /// The event types that carry it. Empty if all do.
     pub changed: Vec<String>,
+    /// The event types that usually report it first, if it has none that ends in `.created`.
+    #[doc(hidden)]
+    pub created: Vec<String>,
     /// The event types that delete it. A new state, such as cancelled, counts as a change instead.
     pub ended: Vec<String>,
     /// A jq filter that is true for this object, if its event types also carry others.

@@ -59,7 +59,8 @@ impl Candidate {
 
     /// Lists its mapped values that differ from those of an `earlier` state of its object, which was planned under the same type.
     ///
-    /// A field that either lacks is no difference, and neither is a list that either has only in part.
+    /// A field that either lacks is no difference, and neither is a list that either has only in part. Nor is the whole
+    /// object, because a provider changes some of its fields without an event.
     pub fn values_unlike(&self, earlier: &Self) -> Vec<String> {
         let mut changed = Vec::new();
         for (plan_index, effect_index) in self.effects().enumerate() {
@@ -87,7 +88,8 @@ impl Candidate {
                 {
                     let is_comparable = *cell != Cell::Keep
                         && *earlier_cell != Cell::Keep
-                        && self.form.determines(value);
+                        && self.form.determines(value)
+                        && !value.is_whole_object(&self.form.at);
                     if is_comparable && !is_same_value(cell, earlier_cell) {
                         changed.push(format!("{} {:?}", value.from, cell.to_text()));
                     }
@@ -132,7 +134,8 @@ pub async fn compare(
         slots.extend(row::slots(index, &one, &candidate.form));
         planned.push(one);
     }
-    values::compare(conn, &planned, &mut slots)
+    let forms = Vec::from_iter(candidates.iter().map(|candidate| &*candidate.form));
+    values::compare(conn, &planned, &forms, &mut slots)
         .await
         .step("compare objects with their rows")?;
     slots.sort_by_key(|slot| slot.event);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use sekali_db::{Cell, RowFinder};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::facts::AllowedEffects;
+use sekali_order::RowChange;
 use sekali_verify::ValueSource;
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +90,12 @@ pub struct ObjectForm {
 
 impl ObjectForm {
     /// Returns whether a value would be the same in a webhook about the same state.
+    ///
+    /// The whole object counts too, since it is compared without its [volatile fields](Self::volatile_fields).
     pub fn determines(&self, value: &ValueDefinition) -> bool {
+        if value.is_whole_object(&self.at) {
+            return true;
+        }
         !self.varies(value)
             && value.from.0.first().is_some_and(|path| match path {
                 ValuePath::Field(FieldRef::Event(EventField::Type)) => self.has_type,
@@ -105,6 +111,15 @@ impl ObjectForm {
                         || self.at.split('/').all(|step| filter.text().contains(step))
                 }
             })
+    }
+
+    /// Lists the volatile fields of the object itself, as pointers into the object.
+    pub fn volatile_fields(&self) -> Vec<&str> {
+        let in_object = self
+            .volatile
+            .iter()
+            .filter(|path| is_within(path, &self.at));
+        in_object.map(|path| &path[self.at.len()..]).collect()
     }
 
     /// Returns whether a value may differ each time the object is read.
@@ -134,6 +149,14 @@ impl ObjectForm {
 }
 
 impl ValueDefinition {
+    /// Returns whether the value is the whole object, which events have at the pointer `at`.
+    ///
+    /// That is never so if `at` is empty. The body of such a provider is a notification, and has other members than its API returns.
+    pub fn is_whole_object(&self, at: &str) -> bool {
+        let is_at = |path: &ValuePath| matches!(path.place(), Some(ValueSource::Body(own)) if own.to_string() == at);
+        !at.is_empty() && self.lookup.is_none() && matches!(&self.from.0[..], [path] if is_at(path))
+    }
+
     /// Returns whether the value is a literal. Only an event's type then decides whether it is written.
     pub fn is_constant(&self) -> bool {
         matches!(
@@ -246,6 +269,19 @@ impl Effect {
         self.is_ordered_row()
             && !asks_for_change
             && !values.any(|value| value.paths().any(names_event))
+    }
+
+    /// Returns whether the effect writes a table of a mirror: it has a row for each object, with the whole object in `data`.
+    ///
+    /// Events have the object at the pointer `at`. A table that needs a lookup belongs to the application.
+    #[doc(hidden)]
+    pub fn writes_mirror(&self, at: &str) -> bool {
+        let Some(row) = self.row().filter(|row| row.change() == RowChange::Upsert) else {
+            return false;
+        };
+        let mut columns = row.names().zip(row.columns());
+        let has_object = columns.any(|(name, value)| name == "data" && value.is_whole_object(at));
+        has_object && row.columns().all(|value| value.lookup.is_none())
     }
 
     /// Returns whether the effect acts only if it changes a row itself. If an import has made that change, the effect does nothing.

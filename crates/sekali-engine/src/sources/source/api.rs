@@ -41,6 +41,8 @@ pub struct ImportSettings {
     pub every: Option<Span>,
     /// Whether scheduled runs write, or only report.
     pub write: bool,
+    /// Whether each object that an import writes also goes to the `latest` handlers.
+    pub handlers: bool,
     /// The kinds of objects. The default is all that an effect writes.
     pub objects: Vec<String>,
     /// The columns that are compared, as `column` or `table.column`. The default is all.

@@ -10,6 +10,7 @@ use sekali_verify::{EventIds, Handshake, IgnoredKey, Preset, Scheme};
 use super::{Mode, Source, SourceDefinition};
 use crate::sources::effect::Effect;
 use crate::sources::mapping::Mapping;
+use crate::sources::objects::ObjectApi;
 
 impl Source {
     /// Lists the keys that would have no effect if this source had them.
@@ -20,6 +21,12 @@ impl Source {
 }
 
 impl<E> SourceDefinition<E> {
+    /// Returns whether `import.handlers` is set, and is not ignored.
+    pub(super) fn imports_to_handlers(&self, objects: &ObjectApi) -> bool {
+        let is_set = self.import.as_ref().is_some_and(|import| import.handlers);
+        is_set && objects.own_events.is_none()
+    }
+
     /// Call this after the preset's defaults are merged in.
     pub(super) fn ignored_keys(
         &self,
@@ -27,11 +34,12 @@ impl<E> SourceDefinition<E> {
         mapping: &Mapping,
         effects: &[Effect],
         answers: &Answers,
+        objects: &ObjectApi,
     ) -> Vec<IgnoredKey> {
         let mut ignored = self.ignored_in_verification(schemes);
         ignored.extend(self.ignored_in_mapping(mapping));
         ignored.extend(self.ignored_in_order(mapping, effects));
-        ignored.extend(self.ignored_in_schedules());
+        ignored.extend(self.ignored_in_schedules(objects));
 
         // Any answer of the user's own turns a preset's special answers off.
         let preset = self.preset.as_deref().and_then(Preset::find);
@@ -172,7 +180,7 @@ impl<E> SourceDefinition<E> {
         ])
     }
 
-    fn ignored_in_schedules(&self) -> impl Iterator<Item = IgnoredKey> {
+    fn ignored_in_schedules(&self, objects: &ObjectApi) -> impl Iterator<Item = IgnoredKey> {
         const NO_SCHEDULE: &str = "it applies only to a schedule, and reconcile.every is not set";
         let reconcile = self.reconcile.clone().unwrap_or_default();
         let schedules_imports = self.import.as_ref().is_some_and(|import| {
@@ -190,8 +198,14 @@ impl<E> SourceDefinition<E> {
             ),
             (
                 "import.write",
-                !schedules_imports,
+                !schedules_imports && !self.imports_to_handlers(objects),
                 "it applies only to a schedule, and neither import.every nor import.unfinished.every is set",
+            ),
+            (
+                "import.handlers",
+                objects.own_events.is_some(),
+                "an import runs this provider's lost notifications like webhooks, so they reach \
+                 your handlers anyway",
             ),
         ])
     }

@@ -155,14 +155,22 @@ pub async fn wake(conn: &mut Conn<'_>, finished: &[(i64, i64)], now_ms: i64) -> 
         .step(STEP)?
         .into_iter()
         .collect();
+    wake_seqs(conn, successors.into_iter(), now_ms).await
+}
 
-    let mut rows = ValueRows::with_capacity(2, successors.len());
-    for seq in successors {
+/// Makes waiting messages due now.
+pub(crate) async fn wake_seqs(
+    conn: &mut Conn<'_>,
+    seqs: impl ExactSizeIterator<Item = i64>,
+    now_ms: i64,
+) -> Result<()> {
+    let mut rows = ValueRows::with_capacity(2, seqs.len());
+    for seq in seqs {
         rows.push([seq.into(), now_ms.into()]);
     }
     conn.change(BulkWrite::update(&WAKE, rows))
         .await
-        .step(STEP)
+        .step("wake messages")
         .map(drop)
 }
 

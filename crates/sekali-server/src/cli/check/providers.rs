@@ -97,7 +97,7 @@ pub(super) async fn check(
                     every,
                 )
             }
-            ProviderSchedule::Endpoint(..) => continue,
+            ProviderSchedule::FirstImport(_) | ProviderSchedule::Endpoint(..) => continue,
         };
 
         let monthly = requests * MONTH.as_secs() / every.as_secs().max(1);

@@ -244,7 +244,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
         Vec::from_iter(objects.chain(requests)).join(", ")
     ));
 
-    if args.handlers {
+    if args.handlers || report.for_handlers > 0 {
         let state = if args.yes {
             "queued for"
         } else {
@@ -283,7 +283,8 @@ fn not_checked(args: &ImportArgs, report: &Report, source: &Source, scope: &Scop
         all.push("objects that are not in the file, and the provider's event log".to_owned());
     }
 
-    if source.effects.iter().any(Effect::is_for_app) && !args.handlers {
+    let calls_handlers = args.handlers || source.imports_to_handlers;
+    if source.effects.iter().any(Effect::is_for_app) && !calls_handlers {
         all.push(
             "what your handlers write; add --handlers --yes to send every object to your `latest` \
              handlers"

@@ -47,6 +47,7 @@ pub(super) struct Slot<'e> {
     pub(super) plan: usize,
     pub(super) element: usize,
     pub(super) effect: &'e RowEffect,
+    pub(super) form: &'e ObjectForm,
     /// Its values. Lookups are resolved in place.
     pub(super) cells: Vec<Cell>,
     /// Whether the effect has only incidental columns, as a soft delete has. They differ if they are null.
@@ -111,7 +112,7 @@ pub(super) fn rank_of(merit: PaymentRank) -> i64 {
 pub(super) fn slots<'e>(
     event: usize,
     planned: &EventWithValues<'e>,
-    form: &ObjectForm,
+    form: &'e ObjectForm,
 ) -> Vec<Slot<'e>> {
     let mut slots: Vec<Slot<'e>> = Vec::new();
     for (index, plan) in planned.for_order.plans.iter().enumerate() {
@@ -146,11 +147,12 @@ pub(super) fn slots<'e>(
                 plan: index,
                 element,
                 effect,
+                form,
                 cells: cells.to_vec(),
                 only_marks: false,
                 row,
             };
-            slot.leave_out_incidental(form);
+            slot.leave_out_incidental();
 
             // If an earlier effect writes the same row, this effect's values replace its values.
             for earlier in slots[..of_earlier_plans]
@@ -179,14 +181,14 @@ impl Slot<'_> {
         }
     }
 
-    fn leave_out_incidental(&mut self, form: &ObjectForm) {
+    fn leave_out_incidental(&mut self) {
         let effect = self.effect;
         let ordered = effect.given(None);
         let columns = effect.names().zip(effect.columns()).zip(&mut self.cells);
         for ((name, value), cell) in columns.filter(|((name, _), _)| ordered.contains(name)) {
             if *cell == Cell::Keep {
                 self.row.unchecked.push(name.to_owned());
-            } else if !form.determines(value) {
+            } else if !self.form.determines(value) {
                 self.row.incidental.push(name.to_owned());
             }
         }

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use foldhash::{HashMap, HashSet};
 use sekali_db::error::DbError;
-use sekali_db::{Cell, ChildFinder, Conn, ConvertedRow, Likeness, RowFinder, is_same_table};
+use sekali_db::{
+    Cell, ChildFinder, Conn, ConvertedRow, Likeness, RowFinder, is_same_document_without,
+    is_same_table,
+};
 use sekali_model::private::HIDDEN;
 use sekali_order::RowChange;
 
@@ -12,13 +15,14 @@ use super::facts::{ColumnDifference, Comparison, PredictedWrite, RowFacts};
 use super::row::{ComparedRow, Slot};
 use crate::apply::load::EventWithValues;
 use crate::apply::load::lookups::{LookupResults, unresolved};
-use crate::sources::effect::NoRow;
+use crate::sources::effect::{NoRow, ObjectForm};
 use crate::sources::source::Source;
 
-/// Compares each slot with its table, and adds the rows that have left a list.
+/// Compares each slot with its table, and adds the rows that have left a list. `forms` has one form for each event.
 pub(super) async fn compare<'e>(
     conn: &mut Conn<'_>,
     events: &[EventWithValues<'e>],
+    forms: &[&'e ObjectForm],
     slots: &mut Vec<Slot<'e>>,
 ) -> Result<(), DbError> {
     let Some(source) = events.first().map(|planned| &*planned.matched.source) else {
@@ -59,7 +63,7 @@ pub(super) async fn compare<'e>(
         .map(|slot| slot.event)
         .collect();
     for effect in 0..source.effects.len() {
-        slots.extend(left_rows(conn, events, effect, &new).await?);
+        slots.extend(left_rows(conn, events, forms, effect, &new).await?);
     }
     Ok(())
 }
@@ -202,6 +206,21 @@ impl Slot<'_> {
         }
     }
 
+    /// Compares one column with its stored text. The whole object is compared without the fields that differ between two reads.
+    fn likeness(&self, row: &ConvertedRow<'_>, index: usize, stored: Option<&str>) -> Likeness {
+        let mut values = self.effect.columns();
+        let is_whole_object = values
+            .nth(index)
+            .is_some_and(|value| value.is_whole_object(&self.form.at));
+        if is_whole_object
+            && let Some((written, stored)) = row.cell(index).to_text().zip(stored)
+            && is_same_document_without([&written, stored], &self.form.volatile_fields())
+        {
+            return Likeness::Same;
+        }
+        row.likeness(index, stored)
+    }
+
     fn compare(&mut self, source: &Source, row: &ConvertedRow<'_>, stored: &[Cell]) -> Comparison {
         let columns = self.effect.write.columns();
         for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
@@ -218,7 +237,7 @@ impl Slot<'_> {
                 {
                     Likeness::Same
                 }
-                _ => row.likeness(index, stored.as_deref()),
+                _ => self.likeness(row, index, stored.as_deref()),
             };
             match likeness {
                 Likeness::Same => {}
@@ -334,6 +353,7 @@ fn is_written(source: &Source, table: &str) -> bool {
 async fn left_rows<'e>(
     conn: &mut Conn<'_>,
     events: &[EventWithValues<'e>],
+    forms: &[&'e ObjectForm],
     effect: usize,
     skipped: &HashSet<usize>,
 ) -> Result<Vec<Slot<'e>>, DbError> {
@@ -384,6 +404,7 @@ async fn left_rows<'e>(
                 plan,
                 element: 0,
                 effect: &form.upsert,
+                form: forms[event],
                 cells: Vec::new(),
                 only_marks: false,
                 row,

@@ -1,0 +1,170 @@
+//! Records whether a source's mirror is complete, and wakes the messages that were held until then.
+//!
+//! A handler that reads an incomplete mirror computes wrong rows. For example, a customer's old subscription ends, and her current
+//! one has no row yet, so the handler cancels her plan. With `import.handlers`, the relay therefore holds a source's messages to
+//! applications until its *first import* is complete. That is an import that began after the first webhook. An earlier one does not
+//! count, because objects may have changed between it and the first webhook.
+//!
+//! The record is a row of `webhook_reconciliations`. It only ever advances, so nodes need no lock for it.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
+use sekali_db::{Conn, Kind, Store, Transaction, Value};
+use sekali_model::limits::NEVER_MS;
+
+use super::outbox::wake_seqs;
+
+/// How many messages one transaction wakes.
+const WAKE_LEN: usize = 500;
+
+/// How the `error_message` of a held message begins.
+pub const HELD_MESSAGE: &str = "held until the first import";
+
+/// How far a source's first import has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstImport {
+    /// No webhook has been noticed yet.
+    AwaitsWebhook,
+    /// An import counts if it begins at this time or later, in milliseconds UTC.
+    DueSince(i64),
+    /// The mirror is complete.
+    Complete,
+}
+
+fn row_key(source: &str) -> String {
+    format!("{source}/first_import")
+}
+
+/// Reads how far a source's first import has come.
+pub struct ReadFirstImport(pub Arc<str>);
+
+impl Transaction for ReadFirstImport {
+    type Output = FirstImport;
+    const STEP: &'static str = "read whether the first import is complete";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<FirstImport> {
+        const READ: &str =
+            "select scheduled_at, checked_until from webhook_reconciliations where source = ?";
+        let key = row_key(&self.0);
+        let values = [Value::Text(&key)];
+        let found = conn.query_one(READ, &values, |row| {
+            let due_since_ms = row.get("scheduled_at")?;
+            Ok(match row.get::<Option<i64>>("checked_until")? {
+                Some(_) => FirstImport::Complete,
+                None => FirstImport::DueSince(due_since_ms),
+            })
+        });
+        Ok(found
+            .await
+            .step(Self::STEP)?
+            .unwrap_or(FirstImport::AwaitsWebhook))
+    }
+}
+
+/// Records that a source has received a webhook, so that its first import is due. It does nothing the second time.
+pub struct ScheduleFirstImport(pub Arc<str>);
+
+static INSERT_DUE: Insert = Insert::new(
+    "webhook_reconciliations",
+    &[
+        ("source", Kind::Key),
+        ("api_host", Kind::Key),
+        ("scheduled_at", Kind::Int),
+    ],
+    OnConflict::Ignore,
+);
+
+impl Transaction for ScheduleFirstImport {
+    type Output = ();
+    const STEP: &'static str = "record that the first import is due";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let key = row_key(&self.0);
+        let mut rows = ValueRows::with_capacity(3, 1);
+        rows.push([Value::Text(&key), Value::Text(""), now_ms.into()]);
+        let insert = conn.change(BulkWrite::insert(&INSERT_DUE, rows));
+        insert.await.step(Self::STEP).map(drop)
+    }
+}
+
+/// Records a complete import as the source's first, unless it began before that was due. Returns whether it did.
+pub struct CompleteFirstImport {
+    /// The source's id.
+    pub source: Arc<str>,
+    /// When the import began, in milliseconds UTC.
+    pub began_at_ms: i64,
+}
+
+impl Transaction for CompleteFirstImport {
+    type Output = bool;
+    const STEP: &'static str = "record that the first import is complete";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const COMPLETE: &str = "update webhook_reconciliations set checked_until = ? \
+            where source = ? and scheduled_at <= ? and checked_until is null";
+        let key = row_key(&self.source);
+        let began_at_ms = Value::from(self.began_at_ms);
+        let values = [began_at_ms, Value::Text(&key), began_at_ms];
+        Ok(conn.execute(COMPLETE, &values).await.step(Self::STEP)? > 0)
+    }
+}
+
+/// Returns the `error_message` of a source's held messages. They are found again by it.
+pub(crate) fn held_message(source: &str) -> String {
+    format!("{HELD_MESSAGE} of source {source} is complete")
+}
+
+/// Makes the messages due that were held for a source's first import, oldest first. Returns how many there were.
+pub(crate) async fn wake_held_messages(
+    store: &Store,
+    source: &str,
+    destination: &Arc<str>,
+) -> Result<usize> {
+    let read = ReadHeldMessages {
+        destination: destination.clone(),
+        text: held_message(source),
+    };
+    let held = store.read(read).await?;
+    for seqs in held.chunks(WAKE_LEN) {
+        store.write(WakeMessages(seqs.to_vec())).await?;
+    }
+    Ok(held.len())
+}
+
+struct ReadHeldMessages {
+    destination: Arc<str>,
+    text: String,
+}
+
+impl Transaction for ReadHeldMessages {
+    type Output = Vec<i64>;
+    const STEP: &'static str = "find the messages that wait for the first import";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        const HELD: &str = "select seq from webhook_outbox where destination = ? and next_attempt_at < ? \
+            and processing_status = 'received' and error_message = ?";
+        let values = [
+            Value::Text(&self.destination),
+            NEVER_MS.into(),
+            Value::Text(&self.text),
+        ];
+        let mut seqs: Vec<i64> = conn.query_column(HELD, &values).await.step(Self::STEP)?;
+        seqs.sort_unstable();
+        Ok(seqs)
+    }
+}
+
+struct WakeMessages(Vec<i64>);
+
+impl Transaction for WakeMessages {
+    type Output = ();
+    const STEP: &'static str = "wake the messages that wait for the first import";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        wake_seqs(conn, self.0.iter().copied(), now_ms).await
+    }
+}
