@@ -158,6 +158,12 @@ impl Database {
     pub fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once(':').unwrap_or(("", url));
         match scheme {
+            // SQLAlchemy names its driver, as in `postgresql+psycopg://`. The application and Sekali can then share one variable.
+            _ if let Some((server @ ("postgresql" | "mysql" | "mariadb"), _)) =
+                scheme.split_once('+') =>
+            {
+                Self::parse(&format!("{server}:{rest}"))
+            }
             "sqlite" => {
                 let path = rest.strip_prefix("//").unwrap_or(rest);
                 match path {

@@ -1,6 +1,6 @@
 //! `sekali init`: generates a config file, either from the template or for a given provider and table.
 //!
-//! A table is mapped in these steps, which [`plan`] runs:
+//! A [`mirror`] needs nothing but the preset. An existing table is mapped in these steps, which [`plan`] runs:
 //!
 //! | step | modules |
 //! | --- | --- |
@@ -57,6 +57,7 @@ mod key_questions;
 mod keys;
 mod learn;
 mod likely;
+mod mirror;
 mod names;
 mod new_table;
 mod object;
@@ -76,7 +77,7 @@ mod trial;
 #[derive(Clone, Debug, Default, Args)]
 #[command(group = ArgGroup::new("payload").args(["preset", "sample", "add"]).multiple(true))]
 #[command(group = ArgGroup::new("target").args(["table", "app"]))]
-#[command(group = ArgGroup::new("addition").args(["table", "app", "api_key"]).multiple(true))]
+#[command(group = ArgGroup::new("addition").args(["table", "mirror", "app", "api_key"]).multiple(true))]
 pub struct Init {
     /// File to create, or `-` for standard output [default: sekali.toml]
     path: Option<PathBuf>,
@@ -92,6 +93,9 @@ pub struct Init {
     /// The provider's API key, as env:NAME or file:PATH. Adds the schedules that find lost webhooks, and reads the objects to compare with the table's rows
     #[arg(long, value_name = "REFERENCE", requires = "payload")]
     api_key: Option<String>,
+    /// Keep a copy of the provider's objects, in a new table for each kind. KINDS names only some, as in subscription,product
+    #[arg(long, value_name = "KINDS", num_args = 0..=1, default_missing_value = "", requires = "payload", conflicts_with_all = ["table", "sample", "object", "key"])]
+    mirror: Option<String>,
     /// Table that events should update
     #[arg(long, requires = "payload")]
     table: Option<String>,
@@ -104,7 +108,7 @@ pub struct Init {
     /// Column that holds the provider's id, or several with commas between them [default: a column with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
-    /// Add --table, --app or --api-key to an existing file, and change nothing else in it
+    /// Add --mirror, --table, --app or --api-key to an existing file, and change nothing else in it
     #[arg(long, requires = "addition", conflicts_with_all = ["docker", "systemd"])]
     add: bool,
     /// Source to add the effects to [default: the only one, or the one with --preset]
@@ -127,6 +131,15 @@ pub struct Init {
 impl Init {
     /// Runs the command, and returns its exit code.
     pub async fn run(mut self) -> anyhow::Result<u8> {
+        // In `--mirror new.toml`, the word after the flag is the file to create.
+        let is_path =
+            |word: &mut String| word == "-" || word.contains('/') || word.ends_with(".toml");
+        if self.path.is_none()
+            && let Some(word) = self.mirror.take_if(is_path)
+        {
+            self.path = Some(word.into());
+            self.mirror = Some(String::new());
+        }
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
         let preset = self.preset.as_deref().and_then(Preset::find);
 
@@ -152,7 +165,8 @@ impl Init {
         if is_bare && path.exists() && (self.docker || self.systemd) {
             return self.deploy(&path);
         }
-        if self.may_ask {
+        self.use_default_key();
+        if self.may_ask && self.mirror.is_none() {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
 
@@ -168,6 +182,7 @@ impl Init {
             file::generate(
                 &self,
                 &schema.file_name().unwrap_or_default().to_string_lossy(),
+                folder_of(&path),
             )
             .await?
         };
@@ -233,6 +248,16 @@ impl Init {
             )
         });
         Ok((preset, sample.transpose()?))
+    }
+
+    /// Gives a new mirror the usual variable for its API key, since only an import can fill it.
+    fn use_default_key(&mut self) {
+        if self.mirror.is_some() && self.api_key.is_none() {
+            self.api_key = Some(format!(
+                "env:{}",
+                file::variable(self.source_id(), "API_KEY")
+            ));
+        }
     }
 
     fn is_bare(&self) -> bool {
@@ -343,6 +368,11 @@ fn prompt(
     Ok((!answer.is_empty()).then(|| answer.to_owned()))
 }
 
+/// Returns the folder of the user's project, in which the config file is.
+fn folder_of(config: &Path) -> &Path {
+    config.parent().unwrap_or(Path::new(""))
+}
+
 /// Quotes a string for TOML or JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
@@ -352,7 +382,7 @@ fn quoted(text: &str) -> String {
 fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         bail!(
-            "{} already exists and was not changed; `sekali init --add` with --table or --app adds to a config file, and `sekali init -` prints one to copy from",
+            "{} already exists and was not changed; `sekali init --add` with --mirror, --table or --app adds to a config file, and `sekali init -` prints one to copy from",
             path.display()
         );
     }

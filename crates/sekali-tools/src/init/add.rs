@@ -1,6 +1,7 @@
-//! `sekali init --add`: writes the effects for one more table, or for handlers, into an existing file. Nothing else in it changes.
+//! `sekali init --add`: writes the effects for more tables, or for handlers, into an existing file. Nothing else in it changes.
 
-use std::path::Path;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::is_same_table;
@@ -15,9 +16,10 @@ use sekali_verify::{MapRule, Preset, Revision};
 use super::app::{self, Application, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
 use super::finder::Finder;
+use super::mirror::{self, Mirror};
 use super::object::Object;
 use super::plan::InitPlan;
-use super::{Init, api, deploy, file, trial};
+use super::{Init, api, deploy, environment, file, folder_of, trial};
 
 /// A config file that is being extended.
 struct Draft {
@@ -29,6 +31,8 @@ struct Draft {
     index: usize,
     /// That source's preset, if the file did not have the source.
     added: Option<&'static Preset>,
+    /// The file of `store.setup`, and the statements to append to it.
+    setup: Option<(PathBuf, String)>,
 }
 
 pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
@@ -36,8 +40,12 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     init.preset = init
         .preset
         .or_else(|| draft.existing_source()?.preset.clone());
+    if draft.added.is_some() {
+        init.use_default_key();
+    }
     match (init.app, &init.table) {
         (Some(framework), _) => draft.add_app(&init, framework),
+        (None, None) if init.mirror.is_some() => draft.add_only_mirror(&init),
         (None, Some(table)) => draft.add_table(&init, table).await,
         (None, None) => draft.add_only_api_key(&init, None),
     }
@@ -56,6 +64,7 @@ impl Draft {
             index: find_source(init, &config)?.unwrap_or(config.source.len()),
             stored_len: text.len(),
             added: None,
+            setup: None,
             text,
             config,
         };
@@ -72,6 +81,47 @@ impl Draft {
     fn has_secrets_query(&self) -> bool {
         self.existing_source()
             .is_some_and(|source| source.secrets_query.is_some())
+    }
+
+    fn source_id<'s>(&'s self, init: &'s Init) -> &'s str {
+        self.existing_source()
+            .map_or(init.source_id(), |source| &source.id)
+    }
+
+    /// Lists the tables that the source wrote before.
+    fn written_tables(&self) -> Vec<&str> {
+        let effects = self
+            .existing_source()
+            .into_iter()
+            .flat_map(|source| &source.effect);
+        effects.filter_map(|effect| effect.table()).collect()
+    }
+
+    fn has_api_key(&self, init: &Init) -> bool {
+        init.api_key.is_some()
+            || self
+                .existing_source()
+                .is_some_and(|source| source.api.is_some())
+    }
+
+    /// Returns what the source does, with all that has been added so far.
+    fn source_use(&self, init: &Init) -> anyhow::Result<api::SourceUse<'static>> {
+        let config = Config::parse(&self.text, self.config.path()).context(UNUSUAL)?;
+        let source = config.source.get(self.index).context(UNUSUAL)?;
+        let preset = init.find_preset()?;
+        let tables = Vec::from_iter(source.effect.iter().filter_map(|effect| effect.table()));
+        let mut destinations = source
+            .effect
+            .iter()
+            .filter_map(|effect| effect.destination());
+        Ok(api::SourceUse {
+            unfinished: None,
+            writes_only_mirror: !tables.is_empty()
+                && tables
+                    .iter()
+                    .all(|table| mirror::has_table(&source.id, preset, table)),
+            has_handlers: destinations.any(|id| config.is_app(id)),
+        })
     }
 
     fn add_source(&mut self, init: &Init) -> anyhow::Result<()> {
@@ -108,7 +158,11 @@ impl Draft {
             "the file was not changed, because the source already has api, reconcile or import; \
              `sekali init - --preset NAME --api-key {reference}` prints settings to copy"
         );
-        let tables = api::tables(init.find_preset()?, reference, unfinished)?;
+        let source = api::SourceUse {
+            unfinished,
+            ..self.source_use(init)?
+        };
+        let tables = api::tables(init.find_preset()?, reference, source)?;
         self.text = edit::add_effects(&self.text, self.index, false, &tables).context(UNUSUAL)?;
         Ok(())
     }
@@ -122,6 +176,116 @@ impl Draft {
         self.add_api_key(init, None)?;
         self.save()?;
         self.note(&format!("was changed\n\n{}", self.next_steps(init, "")));
+        Ok(())
+    }
+
+    /// Adds the effects of a mirror, and the statements that create its tables.
+    fn add_mirror(&mut self, init: &Init, kind_of_app: Option<&str>) -> anyhow::Result<Mirror> {
+        let mirror = Mirror::plan(
+            init,
+            self.source_id(init),
+            kind_of_app,
+            &self.written_tables(),
+        )?;
+        if mirror.is_empty() {
+            return Ok(mirror);
+        }
+        ensure!(
+            !self.has_secrets_query(),
+            "the file was not changed, because the source has secrets_query, and a mirror has the objects of one account"
+        );
+        let has_mark = init.find_preset()?.and_then(environment::mark).is_some();
+        let runs_both = self
+            .existing_source()
+            .is_some_and(|source| has_mark && !source.has_one_environment());
+        ensure!(
+            !(runs_both && init.mirror.is_some()),
+            "the file was not changed, because a mirror keeps test and live objects apart; give the source environment = \"live\" or \"test\""
+        );
+
+        self.text =
+            edit::add_effects(&self.text, self.index, false, &mirror.effects()).context(UNUSUAL)?;
+        if let Some(sql) = mirror.sql(|| self.config.database())? {
+            self.add_setup(sql)?;
+        }
+        Ok(mirror)
+    }
+
+    fn add_only_mirror(mut self, init: &Init) -> anyhow::Result<()> {
+        let mirror = self.add_mirror(init, None)?;
+        if mirror.is_empty() {
+            return self.add_only_api_key(init, Some("already has these tables of the mirror"));
+        }
+        self.add_api_key(init, None)?;
+        self.save()?;
+
+        let has_key = self.has_api_key(init);
+        self.note(&format!(
+            "was changed\n\n{}{}{}",
+            mirror.summary(has_key),
+            self.next_steps(init, ""),
+            mirror.import_step(self.source_id(init), has_key)
+        ));
+        Ok(())
+    }
+
+    /// Has `store.setup` run more statements. If the file has no such key, they get a new file beside it.
+    fn add_setup(&mut self, sql: String) -> anyhow::Result<()> {
+        if let Some(path) = &self.config.store.setup {
+            // The last statement may lack its semicolon.
+            let earlier = self.config.setup()?.unwrap_or_default();
+            let is_ended = earlier.trim().is_empty() || earlier.trim_end().ends_with(';');
+            let gap = if is_ended { "\n" } else { "\n;\n" };
+            self.setup = Some((
+                folder_of(self.config.path()).join(path),
+                gap.to_owned() + &sql,
+            ));
+            return Ok(());
+        }
+
+        let path = self.config.path().with_extension("sql");
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        ensure!(
+            !path.exists(),
+            "the file was not changed, because the new tables belong in {}, which exists and is not store.setup; rename it",
+            path.display()
+        );
+        self.text = edit::add_to_store(&self.text, &file::setup_line(&name)).context(UNUSUAL)?;
+        self.setup = Some((path, sql));
+        Ok(())
+    }
+
+    /// Adds the keys that the handlers of a source need, if it had an API key before.
+    fn import_to_handlers(&mut self, init: &Init) -> anyhow::Result<()> {
+        let Some(source) = self.existing_source().filter(|source| source.api.is_some()) else {
+            return Ok(());
+        };
+        let import = source.import.clone().unwrap_or_default();
+        if import.handlers || !api::has_lists(init.find_preset()?) {
+            return Ok(());
+        }
+
+        // A source that had tables before keeps its choice between writing and reporting.
+        let is_new_mirror =
+            self.written_tables().is_empty() && self.source_use(init)?.writes_only_mirror;
+        let write = if is_new_mirror && !import.write {
+            api::WRITE
+        } else {
+            ""
+        };
+        let candidates = [
+            format!("{write}{}", api::HANDLERS),
+            api::HANDLERS.to_owned(),
+        ];
+        let mut edited = candidates
+            .iter()
+            .filter_map(|lines| edit::add_to_import(&self.text, self.index, lines));
+        match edited.find(|text| Config::parse(text, self.config.path()).is_ok()) {
+            Some(text) => self.text = text,
+            None => output::note(
+                "warning: write handlers = true into the source's import settings, so that imports reach your handlers",
+            ),
+        }
         Ok(())
     }
 
@@ -146,14 +310,6 @@ impl Draft {
         let mut plan = InitPlan::new(finder, &self.config).await?;
         let guess = self.old_revision(preset, &plan.object);
         plan.object.guesses.extend(guess);
-        if plan.schema.is_some() {
-            let hint = plan
-                .similar
-                .map_or("create it first".to_owned(), |similar| {
-                    format!("did you mean {similar}?")
-                });
-            bail!("there is no such table: {table}; {hint}");
-        }
 
         // A row must be written before the same event looks it up.
         let is_needed = effects
@@ -162,9 +318,20 @@ impl Draft {
             .any(|other| is_same_table(other, table));
         self.text = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
             .context(UNUSUAL)?;
+        if let Some(sql) = &plan.schema {
+            self.add_setup(sql.clone())?;
+        }
         self.add_api_key(init, plan.unfinished_query.as_deref())?;
         self.save()?;
 
+        let import = self
+            .existing_source()
+            .and_then(|source| source.import.as_ref());
+        if import.is_some_and(|import| import.write && import.every.is_some()) {
+            output::note(&format!(
+                "warning: the source has import.write = true, so its schedule will also correct the rows of {table}"
+            ));
+        }
         if self.has_secrets_query() {
             output::note(
                 "warning: the source has secrets_query, and the new effects do not choose their rows by the tenant. Add a column \
@@ -207,10 +374,7 @@ impl Draft {
     }
 
     fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {
-        let id = self
-            .existing_source()
-            .map_or(init.source_id(), |source| &source.id)
-            .to_owned();
+        let id = self.source_id(init).to_owned();
         ensure!(
             !self.has_secrets_query(),
             "the file was not changed, because source {id} has secrets_query. The handlers that init writes find an order by its id \
@@ -224,11 +388,38 @@ impl Draft {
             .get(&id)
             .is_some_and(|source| source.feeds_app())
         {
+            if init.mirror.is_some() {
+                return self.add_only_mirror(init);
+            }
             return self.add_only_api_key(init, Some(&format!("already sends {id} to handlers")));
         }
 
+        // A whole application brings its own models. They would be a second set beside the user's tables that the source writes.
+        let preset = init.find_preset()?;
+        let written = self.written_tables();
+        let has_own_tables = written
+            .iter()
+            .any(|table| !mirror::has_table(&id, preset, table));
+        let application = Application::of(init.preset.as_deref()).filter(|_| !has_own_tables);
+        let kind_of_app = application.and_then(|application| application.mirrored_kind);
+        let mut summary = String::new();
+        if let Some(table) = kind_of_app.map(|kind| mirror::table_name(&id, kind))
+            && written.contains(&&*table)
+        {
+            summary += &format!(
+                "warning: the application's models declare {table}, which the source has already. Remove it from store.setup, \
+                 and mark its migration as applied if the table exists\n\n"
+            );
+        }
+        let mirror = self.add_mirror(init, kind_of_app)?;
+        let has_key = self.has_api_key(init);
+        summary += &mirror.summary(has_key);
+        if !mirror.is_empty() {
+            summary += "store.url must be your application's database, in which the handlers read the mirror\n\n";
+        }
+
         let existing = find_app(&self.config)?;
-        let mut summary = app::add_effect(
+        summary += &app::add_effect(
             &mut self.text,
             self.index,
             existing.unwrap_or(app::DESTINATION),
@@ -249,22 +440,22 @@ impl Draft {
             }
         };
 
-        // A whole application brings its own models. They would be a second set beside the tables that the source writes.
-        let effects = self.existing_source().map(|source| &source.effect);
-        let has_tables = effects.is_some_and(|all| all.iter().any(|one| one.table().is_some()));
-        let application = if has_tables {
-            None
-        } else {
-            Application::of(init.preset.as_deref())
-        };
-        let project = Project::new(framework, application, &id, target)?;
+        let project = Project::new(
+            framework,
+            application,
+            &id,
+            target,
+            folder_of(self.config.path()),
+        )?;
+        self.import_to_handlers(init)?;
         self.add_api_key(init, None)?;
         self.save()?;
         self.note("was changed");
         let left = project.write(self.config.path());
         output::notes(&format!(
-            "\n{summary}{left}{}",
-            self.next_steps(init, &project.steps())
+            "\n{summary}{left}{}{}",
+            self.next_steps(init, &project.steps()),
+            mirror.import_step(&id, has_key)
         ));
         Ok(())
     }
@@ -280,6 +471,16 @@ impl Draft {
                     || old.effect.len() == new.effect.len()),
             UNUSUAL
         );
+        if let Some((setup, sql)) = &self.setup {
+            let opened = std::fs::File::options()
+                .append(true)
+                .create(true)
+                .open(setup);
+            opened
+                .and_then(|mut file| file.write_all(sql.as_bytes()))
+                .with_context(|| format!("could not write {}", setup.display()))?;
+            output::note(&format!("{} has the new tables", setup.display()));
+        }
         edit::grow(path, self.stored_len, &self.text)
             .with_context(|| format!("could not write {}", path.display()))
     }
@@ -290,7 +491,12 @@ impl Draft {
         let app_steps = &(app_steps.to_owned() + &api::next_step(known, api_key));
         let Some(preset) = self.added else {
             let about_api = api::summary(api_key.and(known), api_key);
-            return format!("{about_api}next:\n{app_steps}  sekali check --strict");
+            let migrate = if self.setup.is_some() {
+                "  sekali migrate               # create the tables\n"
+            } else {
+                ""
+            };
+            return format!("{about_api}next:\n{app_steps}{migrate}  sekali check --strict");
         };
         init.environment.unwrap_or_default().summary(self.added)
             + &api::summary(self.added, api_key)

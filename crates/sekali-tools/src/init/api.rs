@@ -12,6 +12,7 @@ use sekali_verify::api::Api;
 use sekali_verify::{Preset, Settings};
 
 use super::columns::RowMap;
+use super::new_table::identifier;
 use super::object::Object;
 use super::quoted;
 
@@ -34,21 +35,44 @@ pub(super) fn check_reference(reference: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the tables for `--api-key`. `unfinished` is the query for the rows that wait for a payment, if there is a table.
+/// What a source does, as far as its imports depend on that.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SourceUse<'u> {
+    /// The query for the rows that wait for a payment, if there is a table.
+    pub(super) unfinished: Option<&'u str>,
+    /// Whether it writes tables, and all of them are the mirror's.
+    pub(super) writes_only_mirror: bool,
+    /// Whether it sends its events to handlers.
+    pub(super) has_handlers: bool,
+}
+
+pub(super) const WRITE: &str =
+    "write = true     # repairs the rows that differ; without this key, it only reports them\n";
+pub(super) const HANDLERS: &str =
+    "handlers = true     # each object that it writes also goes to your `latest` handlers\n";
+
+/// Returns the tables for `--api-key`.
 pub(super) fn tables(
     preset: Option<&'static Preset>,
     reference: &str,
-    unfinished: Option<&str>,
+    source: SourceUse<'_>,
 ) -> anyhow::Result<String> {
     let checks = preset.and_then(ProviderChecks::of).context(
         "--api-key: Sekali knows no API of this provider; docs/reference/own-provider.md says how to describe one",
     )?;
-    if checks.answers_with_events() && unfinished.is_none() {
+    if checks.answers_with_events() && source.unfinished.is_none() {
         output::note(
             "warning: lost notifications are not looked for until you write import.unfinished in the file, which has an example",
         );
     }
-    Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(unfinished))
+    Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(source))
+}
+
+/// Returns whether an import can list the provider's objects. Only then can handlers wait for a complete one.
+pub(super) fn has_lists(preset: Option<&'static Preset>) -> bool {
+    preset
+        .and_then(ProviderChecks::of)
+        .is_some_and(|checks| checks.has_lists())
 }
 
 /// Returns whether the provider's API has objects to read.
@@ -195,7 +219,7 @@ impl ProviderChecks {
         )
     }
 
-    fn import_table(&self, unfinished: Option<&str>) -> String {
+    fn import_table(&self, source: SourceUse<'_>) -> String {
         if self.objects.objects.is_empty() {
             return String::new();
         }
@@ -205,15 +229,22 @@ impl ProviderChecks {
             } else {
                 " It takes one request for each row."
             };
-            return format!(
-                "\n# Compares your rows with the provider's objects, and only reports. `sekali import {} --yes` repairs them.{cost}\n\
+            let mut text = format!(
+                "\n# Compares your rows with the provider's objects, as `sekali import {}` does.{cost}\n\
                  [source.import]\nevery = \"1d\"\n",
                 self.preset.name
             );
+            if source.writes_only_mirror {
+                text += WRITE;
+            }
+            if source.has_handlers && self.has_lists() {
+                text += HANDLERS;
+            }
+            return text;
         }
 
         let head = "\n# A lost notification runs once, with all of its effects, when the API shows it.\n[source.import]\n";
-        match unfinished {
+        match source.unfinished {
             Some(query) => format!(
                 "{head}write = true\n# Each of these rows takes one request. A lost refund of another row is found by `sekali import {}`.\n\
                  unfinished.every = \"5m\"\nunfinished.query = {}\n",
@@ -241,17 +272,7 @@ pub(super) fn unfinished_query(
     let ([key], Some(states)) = (&map.key[..], &object.states) else {
         return None;
     };
-    let quote = if matches!(database, Database::MySql(_)) {
-        '`'
-    } else {
-        '"'
-    };
-    let identifier = |name: &str| {
-        format!(
-            "{quote}{}{quote}",
-            name.replace('.', &format!("{quote}.{quote}"))
-        )
-    };
+    let identifier = |name: &str| identifier(database, name);
 
     // The state is in a column of its own, or in the whole body.
     let state = match map.columns.iter().find(|mapped| mapped.is_state) {

@@ -9,13 +9,15 @@ use sekali_engine::sources::source::Source;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_verify::Preset;
 
+use self::drizzle::Drizzle;
 use self::files::AppFile;
 pub(super) use self::files::Application;
 use super::deploy::HOST;
 use super::edit::{self, UNUSUAL};
-use super::quoted;
 use super::repeats::Repeats;
+use super::{folder_of, quoted};
 
+mod drizzle;
 mod files;
 
 /// The id of the destination that `init` writes.
@@ -26,9 +28,9 @@ pub(super) enum Framework {
     Django,
     /// With SQLAlchemy
     Fastapi,
-    /// With pg
+    /// With pg. For Stripe, with Drizzle if the project has it
     Express,
-    /// With Prisma
+    /// With Prisma. For Stripe, with Drizzle if the project has it
     Nextjs,
     Laravel,
     /// With PDO
@@ -54,8 +56,17 @@ const NPM: &str = "npm install \"$(SEKALI/packaging/build --out packages app-nod
 const COMPOSER: &str = "SEKALI/packaging/build --out packages app-php && composer config repositories.sekali artifact packages && composer require sekali/app";
 
 impl Framework {
-    fn starter(self) -> Starter {
+    fn starter(self, drizzle: Option<Drizzle>) -> Starter {
         match self {
+            Self::Express if drizzle.is_some() => Starter {
+                handlers: "lib/webhooks.ts",
+                steps: "# your server: import { webhooks } from \"./lib/webhooks\", and app.post(\"/sekali\", webhooks.express)",
+                ..self.starter(None)
+            },
+            Self::Nextjs if drizzle.is_some() => Starter {
+                steps: "# exempt /api/sekali from any login middleware",
+                ..self.starter(None)
+            },
             Self::Django => Starter {
                 folder: "django",
                 handlers: "webhooks.py",
@@ -119,41 +130,67 @@ impl Framework {
         }
     }
 
-    /// Lists the steps that create an application's own tables, run its test, and adapt it.
-    fn application_steps(self, application: Application) -> String {
+    /// Lists the steps that create an application's own tables, run its tests, and adapt it. `lib` is where its TypeScript is.
+    fn application_steps(
+        self,
+        application: Application,
+        drizzle: Option<Drizzle>,
+        lib: &Path,
+    ) -> String {
         let Application {
             provider,
             name,
             test_class,
+            mirrored_kind,
             to_adapt,
         } = application;
+        let with_mirror = |text: &'static str| if mirrored_kind.is_some() { text } else { "" };
         let steps = match self {
+            _ if let Some(drizzle) = drizzle => format!(
+                "# {lib}/webhooks.ts and {lib}/{provider}.test.ts: import your Drizzle client as `db`\n\
+                npx sekali-app schema {} --drizzle > {lib}/sekali.ts\n\
+                # your Drizzle schema: export * from {lib}/sekali.ts, {lib}/mirror.ts and {lib}/{name}.ts\n\
+                npx drizzle-kit generate && npx drizzle-kit migrate     # or push\n\
+                npm install --save-dev vitest\n\
+                npx vitest run {provider}.test.ts plan.test.ts",
+                drizzle.dialect(),
+                lib = lib.display()
+            ),
             Self::Django => format!(
-                "# settings.py: add \"{name}\" to INSTALLED_APPS\n\
-                python manage.py makemigrations {name} && python manage.py migrate\n\
-                python manage.py test {name}"
+                "# settings.py: add \"{name}\"{} to INSTALLED_APPS\n\
+                python manage.py makemigrations {name}{mirror} && python manage.py migrate\n\
+                python manage.py test {name}{mirror}",
+                with_mirror(" and \"mirror\""),
+                mirror = with_mirror(" mirror")
             ),
             Self::Fastapi => format!(
                 "python -c 'import {name}.models as m, webhooks; m.Base.metadata.create_all(webhooks.engine)'     # or with Alembic\n\
                 python -m pytest {name}"
             ),
             Self::Express => format!(
-                "psql \"$DATABASE_URL\" -f {name}.sql\n\
-                node --test {provider}.test.mjs"
+                "psql \"$DATABASE_URL\" -f {name}.sql{}\n\
+                node --test {provider}.test.mjs{}",
+                with_mirror(" -f mirror.sql"),
+                with_mirror(" plan.test.mjs")
             ),
             Self::Nextjs => format!(
-                "cat prisma/{name}.prisma >> prisma/schema.prisma && rm prisma/{name}.prisma\n\
+                "cat prisma/{name}.prisma{mirror} >> prisma/schema.prisma && rm prisma/{name}.prisma{mirror}\n\
                 npx prisma migrate dev --name {name} && npx prisma generate\n\
                 npm install --save-dev vitest\n\
-                npx vitest run {provider}.test.ts     # export DATABASE_URL for it"
+                npx vitest run {provider}.test.ts{}     # export DATABASE_URL for it",
+                with_mirror(" plan.test.ts"),
+                mirror = with_mirror(" prisma/mirror.prisma")
             ),
             Self::Laravel => format!(
                 "php artisan migrate\n\
-                vendor/bin/phpunit tests/Feature/{test_class}.php"
+                vendor/bin/phpunit tests/Feature/{test_class}.php{}",
+                with_mirror(" && vendor/bin/phpunit tests/Unit/PlanTest.php")
             ),
             Self::Php => format!(
-                "# run {name}.sql in your database\n\
-                php tests/{provider}.php"
+                "# run {name}.sql{} in your database\n\
+                php tests/{provider}.php{}",
+                with_mirror(" and mirror.sql"),
+                with_mirror(" && php tests/plan.php")
             ),
         };
         format!("{steps}\n# {to_adapt}")
@@ -161,7 +198,7 @@ impl Framework {
 
     /// Returns the `[[destination]]` table for the framework's development server.
     pub(super) fn destination(self, in_container: bool) -> String {
-        let url = self.starter().url;
+        let url = self.starter(None).url;
         let address = if in_container {
             format!(
                 "url = \"{}\"     # the machine that runs the container; or the name of another service\nallow_private = true",
@@ -177,8 +214,8 @@ impl Framework {
     }
 
     /// Lists how to install the library and give it a new secret.
-    fn first_steps(self) -> anyhow::Result<String> {
-        let Starter { install, steps, .. } = self.starter();
+    fn first_steps(self, drizzle: Option<Drizzle>) -> anyhow::Result<String> {
+        let Starter { install, steps, .. } = self.starter(drizzle);
         Ok(format!(
             "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}",
             // The prefix marks the console's tokens.
@@ -210,21 +247,33 @@ impl Project {
         application: Option<Application>,
         source: &str,
         target: Target,
+        folder: &Path,
     ) -> anyhow::Result<Self> {
+        let is_javascript = matches!(framework, Framework::Express | Framework::Nextjs);
+        let has_mirror = application.is_some_and(|application| application.mirrored_kind.is_some());
+        let drizzle = if is_javascript && has_mirror {
+            Drizzle::of(folder)
+        } else {
+            None
+        };
+
         let (first, last) = match target {
-            Target::New { in_container } => {
-                (Some(framework.first_steps()?), start_steps(in_container))
-            }
+            Target::New { in_container } => (
+                Some(framework.first_steps(drizzle)?),
+                start_steps(in_container),
+            ),
             Target::Existing => (
                 None,
                 "# deploy the handlers first; the application's secret stays".to_owned(),
             ),
         };
-        let own = application.map(|application| framework.application_steps(application));
+        let lib = files::place(framework, folder, "lib");
+        let own =
+            application.map(|application| framework.application_steps(application, drizzle, &lib));
         let has_handlers = matches!(target, Target::Existing);
         Ok(Self {
             framework,
-            files: files::list(framework, application, source, has_handlers),
+            files: files::list(framework, application, source, has_handlers, drizzle),
             steps: first.into_iter().chain(own).chain([last]).collect(),
         })
     }
@@ -244,7 +293,7 @@ impl Project {
 
     /// Creates the files beside the config file, and prints those that the user has to merge. Returns a note about the latter.
     pub(super) fn write(&self, config: &Path) -> String {
-        let folder = config.parent().unwrap_or(Path::new(""));
+        let folder = folder_of(config);
         let left: String = self
             .files
             .iter()

@@ -8,7 +8,7 @@ use toml::de::DeTable;
 use super::quoted;
 
 pub(super) const UNUSUAL: &str = "the file was not changed, because its tables are not written as [[source]], [[source.effect]], \
-    [[destination]] and [check]; `sekali init -` with --preset and without --add prints settings to copy";
+    [[destination]], [store] and [check]; `sekali init -` with --preset and without --add prints settings to copy";
 
 /// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
 /// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.
@@ -40,6 +40,33 @@ pub(super) fn append(text: &str, lines: &str) -> String {
     insert(text, text.len(), lines)
 }
 
+/// Adds lines at the start of `[store]`.
+pub(super) fn add_to_store(text: &str, lines: &str) -> Option<String> {
+    let document = DeTable::parse(text).ok()?;
+    match document.get_ref().get("store") {
+        Some(store) => insert_below_header(text, store.span().start, lines),
+        None => Some(append(text, &format!("\n[store]\n{lines}"))),
+    }
+}
+
+/// Adds lines at the start of the `[source.import]` of the source at `index`, which may not have that table yet.
+pub(super) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<String> {
+    let document = DeTable::parse(text).ok()?;
+    let source = document.get_ref().get("source")?.get_ref().get(index)?;
+    match source.get_ref().get("import") {
+        Some(import) => insert_below_header(text, import.span().start, lines),
+        None => add_effects(text, index, false, &format!("\n[source.import]\n{lines}")),
+    }
+}
+
+/// Inserts lines into the table that starts at an offset. Returns `None` if it has no header, as an inline table has none.
+fn insert_below_header(text: &str, start: usize, lines: &str) -> Option<String> {
+    let header = text[start..].split_inclusive('\n').next()?;
+    header
+        .starts_with('[')
+        .then(|| insert(text, start + header.len(), lines))
+}
+
 /// Adds an entry to `check.accept`.
 pub(super) fn accept(text: &str, entry: &str) -> Option<String> {
     let entry = quoted(entry);
@@ -48,13 +75,7 @@ pub(super) fn accept(text: &str, entry: &str) -> Option<String> {
         return Some(append(text, &format!("\n[check]\naccept = [{entry}]\n")));
     };
     let Some(list) = check.get_ref().get("accept") else {
-        let start = check.span().start;
-        let header = text[start..].split_inclusive('\n').next()?;
-        return Some(insert(
-            text,
-            start + header.len(),
-            &format!("accept = [{entry}]\n"),
-        ));
+        return insert_below_header(text, check.span().start, &format!("accept = [{entry}]\n"));
     };
     let (head, tail) = text.split_at(list.span().start + "[".len());
     Some(format!("{head}{entry}, {tail}"))

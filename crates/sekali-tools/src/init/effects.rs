@@ -360,7 +360,7 @@ pub(super) fn jq_path(pointer: &str) -> Option<String> {
 }
 
 /// Quotes a jq filter, which is easier to read without escapes.
-fn filter(text: &str) -> String {
+pub(super) fn filter(text: &str) -> String {
     let line = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     if line.contains('\'') {
         quoted(&line)

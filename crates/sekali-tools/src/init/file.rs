@@ -1,6 +1,7 @@
 //! Generates the config file for one provider, with effects if a table is given.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use anyhow::Context as _;
 use sekali_node::config::{Config, DEFAULT_FILE};
@@ -8,6 +9,7 @@ use sekali_verify::{Preset, Revision, Scheme};
 
 use super::app::{self, Application, Project, Target};
 use super::finder::Finder;
+use super::mirror::Mirror;
 use super::plan::InitPlan;
 use super::{Init, api, edit, quoted};
 
@@ -41,8 +43,12 @@ impl GeneratedConfig {
     }
 }
 
-/// Generates a config file from the options. `setup` is the name of the SQL file for the schema.
-pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
+/// Generates a config file from the options. `setup` is the name of the SQL file for the schema, and `folder` the project's.
+pub(super) async fn generate(
+    init: &Init,
+    setup: &str,
+    folder: &Path,
+) -> anyhow::Result<GeneratedConfig> {
     let (preset, sample) = init.payload()?;
     let finder = Finder {
         init,
@@ -50,14 +56,26 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         sample: sample.as_ref(),
     };
 
+    let id = init.source_id();
+    let application = init.app.and(Application::of(init.preset.as_deref()));
+    let kind_of_app = application.and_then(|application| application.mirrored_kind);
+    let mirror = Mirror::plan(init, id, kind_of_app, &[])?;
+
+    // Handlers can only read a mirror that is in their own database.
     let mut database = Config::default();
     database.store.url.clone_from(&init.store);
+    if init.app.is_some() && !mirror.is_empty() {
+        database
+            .store
+            .url
+            .get_or_insert_with(|| APP_DATABASE.to_owned());
+    }
     // `init` only reads. `serve` reports unsafe durability settings later.
     database.store.allow_unsafe_durability = true;
     if let Some((cost, remedy)) = database.serverless_warning() {
         sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
     }
-    let mut store = store_table(init, &database).await;
+    let mut store = store_table(&database).await;
 
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => {
@@ -67,21 +85,15 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         (None, None, Some(_)) => None,
         _ => Some(InitPlan::new(finder, &database).await?),
     };
-    if let Some(InitPlan {
-        table,
-        schema: Some(_),
-        ..
-    }) = &plan
-    {
-        let _ = writeln!(
-            store,
-            "setup = {}                     # creates the table {table}",
-            quoted(setup)
-        );
+    let schema = match &plan {
+        Some(plan) => plan.schema.clone(),
+        None => mirror.sql(|| database.database())?,
+    };
+    if schema.is_some() {
+        store += &setup_line(setup);
     }
 
     // The file starts with what its reader came for: the source, its secret and its effects.
-    let id = init.source_id();
     let secret = secret_name(id);
     let mut config = EDITION.to_owned();
     config += &preset.map_or_else(
@@ -93,10 +105,12 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         config += &sample.map(&plan.object);
     }
 
+    config += &mirror.effects();
     config += &match (init.app, &plan) {
         (Some(framework), _) => framework.destination(init.docker),
         (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
-        (None, None) => EXAMPLE.to_owned(),
+        (None, None) if mirror.is_empty() => EXAMPLE.to_owned(),
+        (None, None) => String::new(),
     };
     config += &store;
     config += &footer(preset);
@@ -108,10 +122,14 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     };
 
     if let Some(reference) = &init.api_key {
-        let unfinished = plan
-            .as_ref()
-            .and_then(|plan| plan.unfinished_query.as_deref());
-        let tables = api::tables(preset, reference, unfinished)?;
+        let source = api::SourceUse {
+            unfinished: plan
+                .as_ref()
+                .and_then(|plan| plan.unfinished_query.as_deref()),
+            writes_only_mirror: !mirror.is_empty(),
+            has_handlers: init.app.is_some(),
+        };
+        let tables = api::tables(preset, reference, source)?;
         config = edit::add_effects(&config, 0, false, &tables).context(edit::UNUSUAL)?;
     }
 
@@ -120,33 +138,38 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     };
     let project = init
         .app
-        .map(|framework| {
-            Project::new(
-                framework,
-                Application::of(init.preset.as_deref()),
-                id,
-                target,
-            )
-        })
+        .map(|framework| Project::new(framework, application, id, target, folder))
         .transpose()?;
-    let app_steps = project.as_ref().map(Project::steps);
+    let mut steps = project.as_ref().map(Project::steps).unwrap_or_default();
+    if init.store.is_none() && database.store.url.is_some() {
+        steps.insert_str(0, APP_DATABASE_STEP);
+    }
+    steps += &api::next_step(preset, init.api_key.as_deref());
+    let has_key = init.api_key.is_some();
 
     Ok(GeneratedConfig {
         config,
         summary: summary
+            + &mirror.summary(has_key)
             + &init.environment.unwrap_or_default().summary(preset)
             + &api::summary(preset, init.api_key.as_deref())
             + &unsigned_fields(preset, init.api_key.as_deref()),
-        schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
+        schema,
         project,
         plan,
-        next_steps: next_steps(
-            id,
-            preset,
-            &secret,
-            &(app_steps.unwrap_or_default() + &api::next_step(preset, init.api_key.as_deref())),
-        ),
+        next_steps: next_steps(id, preset, &secret, &steps) + &mirror.import_step(id, has_key),
     })
+}
+
+const APP_DATABASE: &str = "env:DATABASE_URL";
+const APP_DATABASE_STEP: &str = "  export DATABASE_URL=…            # your application's database: postgres://…, mysql://… or sqlite:PATH\n";
+
+/// Returns the line of `[store]` that names the file with the new tables.
+pub(super) fn setup_line(file: &str) -> String {
+    format!(
+        "setup = {}     # creates the tables that do not exist yet\n",
+        quoted(file)
+    )
 }
 
 const EDITION: &str = "edition = 2\n";
@@ -155,10 +178,10 @@ const EXAMPLE: &str = "\n# An effect updates your table in the same transaction 
     # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
     # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
 
-async fn store_table(init: &Init, database: &Config) -> String {
+async fn store_table(database: &Config) -> String {
     format!(
         "\n[store]\nurl = {}\ncompression = \"zstd\"\n{}",
-        quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db")),
+        quoted(database.store.url.as_deref().unwrap_or("sqlite:sekali.db")),
         super::store_schema::line(database).await
     )
 }
@@ -188,7 +211,12 @@ fn custom_source(id: &str, secret: &str) -> String {
 }
 
 pub(super) fn secret_name(id: &str) -> String {
-    format!("{}_WEBHOOK_SECRET", id.to_uppercase().replace('-', "_"))
+    variable(id, "WEBHOOK_SECRET")
+}
+
+/// Returns the name of one of a source's environment variables.
+pub(super) fn variable(id: &str, suffix: &str) -> String {
+    format!("{}_{suffix}", id.to_uppercase().replace('-', "_"))
 }
 
 pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {

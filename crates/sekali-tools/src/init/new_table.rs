@@ -10,6 +10,23 @@ use super::columns::{MappedColumn, RowMap};
 use super::names::normalize;
 use super::object::{ENTITY_ID, Field, Object};
 
+/// The type of a provider's id on MySQL and MariaDB, whose usual collations ignore case.
+pub(super) const EXACT_KEY: &str =
+    "varchar(255) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */";
+
+/// Quotes the name of a table or column. A dot separates a schema from its table.
+pub(super) fn identifier(database: &Database, name: &str) -> String {
+    let quote = if matches!(database, Database::MySql(_)) {
+        '`'
+    } else {
+        '"'
+    };
+    format!(
+        "{quote}{}{quote}",
+        name.replace('.', &format!("{quote}.{quote}"))
+    )
+}
+
 /// The table's columns, apart from the primary key `id`.
 pub(super) struct NewTable(Vec<Field>);
 
@@ -96,19 +113,12 @@ impl NewTable {
     }
 
     pub(super) fn sql(&self, database: &Database, name: &str, object: &Object) -> String {
-        const EXACT_KEY: &str =
-            "varchar(255) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */";
-        let (id, json, number, quote) = match database {
-            Database::Postgres(_) => ("text", "jsonb", "numeric", '"'),
-            Database::MySql(_) => (EXACT_KEY, "json", "decimal(38, 10)", '`'),
-            Database::Sqlite(_) => ("text", "text", "numeric", '"'),
+        let (id, json, number) = match database {
+            Database::Postgres(_) => ("text", "jsonb", "numeric"),
+            Database::MySql(_) => (EXACT_KEY, "json", "decimal(38, 10)"),
+            Database::Sqlite(_) => ("text", "text", "numeric"),
         };
-        let quoted = |name: &str| {
-            format!(
-                "{quote}{}{quote}",
-                name.replace('.', &format!("{quote}.{quote}"))
-            )
-        };
+        let quoted = |name: &str| identifier(database, name);
         let mut sql = format!(
             "create table if not exists {} (\n    id {id} primary key",
             quoted(name)

@@ -2,7 +2,9 @@
 //!
 //! `app/FRAMEWORK/LAYER` has each file under its path in the user's project. An application is `base`, then `shop` for a
 //! payment gateway, and then the layer of its provider or `skeleton`. `scripts/lint.sh` stacks them the same way. To add a
-//! file, list it in [`TEMPLATES`]. Only the source's id is filled in.
+//! file, list it in [`TEMPLATES`]. Only the source's id is filled in, also in the name of a mirror's table.
+//!
+//! A project with Drizzle gets `drizzle/stripe` and the schema of its dialect, in place of its framework's layer for Stripe.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -11,7 +13,9 @@ use std::path::{Path, PathBuf};
 use sekali_terminal::output;
 
 use super::Framework;
+use super::drizzle::Drizzle;
 use crate::init::create;
+use crate::init::mirror::table_name;
 
 macro_rules! templates {
     ($($path:literal),+ $(,)?) => {
@@ -29,14 +33,28 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "django/stripe/billing/__init__.py",
     "django/stripe/billing/models.py",
     "django/stripe/billing/test_stripe.py",
+    "django/stripe/mirror/__init__.py",
+    "django/stripe/mirror/models.py",
+    "django/stripe/mirror/plan.py",
+    "django/stripe/mirror/test_plan.py",
     "django/stripe/webhooks.py",
     "django/xendit/shop/test_xendit.py",
     "django/xendit/webhooks.py",
+    "drizzle/mysql/lib/billing.ts",
+    "drizzle/mysql/lib/mirror.ts",
+    "drizzle/postgresql/lib/billing.ts",
+    "drizzle/postgresql/lib/mirror.ts",
+    "drizzle/sqlite/lib/billing.ts",
+    "drizzle/sqlite/lib/mirror.ts",
+    "drizzle/stripe/lib/stripe.test.ts",
+    "drizzle/stripe/lib/webhooks.ts",
     "express/base/pool.mjs",
     "express/midtrans/midtrans.test.mjs",
     "express/midtrans/webhooks.mjs",
     "express/shop/orders.mjs",
     "express/skeleton/webhooks.mjs",
+    "express/stripe/plan.mjs",
+    "express/stripe/plan.test.mjs",
     "express/stripe/stripe.test.mjs",
     "express/stripe/webhooks.mjs",
     "express/xendit/webhooks.mjs",
@@ -48,7 +66,10 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "fastapi/shop/shop/orders.py",
     "fastapi/skeleton/webhooks.py",
     "fastapi/stripe/billing/__init__.py",
+    "fastapi/stripe/billing/mirror.py",
     "fastapi/stripe/billing/models.py",
+    "fastapi/stripe/billing/plan.py",
+    "fastapi/stripe/billing/test_plan.py",
     "fastapi/stripe/billing/test_stripe.py",
     "fastapi/stripe/webhooks.py",
     "fastapi/xendit/shop/test_xendit.py",
@@ -64,21 +85,27 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "laravel/skeleton/routes/sekali.php",
     "laravel/stripe/app/Models/CreditPack.php",
     "laravel/stripe/app/Models/Customer.php",
-    "laravel/stripe/app/Models/Subscription.php",
+    "laravel/stripe/app/Models/StripeSubscription.php",
+    "laravel/stripe/app/Plan.php",
     "laravel/stripe/database/migrations/2026_01_01_000000_create_billing_tables.php",
+    "laravel/stripe/database/migrations/2026_01_01_000001_create_mirror_table.php",
     "laravel/stripe/routes/sekali.php",
     "laravel/stripe/tests/Feature/StripeTest.php",
+    "laravel/stripe/tests/Unit/PlanTest.php",
     "laravel/xendit/routes/sekali.php",
     "laravel/xendit/tests/Feature/XenditTest.php",
     "nextjs/base/app/api/sekali/route.ts",
     "nextjs/midtrans/lib/midtrans.test.ts",
     "nextjs/midtrans/lib/webhooks.ts",
+    "nextjs/plan/lib/plan.test.ts",
+    "nextjs/plan/lib/plan.ts",
     "nextjs/shop/lib/orders.ts",
     "nextjs/shop/prisma/shop.prisma",
     "nextjs/skeleton/lib/webhooks.ts",
     "nextjs/stripe/lib/stripe.test.ts",
     "nextjs/stripe/lib/webhooks.ts",
     "nextjs/stripe/prisma/billing.prisma",
+    "nextjs/stripe/prisma/mirror.prisma",
     "nextjs/xendit/lib/webhooks.ts",
     "nextjs/xendit/lib/xendit.test.ts",
     "php/base/database.php",
@@ -87,12 +114,15 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "php/midtrans/tests/midtrans.php",
     "php/shop/orders.php",
     "php/skeleton/sekali.php",
+    "php/stripe/Plan.php",
     "php/stripe/sekali.php",
+    "php/stripe/tests/plan.php",
     "php/stripe/tests/stripe.php",
     "php/xendit/sekali.php",
     "php/xendit/tests/xendit.php",
-    "sql/billing.sql",
-    "sql/shop.sql",
+    "sql/billing/billing.sql",
+    "sql/billing/mirror.sql",
+    "sql/shop/shop.sql",
 ];
 
 /// A whole application, which only some providers have.
@@ -102,24 +132,33 @@ pub(in crate::init) struct Application {
     /// The name of its Python package, and of the file with its tables.
     pub(super) name: &'static str,
     pub(super) test_class: &'static str,
+    /// The kind of object that its handlers read from a mirror. Its models declare that table.
+    pub(in crate::init) mirrored_kind: Option<&'static str>,
     /// What the user's own code has to do for it.
     pub(super) to_adapt: &'static str,
 }
 
 impl Application {
     pub(in crate::init) fn of(preset: Option<&str>) -> Option<Self> {
-        const BILLING: &str = "put your own prices into the handlers and their test, and store each customer that you create at Stripe";
+        const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
-        let (provider, name, test_class, to_adapt) = match preset? {
-            "stripe" => ("stripe", "billing", "StripeTest", BILLING),
-            "midtrans" => ("midtrans", "shop", "MidtransTest", SHOP),
-            "xendit" => ("xendit", "shop", "XenditTest", SHOP),
+        let (provider, name, test_class, mirrored_kind, to_adapt) = match preset? {
+            "stripe" => (
+                "stripe",
+                "billing",
+                "StripeTest",
+                Some("subscription"),
+                BILLING,
+            ),
+            "midtrans" => ("midtrans", "shop", "MidtransTest", None, SHOP),
+            "xendit" => ("xendit", "shop", "XenditTest", None, SHOP),
             _ => return None,
         };
         Some(Self {
             provider,
             name,
             test_class,
+            mirrored_kind,
             to_adapt,
         })
     }
@@ -138,20 +177,22 @@ pub(super) fn list(
     application: Option<Application>,
     source: &str,
     has_handlers: bool,
+    drizzle: Option<Drizzle>,
 ) -> Vec<AppFile> {
-    let starter = framework.starter();
-    let layer = |name: &str| {
-        let folder = format!("{}/{name}/", starter.folder);
-        TEMPLATES
-            .iter()
-            .filter_map(move |(path, text)| Some((path.strip_prefix(&folder)?, *text)))
-    };
+    let starter = framework.starter(drizzle);
+    let layer = |name: &str| templates_in(starter.folder, name);
     let file = |path, text| AppFile {
         path,
         text,
         is_addition: has_handlers && path == starter.handlers,
     };
-    let Some(Application { provider, name, .. }) = application else {
+    let Some(Application {
+        provider,
+        name,
+        mirrored_kind,
+        ..
+    }) = application
+    else {
         if has_handlers {
             return layer("skeleton")
                 .map(|(path, text)| file(path, further_handlers(text, source)))
@@ -163,21 +204,50 @@ pub(super) fn list(
             .map(|(path, text)| file(path, text.replace("SOURCE", source)))
             .collect();
     };
-    let schema = format!("sql/{name}.sql");
-    let sql = TEMPLATES
-        .iter()
-        .filter(|(path, _)| starter.has_sql && *path == schema)
-        .map(|(path, text)| (path.trim_start_matches("sql/"), *text));
+
+    let mut templates = Vec::new();
+    if let Some(drizzle) = drizzle {
+        if let Framework::Nextjs = framework {
+            templates.extend(layer("base"));
+        }
+        templates.extend(templates_in("drizzle", drizzle.dialect()));
+        templates.extend(templates_in("drizzle", provider));
+        templates.extend(templates_in("nextjs", "plan"));
+    } else {
+        templates.extend(layer("base"));
+        if starter.has_sql {
+            templates.extend(templates_in("sql", name));
+        }
+        templates.extend(layer(name).chain(layer(provider)));
+        if mirrored_kind.is_some() {
+            templates.extend(layer("plan"));
+        }
+    }
+
     let for_source = |text: &str| {
-        text.replace(&format!("\"{provider}\""), &format!("\"{source}\""))
-            .replace(&format!("'{provider}'"), &format!("'{source}'"))
+        let text = text
+            .replace(&format!("\"{provider}\""), &format!("\"{source}\""))
+            .replace(&format!("'{provider}'"), &format!("'{source}'"));
+        match mirrored_kind {
+            Some(kind) => text.replace(&table_name(provider, kind), &table_name(source, kind)),
+            None => text,
+        }
     };
-    layer("base")
-        .chain(sql)
-        .chain(layer(name))
-        .chain(layer(provider))
+    templates
+        .into_iter()
         .map(|(path, text)| file(path, for_source(text)))
         .collect()
+}
+
+/// Lists the templates of one layer, each with its path in the user's project.
+fn templates_in(
+    folder: &str,
+    layer: &str,
+) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+    let prefix = format!("{folder}/{layer}/");
+    TEMPLATES
+        .iter()
+        .filter_map(move |(path, text)| Some((path.strip_prefix(&prefix)?, *text)))
 }
 
 /// Returns only the skeleton's handlers, under names that differ from those of another source.
@@ -200,7 +270,7 @@ impl AppFile {
 
     /// Creates the file in a project, or prints it if it cannot be created. Returns what is then left to do, if anything.
     pub(super) fn write(&self, framework: Framework, project: &Path) -> Option<String> {
-        let path = self.place(framework, project);
+        let path = place(framework, project, self.path);
         let shown = path.display();
         let step = if self.is_addition {
             format!(
@@ -222,19 +292,20 @@ impl AppFile {
         output::lines(&self.listing());
         Some(step)
     }
+}
 
-    fn place(&self, framework: Framework, project: &Path) -> PathBuf {
-        // Next.js would ignore all pages below `src` if there were a folder `app` beside it.
-        let is_in_src = matches!(framework, Framework::Nextjs)
-            && !self.path.starts_with("prisma/")
-            && ["src/app", "src/pages"]
-                .iter()
-                .any(|pages| project.join(pages).is_dir());
-        if is_in_src {
-            project.join("src").join(self.path)
-        } else {
-            project.join(self.path)
-        }
+/// Returns where a template's path is in a project.
+pub(super) fn place(framework: Framework, project: &Path, path: &str) -> PathBuf {
+    // Next.js would ignore all pages below `src` if there were a folder `app` beside it.
+    let is_in_src = matches!(framework, Framework::Nextjs)
+        && !path.starts_with("prisma/")
+        && ["src/app", "src/pages"]
+            .iter()
+            .any(|pages| project.join(pages).is_dir());
+    if is_in_src {
+        project.join("src").join(path)
+    } else {
+        project.join(path)
     }
 }
 

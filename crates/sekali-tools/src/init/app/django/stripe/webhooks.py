@@ -5,12 +5,12 @@ from django.db.models import F
 from sekali_app import Event, Reject, Wait
 from sekali_app.django import Handlers
 
-from billing.models import CreditPack, Customer, Subscription
+from billing.models import CreditPack, Customer
+from mirror.models import StripeSubscription
+from mirror.plan import plan_of
 
 webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
 
-PLANS = {"price_Pro": "pro", "price_Basic": "basic"}  # your prices, the best plan first
-IN_FORCE = ["trialing", "active", "past_due"]  # past_due: Stripe still retries the payment
 PACK = 100  # the credits for a one-time payment. Refunds are left to you
 CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"]
 
@@ -20,6 +20,21 @@ def customer_id(event: Event) -> str | None:
     return customer
 
 
+# An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+# Imports call this too, and would drop a task, so it schedules none.
+@webhooks.latest("stripe", "customer.subscription.*", group="subscription", lock=customer_id)
+def derive_plan(event: Event) -> None:
+    subscriptions = [row.data for row in StripeSubscription.objects.filter(customer=customer_id(event))]
+    if not subscriptions:
+        raise Reject("the mirror lacks this subscription; does Sekali write to this database?")
+    plan, subscription = plan_of(subscriptions)
+
+    customer = Customer.objects.filter(id=customer_id(event))
+    is_linked = customer.update(plan=plan, subscription_id=subscription["id"] if subscription else None)
+    if subscription and not is_linked and event.waited < 3600:
+        raise Wait(f"{customer_id(event)} is not linked to a user yet")
+
+
 def find_customer(event: Event) -> Customer:
     if customer_id(event) is None:
         raise Reject("nobody gets this purchase; create Checkout Sessions with a customer")
@@ -27,22 +42,6 @@ def find_customer(event: Event) -> Customer:
     if customer is None:
         raise Wait(f"{customer_id(event)} is not linked to a user yet")
     return customer
-
-
-# An old subscription may end after a new one began, so the plan is derived from all of them.
-@webhooks.latest("stripe", "customer.subscription.*", group="subscription", lock=customer_id)
-def keep_plan(event: Event) -> None:
-    subscription, customer = event.payload["data"]["object"], find_customer(event)
-    prices = [item["price"]["id"] for item in subscription["items"]["data"]]
-    plan = next((PLANS[price] for price in PLANS if price in prices), None)
-    if plan is None:
-        raise Reject(f"add one of {prices} to PLANS")
-    values = {"customer": customer, "plan": plan, "status": subscription["status"]}
-    Subscription.objects.update_or_create(id=subscription["id"], defaults=values)
-
-    held = Subscription.objects.filter(customer=customer, status__in=IN_FORCE).values_list("plan", flat=True)
-    best = next((plan for plan in PLANS.values() if plan in held), "free")
-    Customer.objects.filter(id=customer.id).update(plan=best)
 
 
 def is_paid_pack(event: Event) -> bool:

@@ -1,18 +1,29 @@
 import { Handlers, Reject, Wait } from "sekali-app";
 import { withPg } from "sekali-app/pg";
+import { planOf } from "./plan.mjs";
 import { pool } from "./pool.mjs";
 /** @import { Event } from "sekali-app" */
 
 // With `strict`, a handler's queries through `pool` are in the event's transaction.
 export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
 
-const PLANS = { price_Pro: "pro", price_Basic: "basic" }; // your prices, the best plan first
-const IN_FORCE = ["trialing", "active", "past_due"]; // past_due: Stripe still retries the payment
 const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
 
 /** @param {Event} event */
 const customerId = (event) => event.payload.data.object.customer;
+
+// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// Imports call this too, and would drop a task, so it schedules none.
+webhooks.latest("stripe", "customer.subscription.*", { group: "subscription", lock: customerId }, async function derivePlan(event) {
+  const id = customerId(event);
+  const { rows } = await pool.query("select data from stripe_subscriptions where customer = $1", [id]);
+  if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
+  const { plan, subscription } = planOf(rows.map((row) => row.data));
+
+  const updated = await pool.query("update customers set plan = $1, subscription_id = $2 where id = $3", [plan, subscription?.id, id]);
+  if (subscription && updated.rowCount === 0 && event.waited < 3600) throw new Wait(`${id} is not linked to a user yet`);
+});
 
 /** @param {Event} event */
 async function findCustomer(event) {
@@ -21,24 +32,6 @@ async function findCustomer(event) {
   if (!customer) throw new Wait(`${customerId(event)} is not linked to a user yet`);
   return customer;
 }
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-webhooks.latest("stripe", "customer.subscription.*", { group: "subscription", lock: customerId }, async function keepPlan(event) {
-  const { id, status, items } = event.payload.data.object;
-  const customer = await findCustomer(event);
-  const prices = items.data.map((/** @type {{ price: { id: string } }} */ item) => item.price.id);
-  const plan = Object.entries(PLANS).find(([price]) => prices.includes(price))?.[1];
-  if (!plan) throw new Reject(`add one of ${prices} to PLANS`);
-  await pool.query(
-    `insert into subscriptions (id, customer_id, plan, status) values ($1, $2, $3, $4)
-     on conflict (id) do update set plan = excluded.plan, status = excluded.status`,
-    [id, customer.id, plan, status],
-  );
-
-  const held = await pool.query("select plan from subscriptions where customer_id = $1 and status = any($2)", [customer.id, IN_FORCE]);
-  const best = Object.values(PLANS).find((plan) => held.rows.some((row) => row.plan === plan)) ?? "free";
-  await pool.query("update customers set plan = $1 where id = $2", [best, customer.id]);
-});
 
 /** @param {Event} event */
 function isPaidPack(event) {

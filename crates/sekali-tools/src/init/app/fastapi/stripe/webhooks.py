@@ -5,14 +5,14 @@ from sekali_app.sqlalchemy import Handlers
 from sqlalchemy import create_engine, select, update
 from sqlalchemy.orm import Session, sessionmaker
 
-from billing.models import CreditPack, Customer, Subscription
+from billing.mirror import StripeSubscription
+from billing.models import CreditPack, Customer
+from billing.plan import plan_of
 
 engine = create_engine(os.environ["DATABASE_URL"])
 sessions = sessionmaker(engine)  # or that of your application
 webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions, strict=True)
 
-PLANS = {"price_Pro": "pro", "price_Basic": "basic"}  # your prices, the best plan first
-IN_FORCE = ["trialing", "active", "past_due"]  # past_due: Stripe still retries the payment
 PACK = 100  # the credits for a one-time payment. Refunds are left to you
 CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"]
 
@@ -22,6 +22,23 @@ def customer_id(event: Event) -> str | None:
     return customer
 
 
+# An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+# Imports call this too, and would drop a task, so it schedules none.
+@webhooks.latest("stripe", "customer.subscription.*", group="subscription", lock=customer_id)
+def derive_plan(event: Event, session: Session) -> None:
+    subscriptions = list(session.scalars(select(StripeSubscription.data).filter_by(customer=customer_id(event))))
+    if not subscriptions:
+        raise Reject("the mirror lacks this subscription; does Sekali write to this database?")
+    plan, subscription = plan_of(subscriptions)
+
+    customer = session.get(Customer, customer_id(event))
+    if customer:
+        customer.plan = plan
+        customer.subscription_id = subscription["id"] if subscription else None
+    elif subscription and event.waited < 3600:
+        raise Wait(f"{customer_id(event)} is not linked to a user yet")
+
+
 def find_customer(event: Event, session: Session) -> Customer:
     if customer_id(event) is None:
         raise Reject("nobody gets this purchase; create Checkout Sessions with a customer")
@@ -29,23 +46,6 @@ def find_customer(event: Event, session: Session) -> Customer:
     if customer is None:
         raise Wait(f"{customer_id(event)} is not linked to a user yet")
     return customer
-
-
-# An old subscription may end after a new one began, so the plan is derived from all of them.
-@webhooks.latest("stripe", "customer.subscription.*", group="subscription", lock=customer_id)
-def keep_plan(event: Event, session: Session) -> None:
-    subscription, customer = event.payload["data"]["object"], find_customer(event, session)
-    prices = [item["price"]["id"] for item in subscription["items"]["data"]]
-    plan = next((PLANS[price] for price in PLANS if price in prices), None)
-    if plan is None:
-        raise Reject(f"add one of {prices} to PLANS")
-    status = subscription["status"]
-    session.merge(Subscription(id=subscription["id"], customer_id=customer.id, plan=plan, status=status))
-    session.flush()
-
-    in_force = select(Subscription.plan).filter_by(customer_id=customer.id).where(Subscription.status.in_(IN_FORCE))
-    held = session.scalars(in_force).all()
-    customer.plan = next((plan for plan in PLANS.values() if plan in held), "free")
 
 
 def is_paid_pack(event: Event) -> bool:

@@ -15,7 +15,7 @@ function database(): PDO
     return $pdo ??= new PDO((string) getenv('DATABASE_DSN'));
 }
 
-function query(string $sql, string|int ...$values): PDOStatement
+function query(string $sql, string|int|null ...$values): PDOStatement
 {
     /** @var PDOStatement $statement PDO throws if it fails. */
     $statement = database()->prepare($sql);

@@ -2,6 +2,7 @@
 
 declare(strict_types=1);
 
+use App\Plan;
 use Sekali\App\Event;
 use Sekali\App\Handlers;
 use Sekali\App\Reject;
@@ -12,11 +13,10 @@ use function App\query;
 
 require_once __DIR__ . '/vendor/autoload.php';
 require_once __DIR__ . '/database.php';
+require_once __DIR__ . '/Plan.php';
 
 $webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database(), strict: true);
 
-$plans = ['price_Pro' => 'pro', 'price_Basic' => 'basic']; // your prices, the best plan first
-$inForce = ['trialing', 'active', 'past_due']; // past_due: Stripe still retries the payment
 $pack = 100; // the credits for a one-time payment. Refunds are left to you
 $checkout = ['checkout.session.completed', 'checkout.session.async_payment_succeeded'];
 
@@ -27,6 +27,38 @@ $read = function (Event $event): array {
 };
 $customerId = fn (Event $event): ?string => (string) $read($event)['customer'] ?: null;
 
+// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// Imports call this too, and would drop a task, so it schedules none.
+$derivePlan = function (Event $event) use ($customerId): void {
+    $id = (string) $customerId($event);
+    /** @var list<string> $rows */
+    $rows = query('select data from stripe_subscriptions where customer = ?', $id)->fetchAll(PDO::FETCH_COLUMN);
+    /**
+     * @var list<array{
+     *     id: string, status: string, created: int, items: array{data: list<array{price: array{id: string}}>}
+     * }> $subscriptions
+     */
+    $subscriptions = array_map(fn (string $data): mixed => json_decode($data, true), $rows);
+    if ($subscriptions === []) {
+        throw new Reject('the mirror lacks this subscription; does Sekali write to this database?');
+    }
+    [$plan, $subscription] = Plan::of($subscriptions);
+
+    $isLinked = query('select 1 from customers where id = ?', $id)->fetch() !== false;
+    if ($subscription !== null && !$isLinked && $event->waited < 3600) {
+        throw new Wait("$id is not linked to a user yet");
+    }
+    query('update customers set plan = ?, subscription_id = ? where id = ?', $plan, $subscription['id'] ?? null, $id);
+};
+$webhooks->latest(
+    'stripe',
+    'customer.subscription.*',
+    $derivePlan,
+    name: 'derivePlan',
+    group: 'subscription',
+    lock: $customerId,
+);
+
 $findCustomer = function (Event $event) use ($customerId): array {
     $id = $customerId($event)
         ?? throw new Reject('nobody gets this purchase; create Checkout Sessions with a customer');
@@ -34,34 +66,6 @@ $findCustomer = function (Event $event) use ($customerId): array {
     $customer = query('select id, email from customers where id = ?', $id)->fetch();
     return $customer ?: throw new Wait("$id is not linked to a user yet");
 };
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-$keepPlan = function (Event $event) use ($read, $findCustomer, $plans, $inForce): void {
-    /** @var array{id: string, status: string, items: array{data: list<array{price: array{id: string}}>}} $object */
-    $object = $read($event);
-    $customer = $findCustomer($event)['id'];
-    $prices = array_map(fn (array $item): string => $item['price']['id'], $object['items']['data']);
-    $plan = current(array_intersect_key($plans, array_flip($prices)))
-        ?: throw new Reject('add one of ' . implode(', ', $prices) . ' to $plans');
-    $sql = query('select 1 from subscriptions where id = ?', $object['id'])->fetch() === false
-        ? 'insert into subscriptions (customer_id, plan, status, id) values (?, ?, ?, ?)'
-        : 'update subscriptions set customer_id = ?, plan = ?, status = ? where id = ?';
-    query($sql, $customer, $plan, $object['status'], $object['id']);
-
-    /** @var list<array{plan: string, status: string}> $all */
-    $all = query('select plan, status from subscriptions where customer_id = ?', $customer)->fetchAll();
-    $held = array_filter($all, fn (array $row): bool => in_array($row['status'], $inForce, true));
-    $best = current(array_intersect($plans, array_column($held, 'plan'))) ?: 'free';
-    query('update customers set plan = ? where id = ?', $best, $customer);
-};
-$webhooks->latest(
-    'stripe',
-    'customer.subscription.*',
-    $keepPlan,
-    name: 'keepPlan',
-    group: 'subscription',
-    lock: $customerId,
-);
 
 $isPaidPack = fn (Event $event): bool => $read($event)['mode'] === 'payment'
     && $read($event)['payment_status'] !== 'unpaid';

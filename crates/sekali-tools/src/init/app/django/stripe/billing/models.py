@@ -7,14 +7,8 @@ class Customer(models.Model):
     id = models.CharField(primary_key=True, max_length=255)  # cus_…
     email = models.EmailField()
     plan = models.CharField(max_length=32, default="free")
+    subscription_id = models.CharField(max_length=255, null=True)  # the one that pays for the plan
     credits = models.IntegerField(default=0)
-
-
-class Subscription(models.Model):
-    id = models.CharField(primary_key=True, max_length=255)  # sub_…
-    customer = models.ForeignKey(Customer, models.CASCADE)
-    plan = models.CharField(max_length=32)
-    status = models.CharField(max_length=32)
 
 
 class CreditPack(models.Model):

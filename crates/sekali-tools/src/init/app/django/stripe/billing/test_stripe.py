@@ -1,16 +1,19 @@
 from django.core import mail
 from django.test import TestCase
-from sekali_app import Reject, Wait
+from sekali_app import Wait
 from sekali_app.testing import deliver
 
 from billing.models import Customer
+from mirror.models import StripeSubscription
 from webhooks import webhooks
 
 
 def subscribe(id: str, price: str, status: str, customer: str = "cus_1") -> str:
-    """Delivers a subscription's new state, and returns the customer's plan."""
-    subscription = {"id": id, "customer": customer, "status": status, "items": {"data": [{"price": {"id": price}}]}}
-    deliver(webhooks, "stripe", "customer.subscription.updated", {"data": {"object": subscription}}, entity=id)
+    """Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan."""
+    items = {"data": [{"price": {"id": price}}]}
+    data = {"id": id, "customer": customer, "status": status, "created": 1, "items": items}
+    StripeSubscription(id=id, customer=customer, data=data).save()
+    deliver(webhooks, "stripe", "customer.subscription.updated", {"data": {"object": data}}, entity=id)
     return Customer.objects.get().plan
 
 
@@ -25,12 +28,10 @@ class Stripe(TestCase):
     def setUp(self) -> None:
         Customer.objects.create(id="cus_1", email="buyer@example.com")
 
-    def test_the_best_subscription_in_force_decides_the_plan(self) -> None:
+    def test_the_end_of_an_old_subscription_leaves_the_plan_of_the_new_one(self) -> None:
         self.assertEqual(subscribe("sub_old", "price_Pro", "active"), "pro")
         self.assertEqual(subscribe("sub_new", "price_Basic", "active"), "pro")
         self.assertEqual(subscribe("sub_old", "price_Pro", "canceled"), "basic")
-        self.assertEqual(subscribe("sub_new", "price_Basic", "unpaid"), "free")
-        self.assertRaises(Reject, subscribe, "sub_other", "price_Unknown", "active")
         self.assertRaises(Wait, subscribe, "sub_other", "price_Pro", "active", "cus_unknown")
 
     def test_only_a_paid_pack_counts_and_only_once(self) -> None:

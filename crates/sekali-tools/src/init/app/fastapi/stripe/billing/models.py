@@ -13,15 +13,8 @@ class Customer(Base):
     id: Mapped[str] = mapped_column(String(255), primary_key=True)  # cus_…
     email: Mapped[str] = mapped_column(String(255))
     plan: Mapped[str] = mapped_column(String(32), default="free")
+    subscription_id: Mapped[str | None] = mapped_column(String(255))  # the one that pays for the plan
     credits: Mapped[int] = mapped_column(default=0)
-
-
-class Subscription(Base):
-    __tablename__ = "subscriptions"
-    id: Mapped[str] = mapped_column(String(255), primary_key=True)  # sub_…
-    customer_id: Mapped[str] = mapped_column(ForeignKey("customers.id"), index=True)
-    plan: Mapped[str] = mapped_column(String(32))
-    status: Mapped[str] = mapped_column(String(32))
 
 
 class CreditPack(Base):

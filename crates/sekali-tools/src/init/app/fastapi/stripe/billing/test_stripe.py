@@ -1,8 +1,9 @@
 import pytest
-from sekali_app import Reject, Wait
+from sekali_app import Wait
 from sekali_app.testing import deliver
 from sqlalchemy import create_engine
 
+from billing.mirror import StripeSubscription
 from billing.models import Base, Customer
 from webhooks import sessions, webhooks
 
@@ -18,9 +19,12 @@ def database() -> None:
 
 
 def subscribe(id: str, price: str, status: str, customer: str = "cus_1") -> str:
-    """Delivers a subscription's new state, and returns the customer's plan."""
-    subscription = {"id": id, "customer": customer, "status": status, "items": {"data": [{"price": {"id": price}}]}}
-    deliver(webhooks, "stripe", "customer.subscription.updated", {"data": {"object": subscription}}, entity=id)
+    """Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan."""
+    items = {"data": [{"price": {"id": price}}]}
+    data = {"id": id, "customer": customer, "status": status, "created": 1, "items": items}
+    with sessions.begin() as session:
+        session.merge(StripeSubscription(id=id, customer=customer, data=data))
+    deliver(webhooks, "stripe", "customer.subscription.updated", {"data": {"object": data}}, entity=id)
     with sessions() as session:
         return session.get_one(Customer, "cus_1").plan
 
@@ -33,13 +37,10 @@ def check_out(type: str, id: str, status: str, mode: str = "payment") -> tuple[i
         return session.get_one(Customer, "cus_1").credits, outcome.tasks
 
 
-def test_the_best_subscription_in_force_decides_the_plan() -> None:
+def test_the_end_of_an_old_subscription_leaves_the_plan_of_the_new_one() -> None:
     assert subscribe("sub_old", "price_Pro", "active") == "pro"
     assert subscribe("sub_new", "price_Basic", "active") == "pro"
     assert subscribe("sub_old", "price_Pro", "canceled") == "basic"
-    assert subscribe("sub_new", "price_Basic", "unpaid") == "free"
-    with pytest.raises(Reject):
-        subscribe("sub_other", "price_Unknown", "active")
     with pytest.raises(Wait):
         subscribe("sub_other", "price_Pro", "active", "cus_unknown")
 

@@ -4,7 +4,8 @@ declare(strict_types=1);
 
 use App\Models\CreditPack;
 use App\Models\Customer;
-use App\Models\Subscription;
+use App\Models\StripeSubscription;
+use App\Plan;
 use Illuminate\Mail\Message;
 use Illuminate\Support\Facades\Mail;
 use Sekali\App\Event;
@@ -13,8 +14,6 @@ use Sekali\App\Wait;
 
 /** @var Sekali\App\Handlers $webhooks The package provides it, and the route POST /sekali. */
 
-$plans = ['price_Pro' => 'pro', 'price_Basic' => 'basic']; // your prices, the best plan first
-$inForce = ['trialing', 'active', 'past_due']; // past_due: Stripe still retries the payment
 $pack = 100; // the credits for a one-time payment. Refunds are left to you
 $checkout = ['checkout.session.completed', 'checkout.session.async_payment_succeeded'];
 
@@ -24,35 +23,42 @@ $customerId = function (Event $event): ?string {
     return $payload['data']['object']['customer'];
 };
 
+// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// Imports call this too, and would drop a task, so it schedules none.
+$derivePlan = function (Event $event) use ($customerId): void {
+    $id = (string) $customerId($event);
+    /**
+     * @var list<array{
+     *     id: string, status: string, created: int, items: array{data: list<array{price: array{id: string}}>}
+     * }> $subscriptions
+     */
+    $subscriptions = StripeSubscription::query()->where('customer', $id)->pluck('data')->all();
+    if ($subscriptions === []) {
+        throw new Reject('the mirror lacks this subscription; does Sekali write to this database?');
+    }
+    [$plan, $subscription] = Plan::of($subscriptions);
+
+    $customer = Customer::query()->whereKey($id);
+    if ($subscription !== null && !$customer->exists() && $event->waited < 3600) {
+        throw new Wait("$id is not linked to a user yet");
+    }
+    $customer->update(['plan' => $plan, 'subscription_id' => $subscription['id'] ?? null]);
+};
+$webhooks->latest(
+    'stripe',
+    'customer.subscription.*',
+    $derivePlan,
+    name: 'derivePlan',
+    group: 'subscription',
+    lock: $customerId,
+);
+
 $findCustomer = function (Event $event) use ($customerId): Customer {
     $id = $customerId($event)
         ?? throw new Reject('nobody gets this purchase; create Checkout Sessions with a customer');
     $customer = Customer::query()->find($id);
     return $customer instanceof Customer ? $customer : throw new Wait("$id is not linked to a user yet");
 };
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-$keepPlan = function (Event $event) use ($findCustomer, $plans, $inForce): void {
-    /** @var array{id: string, status: string, items: array{data: list<array{price: array{id: string}}>}} $object */
-    $object = data_get($event->payload, 'data.object');
-    $customer = $findCustomer($event);
-    $prices = array_map(fn (array $item): string => $item['price']['id'], $object['items']['data']);
-    $plan = current(array_intersect_key($plans, array_flip($prices)))
-        ?: throw new Reject('add one of ' . implode(', ', $prices) . ' to $plans');
-    $values = ['customer_id' => $customer->id, 'plan' => $plan, 'status' => $object['status']];
-    Subscription::query()->updateOrCreate(['id' => $object['id']], $values);
-
-    $held = Subscription::query()->where('customer_id', $customer->id)->whereIn('status', $inForce)->pluck('plan');
-    $customer->update(['plan' => current(array_intersect($plans, $held->all())) ?: 'free']);
-};
-$webhooks->latest(
-    'stripe',
-    'customer.subscription.*',
-    $keepPlan,
-    name: 'keepPlan',
-    group: 'subscription',
-    lock: $customerId,
-);
 
 $isPaidPack = fn (Event $event): bool => data_get($event->payload, 'data.object.mode') === 'payment'
     && data_get($event->payload, 'data.object.payment_status') !== 'unpaid';

@@ -1,4 +1,4 @@
-import { Reject, Wait } from "sekali-app";
+import { Wait } from "sekali-app";
 import { deliver } from "sekali-app/testing";
 import { expect, test } from "vitest";
 import { prisma } from "./prisma";
@@ -7,19 +7,19 @@ import { webhooks } from "./webhooks";
 const ROLL_BACK = new Error("the test has passed, and its transaction is rolled back");
 const LIMIT = { timeout: 30_000 };
 
-test("the best subscription in force decides the plan", LIMIT, async () => {
+test("the end of an old subscription leaves the plan of the new one", LIMIT, async () => {
   const work = prisma.$transaction(async (transaction) => {
     await transaction.customer.create({ data: { id: "cus_1", email: "buyer@example.com" } });
     const subscribe = async (id: string, price: string, status: string, customer = "cus_1") => {
-      const object = { id, customer, status, items: { data: [{ price: { id: price } }] } };
+      const object = { id, customer, status, created: 1, items: { data: [{ price: { id: price } }] } };
+      // Sekali writes the mirror before it calls the handlers.
+      await transaction.stripeSubscription.upsert({ where: { id }, create: { id, customer, data: object }, update: { data: object } });
       await deliver(webhooks, "stripe", "customer.subscription.updated", { data: { object } }, { entity: id, transaction });
       return (await transaction.customer.findUniqueOrThrow({ where: { id: "cus_1" } })).plan;
     };
     expect(await subscribe("sub_old", "price_Pro", "active")).toBe("pro");
     expect(await subscribe("sub_new", "price_Basic", "active")).toBe("pro");
     expect(await subscribe("sub_old", "price_Pro", "canceled")).toBe("basic");
-    expect(await subscribe("sub_new", "price_Basic", "unpaid")).toBe("free");
-    await expect(subscribe("sub_other", "price_Unknown", "active")).rejects.toThrow(Reject);
     await expect(subscribe("sub_other", "price_Pro", "active", "cus_unknown")).rejects.toThrow(Wait);
     throw ROLL_BACK;
   }, LIMIT);

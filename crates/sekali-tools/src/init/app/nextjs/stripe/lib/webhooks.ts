@@ -1,16 +1,27 @@
 import { type Event, Handlers, Reject, Wait } from "sekali-app";
 import { withPrisma } from "sekali-app/prisma";
+import { planOf, type Subscription } from "./plan";
 import { prisma } from "./prisma";
 
 // With `strict`, a handler's queries through `prisma` are in the event's transaction.
 export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
 
-const PLANS = { price_Pro: "pro", price_Basic: "basic" }; // your prices, the best plan first
-const IN_FORCE = ["trialing", "active", "past_due"]; // past_due: Stripe still retries the payment
 const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
 
 const customerId = (event: Event): string | null => event.payload.data.object.customer;
+
+// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// Imports call this too, and would drop a task, so it schedules none.
+webhooks.latest("stripe", "customer.subscription.*", { name: "derivePlan", group: "subscription", lock: customerId }, async (event) => {
+  const id: string = event.payload.data.object.customer;
+  const rows = await prisma.stripeSubscription.findMany({ where: { customer: id } });
+  if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
+  const { plan, subscription } = planOf(rows.map((row) => row.data as Subscription));
+
+  const updated = await prisma.customer.updateMany({ where: { id }, data: { plan, subscriptionId: subscription?.id ?? null } });
+  if (subscription && updated.count === 0 && event.waited < 3600) throw new Wait(`${id} is not linked to a user yet`);
+});
 
 async function findCustomer(event: Event) {
   const id = customerId(event);
@@ -19,20 +30,6 @@ async function findCustomer(event: Event) {
   if (!customer) throw new Wait(`${id} is not linked to a user yet`);
   return customer;
 }
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-webhooks.latest("stripe", "customer.subscription.*", { name: "keepPlan", group: "subscription", lock: customerId }, async (event) => {
-  const { id, status, items } = event.payload.data.object;
-  const customer = await findCustomer(event);
-  const prices: string[] = items.data.map((item: { price: { id: string } }) => item.price.id);
-  const plan = Object.entries(PLANS).find(([price]) => prices.includes(price))?.[1];
-  if (!plan) throw new Reject(`add one of ${prices} to PLANS`);
-  await prisma.subscription.upsert({ where: { id }, create: { id, customerId: customer.id, plan, status }, update: { plan, status } });
-
-  const held = await prisma.subscription.findMany({ where: { customerId: customer.id, status: { in: IN_FORCE } } });
-  const best = Object.values(PLANS).find((plan) => held.some((row) => row.plan === plan)) ?? "free";
-  await prisma.customer.update({ where: { id: customer.id }, data: { plan: best } });
-});
 
 function isPaidPack(event: Event) {
   const checkout = event.payload.data.object;

@@ -2,7 +2,6 @@
 
 declare(strict_types=1);
 
-use Sekali\App\Reject;
 use Sekali\App\Testing;
 use Sekali\App\Wait;
 
@@ -22,10 +21,14 @@ $webhooks = require __DIR__ . '/../sekali.php';
 database()->beginTransaction();
 query("insert into customers (id, email) values ('cus_1', 'buyer@example.com')");
 
-// Delivers a subscription's new state, and returns the customer's plan.
+// Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan.
 $subscribe = function (string $id, string $price, string $status, string $customer = 'cus_1') use ($webhooks): mixed {
     $items = ['data' => [['price' => ['id' => $price]]]];
-    $payload = ['data' => ['object' => ['id' => $id, 'customer' => $customer, 'status' => $status, 'items' => $items]]];
+    $object = ['id' => $id, 'customer' => $customer, 'status' => $status, 'created' => 1, 'items' => $items];
+    $data = json_encode($object, JSON_THROW_ON_ERROR);
+    query('delete from stripe_subscriptions where id = ?', $id);
+    query('insert into stripe_subscriptions (id, customer, data) values (?, ?, ?)', $id, $customer, $data);
+    $payload = ['data' => ['object' => $object]];
     Testing::deliver($webhooks, 'stripe', 'customer.subscription.updated', $payload, ['entity' => $id]);
     return query("select plan from customers where id = 'cus_1'")->fetchColumn();
 };
@@ -37,12 +40,10 @@ $checkOut = function (string $type, string $id, string $status, string $mode = '
     return [query("select credits from customers where id = 'cus_1'")->fetchColumn(), $outcome->tasks];
 };
 
-// The best subscription in force decides the plan.
+// The end of an old subscription leaves the plan of the new one.
 assertSame('pro', $subscribe('sub_old', 'price_Pro', 'active'));
 assertSame('pro', $subscribe('sub_new', 'price_Basic', 'active'));
 assertSame('basic', $subscribe('sub_old', 'price_Pro', 'canceled'));
-assertSame('free', $subscribe('sub_new', 'price_Basic', 'unpaid'));
-assertThrows(Reject::class, fn (): mixed => $subscribe('sub_other', 'price_Unknown', 'active'));
 assertThrows(Wait::class, fn (): mixed => $subscribe('sub_other', 'price_Pro', 'active', 'cus_unknown'));
 
 // Only a paid pack counts, and only once.

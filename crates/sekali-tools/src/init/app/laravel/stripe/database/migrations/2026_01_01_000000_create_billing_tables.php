@@ -13,15 +13,8 @@ return new class extends Migration {
             $table->string('id')->primary();
             $table->string('email');
             $table->string('plan')->default('free');
+            $table->string('subscription_id')->nullable();
             $table->integer('credits')->default(0);
-            $table->timestamps();
-        });
-        Schema::create('subscriptions', function (Blueprint $table): void {
-            $table->string('id')->primary();
-            $table->string('customer_id')->index();
-            $table->foreign('customer_id')->references('id')->on('customers');
-            $table->string('plan');
-            $table->string('status');
             $table->timestamps();
         });
         Schema::create('credit_packs', function (Blueprint $table): void {
@@ -36,7 +29,6 @@ return new class extends Migration {
     public function down(): void
     {
         Schema::drop('credit_packs');
-        Schema::drop('subscriptions');
         Schema::drop('customers');
     }
 };

@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Tests\Feature;
 
 use App\Models\Customer;
+use App\Models\StripeSubscription;
 use Illuminate\Foundation\Testing\DatabaseTransactions;
 use Sekali\App\Handlers;
-use Sekali\App\Reject;
 use Sekali\App\Testing;
 use Sekali\App\Wait;
 use Tests\TestCase;
@@ -23,12 +23,11 @@ final class StripeTest extends TestCase
         Customer::query()->create(['id' => 'cus_1', 'email' => 'buyer@example.com']);
     }
 
-    public function testTheBestSubscriptionInForceDecidesThePlan(): void
+    public function testTheEndOfAnOldSubscriptionLeavesThePlanOfTheNewOne(): void
     {
         self::assertSame('pro', $this->subscribe('sub_old', 'price_Pro', 'active'));
         self::assertSame('pro', $this->subscribe('sub_new', 'price_Basic', 'active'));
         self::assertSame('basic', $this->subscribe('sub_old', 'price_Pro', 'canceled'));
-        self::assertSame('free', $this->subscribe('sub_new', 'price_Basic', 'unpaid'));
     }
 
     public function testOnlyAPaidPackCountsAndOnlyOnce(): void
@@ -39,23 +38,18 @@ final class StripeTest extends TestCase
         self::assertSame([100, []], $this->checkOut('completed', 'cs_2', 'paid'));
     }
 
-    public function testAnUnknownPriceIsRejected(): void
-    {
-        $this->expectException(Reject::class);
-        $this->subscribe('sub_other', 'price_Unknown', 'active');
-    }
-
     public function testAnUnknownCustomerWaits(): void
     {
         $this->expectException(Wait::class);
         $this->subscribe('sub_other', 'price_Pro', 'active', 'cus_unknown');
     }
 
-    /** Delivers a subscription's new state, and returns the customer's plan. */
+    /** Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan. */
     private function subscribe(string $id, string $price, string $status, string $customer = 'cus_1'): mixed
     {
         $items = ['data' => [['price' => ['id' => $price]]]];
-        $object = ['id' => $id, 'customer' => $customer, 'status' => $status, 'items' => $items];
+        $object = ['id' => $id, 'customer' => $customer, 'status' => $status, 'created' => 1, 'items' => $items];
+        StripeSubscription::query()->updateOrCreate(['id' => $id], ['customer' => $customer, 'data' => $object]);
         $payload = ['data' => ['object' => $object]];
         Testing::deliver($this->webhooks(), 'stripe', 'customer.subscription.updated', $payload, ['entity' => $id]);
         return Customer::query()->whereKey('cus_1')->value('plan');

@@ -1,0 +1,48 @@
+import { eq } from "drizzle-orm";
+import { Wait } from "sekali-app";
+import { deliver } from "sekali-app/testing";
+import { expect, test } from "vitest";
+import { customers } from "./billing";
+import { db } from "./db"; // your Drizzle client
+import { stripeSubscriptions } from "./mirror";
+import { webhooks } from "./webhooks";
+
+const ROLL_BACK = new Error("the test has passed, and its transaction is rolled back");
+const LIMIT = { timeout: 30_000 };
+
+test("the end of an old subscription leaves the plan of the new one", LIMIT, async () => {
+  const work = db.transaction(async (transaction) => {
+    await transaction.insert(customers).values({ id: "cus_1", email: "buyer@example.com" });
+    const subscribe = async (id: string, price: string, status: string, customer = "cus_1") => {
+      const object = { id, customer, status, created: 1, items: { data: [{ price: { id: price } }] } };
+      // Sekali writes the mirror before it calls the handlers.
+      await transaction.delete(stripeSubscriptions).where(eq(stripeSubscriptions.id, id));
+      await transaction.insert(stripeSubscriptions).values({ id, customer, data: object });
+      await deliver(webhooks, "stripe", "customer.subscription.updated", { data: { object } }, { entity: id, transaction });
+      return (await transaction.select().from(customers).where(eq(customers.id, "cus_1")))[0]?.plan;
+    };
+    expect(await subscribe("sub_old", "price_Pro", "active")).toBe("pro");
+    expect(await subscribe("sub_new", "price_Basic", "active")).toBe("pro");
+    expect(await subscribe("sub_old", "price_Pro", "canceled")).toBe("basic");
+    await expect(subscribe("sub_other", "price_Pro", "active", "cus_unknown")).rejects.toThrow(Wait);
+    throw ROLL_BACK;
+  });
+  await expect(work).rejects.toBe(ROLL_BACK);
+});
+
+test("only a paid pack counts, and only once", LIMIT, async () => {
+  const work = db.transaction(async (transaction) => {
+    await transaction.insert(customers).values({ id: "cus_1", email: "buyer@example.com" });
+    const checkOut = async (type: string, id: string, status: string, mode = "payment") => {
+      const object = { id, customer: "cus_1", mode, payment_status: status };
+      const { tasks } = await deliver(webhooks, "stripe", `checkout.session.${type}`, { data: { object } }, { transaction });
+      return [(await transaction.select().from(customers).where(eq(customers.id, "cus_1")))[0]?.credits, tasks];
+    };
+    expect(await checkOut("completed", "cs_1", "paid", "subscription")).toEqual([0, []]);
+    expect(await checkOut("completed", "cs_2", "unpaid")).toEqual([0, []]);
+    expect(await checkOut("async_payment_succeeded", "cs_2", "paid")).toEqual([100, ["sendReceipt"]]);
+    expect(await checkOut("completed", "cs_2", "paid")).toEqual([100, []]);
+    throw ROLL_BACK;
+  });
+  await expect(work).rejects.toBe(ROLL_BACK);
+});
