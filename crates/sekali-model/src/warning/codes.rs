@@ -645,7 +645,7 @@ warnings! {
         meaning: "An effect writes a subscription's data into a row that it does not find by the \
             subscription's id, such as the user's row. If a customer has two subscriptions, the \
             end of the old one can overwrite the new one.",
-        remedy: "Keep [a row for each subscription](columns.md#a-subscription-on-the-users-row). \
+        remedy: "[Derive the row from a mirror](../use/switch.md) of the subscriptions. \
             Accept the warning if a customer can never subscribe twice.",
     }
     /// An effect of a source with `secrets_query` could reach another tenant's data.

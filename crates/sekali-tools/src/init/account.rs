@@ -158,8 +158,13 @@ impl Matcher<'_> {
             let Some(column) = self.column(&mapped.column) else {
                 continue;
             };
+            // If the rows show that it has the provider's time, it is not the time at which the application has created the row.
             if is_time_of_creation(column) {
-                map.unmapped.push((mapped.column, OWN_TIME));
+                if mapped.evidence.is_some() {
+                    map.columns.push(mapped);
+                } else {
+                    map.unmapped.push((mapped.column, OWN_TIME));
+                }
                 continue;
             }
 
@@ -269,7 +274,7 @@ impl Matcher<'_> {
             object.name == "subscription" && !map.key.is_empty() && !map.key.iter().any(is_own_id);
         is_shared.then(|| {
             "a customer can have several subscriptions, and the end of an old one overwrites a new one here; \
-             keep a row for each subscription, and derive the plan from those rows"
+             derive the plan from a mirror instead, as docs/use/switch.md shows"
                 .to_owned()
         })
     }

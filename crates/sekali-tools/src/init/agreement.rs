@@ -5,9 +5,11 @@
 //! | --- | --- |
 //! | all agree with the field of the column's name, and no other is as well named | written |
 //! | are at least 100, vary, and all agree with exactly one field | written |
-//! | agree with a field, but are too few, or with several fields, or only in nine of ten | a question, and the best field is written |
+//! | all agree with a field, but are too few | one question for all such columns, and the field is written |
+//! | agree with several fields, or only in nine of ten | a question, and the best field is written |
 //! | contradict the field of the column's name, and agree with no other | a question, and nothing is written |
-//! | are constant or empty | they prove nothing, so it is a question, and the field of its name is written |
+//! | are constant or empty | they prove nothing, so all such columns share a question, and the field of its name is written |
+//! | refute a lookup | it is neither written nor offered |
 //!
 //! A column with a few words, such as a state, also follows the rules in [`words`].
 
@@ -53,7 +55,8 @@ impl Matcher<'_> {
         let Some((findings, found)) = self.findings_of(column) else {
             return by_name;
         };
-        if column.is_primary || !is_writable(column) {
+        // The whole object is no field, and was compared by its id.
+        if column.is_primary || !is_writable(column) || self.whole_object(column).is_some() {
             return by_name;
         }
         let check = ColumnCheck {
@@ -63,6 +66,7 @@ impl Matcher<'_> {
             found,
             ranked: self.ranked(column, found),
         };
+        let by_name = check.without_refuted_lookups(by_name);
 
         // An object from an API has no event around it, so a value of the event cannot be checked.
         let is_checkable = |mapped: &&MappedColumn| {
@@ -123,7 +127,13 @@ impl Matcher<'_> {
             let confirms_name = found.filled > 0
                 && candidate.errors == 0
                 && self.likeness(column, &candidate.path).is_similar();
-            found.is_explained_by(candidate) || found.has_values_of(candidate) || confirms_name
+            let is_refuted_lookup = candidate.lookup.is_some()
+                && candidate.errors > 1
+                && candidate.errors * 10 > found.filled;
+            !is_refuted_lookup
+                && (found.is_explained_by(candidate)
+                    || found.has_values_of(candidate)
+                    || confirms_name)
         };
         let mut ranked: Vec<&Candidate> = found.candidates.iter().filter(is_telling).collect();
 
@@ -255,6 +265,32 @@ impl ColumnCheck<'_> {
         Some(self.found.candidates.iter().find(is_it)?.errors)
     }
 
+    /// Removes the lookups that the names suggest, and that more than a tenth of the rows contradict.
+    fn without_refuted_lookups(
+        &self,
+        by_name: Result<MappedColumn, Unwritten>,
+    ) -> Result<MappedColumn, Unwritten> {
+        let is_refuted = |mapped: &MappedColumn| {
+            let is_tolerable = |errors| errors <= 1 || errors * 10 <= self.findings.usable;
+            mapped.lookup.is_some()
+                && self.found.filled > 0
+                && !self.errors_of(mapped).is_some_and(is_tolerable)
+        };
+        let Ok(mut mapped) = by_name else {
+            return by_name;
+        };
+        if let Some(question) = &mut mapped.question {
+            question.answers.retain(|answer| !is_refuted(answer));
+        }
+        if !is_refuted(&mapped) {
+            return Ok(mapped);
+        }
+        match mapped.question {
+            Some(question) if !question.answers.is_empty() => question.with_likeliest(),
+            _ => Err(Unwritten::NoLikelyField),
+        }
+    }
+
     /// Returns whether there are enough rows with different values to rule out chance.
     fn is_conclusive(&self) -> bool {
         self.findings.is_conclusive() && self.found.varies()
@@ -273,7 +309,7 @@ impl ColumnCheck<'_> {
         if self.found.unusual == 0 && !matcher.is_named_after_provider(named) {
             let doubt = "has one value or none in all rows that were compared, so init cannot \
                 tell whether the provider or your application sets it";
-            mapped.question.get_or_insert(Question::new(doubt));
+            mapped.question.get_or_insert(Question::shared(doubt));
         }
 
         // Example: Paddle's `details/adjusted_totals/total` equals `details/totals/total` until there is a refund.
@@ -325,7 +361,19 @@ impl ColumnCheck<'_> {
         } else if is_tie {
             format!("agrees with several fields in all {rows} rows")
         } else if !self.is_conclusive() {
-            format!("agrees with a field in all {rows} usable rows, which is not enough to be sure")
+            let doubt = format!(
+                "agrees with a field in all {rows} usable rows, which is not enough to be sure"
+            );
+
+            // If the column's name suggests another field, the user has to choose between the two.
+            if named.is_none_or(|named| named.from == best.path) {
+                return Some(
+                    Question::shared(doubt)
+                        .offering(self.answers())
+                        .with_likeliest(),
+                );
+            }
+            doubt
         } else {
             return Some(Ok(self.answer(best)));
         };

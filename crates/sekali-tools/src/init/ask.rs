@@ -53,9 +53,11 @@ impl InitPlan {
 
 impl RowMap {
     fn ask_about_columns(&mut self, table: &str, ask: Ask<'_>) -> anyhow::Result<()> {
+        let left_open = self.ask_shared_questions(table, ask)?;
         let questions: Vec<(String, Question)> = self
             .questions()
             .into_iter()
+            .filter(|(column, _)| !left_open.iter().any(|open| open == column))
             .map(|(column, question)| (column.to_owned(), question.clone()))
             .collect();
         for (column, question) in questions {
@@ -75,6 +77,32 @@ impl RowMap {
             }
         }
         Ok(())
+    }
+
+    /// Asks the questions that several columns share, and returns the columns that the user decides later.
+    ///
+    /// After a "no", each column keeps its own question.
+    fn ask_shared_questions(&mut self, table: &str, ask: Ask<'_>) -> anyhow::Result<Vec<String>> {
+        let mut left_open = Vec::new();
+        for shared in self.shared_questions() {
+            let is_among = |mapped: &&mut MappedColumn| shared.columns.contains(&mapped.column);
+            let mut text = format!("\n{}.\n", shared.text(table));
+            for mapped in self.columns.iter_mut().filter(is_among) {
+                let _ = writeln!(text, "  {}  {}", mapped.column, mapped.source_name());
+            }
+
+            match ask(&(text + "Are they all right? yes or no [decide later]"))? {
+                Some(answer) if is_one_of(&answer, YES) => {
+                    for mapped in self.columns.iter_mut().filter(is_among) {
+                        mapped.question = None;
+                        mapped.evidence = Some(CHOSEN.to_owned());
+                    }
+                }
+                Some(_) => {}
+                None => left_open.extend(shared.columns),
+            }
+        }
+        Ok(left_open)
     }
 
     /// Returns a question with its numbered answers.

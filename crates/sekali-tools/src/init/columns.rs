@@ -19,6 +19,9 @@ use super::sample::SamplePayload;
 
 pub(super) const OWN_TIME: Unwritten = Unwritten::Own("it is the row's own time");
 
+/// The name of the column for the whole object.
+pub(super) const DATA: &str = "data";
+
 /// A column and its value source.
 #[derive(Clone, Default)]
 pub(super) struct MappedColumn {
@@ -85,6 +88,8 @@ pub(super) struct Lookup {
     pub(super) table: String,
     pub(super) by: String,
     pub(super) take: String,
+    /// Whether `by` has the unique index that a lookup needs.
+    pub(super) is_indexed: bool,
 }
 
 /// How events write a table.
@@ -168,6 +173,7 @@ impl Lookup {
             table: reference.name.to_owned(),
             by: by.name.clone(),
             take: reference.column.name.clone(),
+            is_indexed: reference.table.is_unique(std::slice::from_ref(&by.name)),
         }
     }
 }
@@ -319,7 +325,7 @@ impl Matcher<'_> {
         })
     }
 
-    /// Lists a lookup for each other unique column of the table that a column refers to.
+    /// Lists a lookup for each other column of the table that a column refers to, if that is unique or holds text.
     pub(super) fn possible_lookups(&self, column: &TableColumn) -> Vec<Lookup> {
         let reference = self.catalogue.reference(self.table, column);
         let Some(reference) = reference.filter(|reference| (self.may_look_up)(reference.name))
@@ -327,9 +333,9 @@ impl Matcher<'_> {
             return Vec::new();
         };
         let is_other_key = |by: &&TableColumn| {
-            by.name != reference.column.name
-                && is_writable(by)
-                && reference.table.is_unique(std::slice::from_ref(&by.name))
+            let is_unique = reference.table.is_unique(std::slice::from_ref(&by.name));
+            let is_text = matches!(by.column_type, ColumnType::Text { .. });
+            by.name != reference.column.name && is_writable(by) && (is_unique || is_text)
         };
         let others = reference.table.columns.iter().filter(is_other_key);
         others.map(|by| Lookup::new(&reference, by)).collect()
@@ -405,6 +411,24 @@ impl Matcher<'_> {
             .or_else(|| find(&name))
     }
 
+    /// Maps a JSON column `data` to the whole object, unless the object has a field of that name or the rows hold something else.
+    pub(super) fn whole_object(&self, column: &TableColumn) -> Option<MappedColumn> {
+        let object = self.object;
+        let members = object
+            .description
+            .iter()
+            .filter_map(|known| known.members.get(&object.at));
+        let has_such_field =
+            object.field(DATA).is_some() || members.flatten().any(|name| name == DATA);
+        let is_refuted = self
+            .evidence
+            .is_some_and(|evidence| evidence.has_other_data);
+
+        let is_data = normalize(&column.name) == DATA && column.column_type == ColumnType::Json;
+        let is_whole = is_data && object.at.starts_with('/') && !has_such_field && !is_refuted;
+        is_whole.then(|| MappedColumn::new(&column.name, object.at.trim_end_matches('/')))
+    }
+
     /// Maps a column, or returns the reason why it stays unmapped.
     pub(super) fn map_column(&self, column: &TableColumn) -> Result<MappedColumn, Unwritten> {
         if column.is_generated {
@@ -440,6 +464,10 @@ impl Matcher<'_> {
             .or(computed)
         {
             return Ok(self.compute(column, filter));
+        }
+
+        if let Some(whole) = self.whole_object(column) {
+            return Ok(whole);
         }
 
         let (strength, field) = self.field(column).ok_or(Unwritten::NoLikelyField)?;

@@ -83,7 +83,9 @@ impl Matcher<'_> {
             ..mapped.clone()
         };
         let mut lookups = self.possible_lookups(column);
-        lookups.retain(|lookup| words(&lookup.by).last().is_some_and(|word| word == "id"));
+        lookups.retain(|lookup| {
+            lookup.is_indexed && words(&lookup.by).last().is_some_and(|word| word == "id")
+        });
         if lookups.is_empty() && !is_numbered {
             return None;
         }

@@ -250,14 +250,18 @@ fn head(
 
 /// Writes a column's value. `more` is another of its keys, or empty.
 fn value(mapped: &MappedColumn, more: &str) -> String {
-    let lookup = mapped.lookup.as_ref().map(|Lookup { table, by, take }| {
-        format!(
-            "lookup = {{ table = {}, by = {}, take = {} }}",
-            quoted(table),
-            quoted(by),
-            quoted(take)
-        )
-    });
+    let lookup = mapped.lookup.as_ref().map(
+        |Lookup {
+             table, by, take, ..
+         }| {
+            format!(
+                "lookup = {{ table = {}, by = {}, take = {} }}",
+                quoted(table),
+                quoted(by),
+                quoted(take)
+            )
+        },
+    );
     let units = mapped
         .minor_units
         .as_ref()
@@ -419,7 +423,14 @@ fn column_line(mapped: &MappedColumn, usual: Missing) -> String {
 
 fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
     let line = |mapped: &MappedColumn| column_line(mapped, missing);
+    let shared = map.shared_questions();
     let asked = |mapped: &MappedColumn| {
+        if shared
+            .iter()
+            .any(|question| question.columns.contains(&mapped.column))
+        {
+            return String::new();
+        }
         question_lines(
             table,
             &mapped.column,
@@ -430,6 +441,7 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
     };
 
     let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
+    text.extend(shared.iter().map(|question| mark(&question.text(table))));
     for mapped in &map.columns {
         if let Some(current) = &mapped.current {
             let _ = writeln!(

@@ -9,12 +9,15 @@ use sekali_db::{
 use sekali_model::clock::Clock;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_terminal::output;
+use serde_json::Value;
 
-use super::columns::{Lookup, MappedColumn, Matcher, constant_default};
+use super::columns::{DATA, Lookup, MappedColumn, Matcher, constant_default};
 use super::envelope::is_writable;
 use super::events::EventReader;
 use super::finder::Finder;
 use super::learn::{self, ColumnValues, ENOUGH_ROWS, EventValues, Findings, History, PairedRows};
+use super::names::normalize;
+use super::object::Object;
 use super::{api, catalogue, file, sample_file};
 use crate::samples::Sample;
 
@@ -29,6 +32,8 @@ pub(super) struct Evidence {
     pub(super) key: Vec<MappedColumn>,
     /// Whether some rows have null in the key, so that no event can have created them.
     pub(super) has_rows_without_key: bool,
+    /// Whether the table has a column `data`, and that holds something other than the objects.
+    pub(super) has_other_data: bool,
     pub(super) findings: Findings,
     /// A line for the user: how much was compared, or why nothing was.
     pub(super) note: String,
@@ -121,11 +126,13 @@ impl Evidence {
                 histories.keys().map(|id| (*id).to_owned()).collect(),
             )
             .await?;
-        self.findings = learn::learn(&PairedRows {
+        let rows = PairedRows {
             columns,
             histories: keys.iter().map(|key| History(&histories[&**key])).collect(),
             time_offset: events_reader.time_offset(),
-        });
+        };
+        self.has_other_data = has_other_data(&rows, object);
+        self.findings = learn::learn(&rows);
         self.describe(reader.matcher, keys.len(), histories.len());
         Ok(())
     }
@@ -193,17 +200,51 @@ impl Evidence {
         );
         if findings.usable < ENOUGH_ROWS {
             self.note += &format!(
-                "; with fewer than {ENOUGH_ROWS} usable ones, init asks you to confirm each \
-                 column that matches a field by its values but not by its name"
+                "; with fewer than {ENOUGH_ROWS} usable ones, init asks you to confirm the \
+                 columns that match a field by their values but not by their names"
             );
         } else if !findings.is_conclusive() {
             self.note += &format!(
-                "; {} look stale, so init asks you to confirm each column that matches a field \
-                 by its values but not by its name",
+                "; {} look stale, so init asks you to confirm the columns that match a field \
+                 by their values but not by their names",
                 findings.stale
             );
         }
     }
+}
+
+/// Returns whether some row has a value in `data` that lacks the id of the row's object.
+fn has_other_data(rows: &PairedRows<'_>, object: &Object) -> bool {
+    let Some(data) = rows
+        .columns
+        .iter()
+        .find(|column| normalize(&column.name) == DATA)
+    else {
+        return false;
+    };
+    let is_object = |text: &str, history: &History<'_>| {
+        let document: Value = serde_json::from_str(text).unwrap_or_default();
+        let stored_id = document
+            .pointer(&format!("/{}", object.id))
+            .map(|id| id.to_string().replace('"', ""));
+        stored_id.as_deref() == history.value(&object.id_path())
+    };
+
+    // An empty object is the usual default of a JSON column, and says as little as null.
+    let mut cells = data.cells.iter().zip(&rows.histories);
+    cells.any(|(cell, history)| {
+        cell.as_deref()
+            .is_some_and(|text| text != "{}" && !is_object(text, history))
+    })
+}
+
+/// Returns whether the values of a lookup tell the referred rows apart. `own` has the column that refers to them.
+///
+/// Example: a subscription's price equals `users.price` in every row. But many users have that price, so it cannot find one.
+fn finds_one_row(looked_up: &ColumnValues, own: &ColumnValues) -> bool {
+    let mut referred = HashMap::new();
+    let mut pairs = looked_up.cells.iter().zip(&own.cells);
+    pairs.all(|(value, key)| value.is_none() || *referred.entry(value).or_insert(key) == key)
 }
 
 /// Names the options that would give `init` objects, without those that it was given.
@@ -355,14 +396,15 @@ impl RowReader<'_> {
         }
         let sampled = |column: &ColumnValues| SampledColumn {
             name: column.name.clone(),
-            through: column
-                .lookup
-                .clone()
-                .map(|Lookup { table, by, take }| ReferredValue {
+            through: column.lookup.clone().map(
+                |Lookup {
+                     table, by, take, ..
+                 }| ReferredValue {
                     table,
                     referred: take,
                     read: by,
-                }),
+                },
+            ),
         };
         let mut rows = self
             .read(
@@ -384,7 +426,12 @@ impl RowReader<'_> {
             }
         }
         let keys = columns.remove(0).cells.into_iter().flatten().collect();
-        Ok((columns, keys))
+
+        let is_usable = |column: &&ColumnValues| {
+            let own = columns.iter().find(|own| own.name == column.name);
+            column.lookup.is_none() || own.is_some_and(|own| finds_one_row(column, own))
+        };
+        Ok((columns.iter().filter(is_usable).cloned().collect(), keys))
     }
 
     fn without_cells(&self, column: &TableColumn, lookup: Option<Lookup>) -> ColumnValues {

@@ -1,5 +1,6 @@
 //! What `init` cannot know. In the file, each question is a mark, followed by its answers as lines to uncomment.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use sekali_node::config::GUESS_MARK;
@@ -19,6 +20,25 @@ pub(super) struct Question {
     pub(super) answers: Vec<MappedColumn>,
     /// Whether it is asked only because no name matches. Such a column says nothing about which object the table holds.
     pub(super) is_by_likeness: bool,
+    /// Whether it only asks for a confirmation, so that all columns with the same doubt can share one question.
+    is_shared: bool,
+}
+
+/// One question about several columns.
+pub(super) struct SharedQuestion {
+    pub(super) columns: Vec<String>,
+    doubt: String,
+}
+
+impl SharedQuestion {
+    pub(super) fn text(&self, table: &str) -> String {
+        let names = Vec::from_iter(
+            self.columns
+                .iter()
+                .map(|column| format!("{table}.{column}")),
+        );
+        format!("each of {} {}", names.join(", "), self.doubt)
+    }
 }
 
 impl Question {
@@ -28,6 +48,15 @@ impl Question {
             word_table: Vec::new(),
             answers: Vec::new(),
             is_by_likeness: false,
+            is_shared: false,
+        }
+    }
+
+    /// Creates a question that is asked once for all columns with this doubt.
+    pub(super) fn shared(doubt: impl Into<String>) -> Self {
+        Self {
+            is_shared: true,
+            ..Self::new(doubt)
         }
     }
 
@@ -121,6 +150,31 @@ impl RowMap {
                 names.join(", ")
             )
         })
+    }
+
+    /// Lists the questions that two or more columns share.
+    pub(super) fn shared_questions(&self) -> Vec<SharedQuestion> {
+        let mut columns_by_doubt = BTreeMap::<&str, Vec<String>>::new();
+        for mapped in &self.columns {
+            if let Some(question) = mapped
+                .question
+                .as_ref()
+                .filter(|question| question.is_shared)
+            {
+                columns_by_doubt
+                    .entry(&question.doubt)
+                    .or_default()
+                    .push(mapped.column.clone());
+            }
+        }
+        columns_by_doubt
+            .into_iter()
+            .filter(|(_, columns)| columns.len() > 1)
+            .map(|(doubt, columns)| SharedQuestion {
+                columns,
+                doubt: doubt.to_owned(),
+            })
+            .collect()
     }
 
     /// Lists the questions about single columns, each with its column's name.

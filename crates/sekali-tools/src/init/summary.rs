@@ -1,11 +1,12 @@
 //! Tells the user what events will do to a table, and what they cannot show.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sekali_verify::{Preset, singular};
 
 use super::children::ListMap;
-use super::columns::{MappedColumn, RowMap, Unwritten};
+use super::columns::{Lookup, MappedColumn, RowMap, Unwritten};
 use super::envelope::RECEIVED_AT;
 use super::events::EventReader;
 use super::finder::Finder;
@@ -81,6 +82,8 @@ impl InitPlan {
                 );
             }
         }
+        text += &self.missing_indexes();
+        text += &self.retired_fields();
         for other in &self.unwritten {
             let _ = writeln!(
                 text,
@@ -94,6 +97,40 @@ impl InitPlan {
             }
         }
         text + "\n"
+    }
+
+    /// Names the unique index that each lookup lacks, also if the lookup is only an answer to a question.
+    fn missing_indexes(&self) -> String {
+        let questions = self.map.iter().flat_map(RowMap::questions);
+        let offered = questions.flat_map(|(_, question)| &question.answers);
+        let lookups = self
+            .columns()
+            .chain(offered)
+            .filter_map(|mapped| mapped.lookup.as_ref());
+        let lines = lookups.filter(|lookup| !lookup.is_indexed).map(|Lookup { table, by, .. }| {
+            let index = format!("{}_{by}_sekali", table.replace('.', "_"));
+            format!("warning: a lookup needs a unique index on {table}.{by}; add it in a migration: create unique index {index} on {table} ({by});\n")
+        });
+        BTreeSet::from_iter(lines).into_iter().collect()
+    }
+
+    /// Names the columns whose fields the provider's newest API no longer has.
+    fn retired_fields(&self) -> String {
+        let retired = self
+            .object
+            .description
+            .iter()
+            .flat_map(|known| &known.retired);
+        let paths = Vec::from_iter(retired.map(|name| format!("{}{name}", self.object.at)));
+        let columns = self.columns().filter(|mapped| paths.contains(&mapped.from));
+        let names = Vec::from_iter(columns.map(|mapped| &*mapped.column));
+        if names.is_empty() {
+            return String::new();
+        }
+        format!(
+            "limit: only an endpoint with an older API version fills {}\n",
+            names.join(", ")
+        )
     }
 
     /// Says how the table's rows differ from what a user may expect.
@@ -169,7 +206,9 @@ impl InitPlan {
         text
     }
 
-    /// Lists the limits of the object, and those of the preset that are not about other objects only.
+    /// Lists the limits of the object, and those of the preset that name it or one of the mapped fields.
+    ///
+    /// `sekali providers` has the others, which are the same for every table.
     fn limits<'l>(&'l self, preset: &'l Preset) -> Vec<&'l String> {
         let object = &self.object;
         let last_word =
@@ -191,21 +230,17 @@ impl InitPlan {
                 .flat_map(|known| &known.names)
                 .map(|name| last_word(name)),
         );
-        let all_names: Vec<String> = preset
-            .payloads()
-            .objects
-            .keys()
-            .map(|name| last_word(name))
-            .collect();
 
         let concerns_table = |limit: &&String| {
-            let words = limit.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            let words: Vec<String> = words.map(|word| singular(&word.to_lowercase())).collect();
-            let has_any = |names: &[String]| words.iter().any(|word| names.contains(word));
-            has_any(&own_names) || !has_any(&all_names)
+            let mut words = limit.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            words.any(|word| own_names.contains(&singular(&word.to_lowercase())))
         };
+
+        // A limit of the first item concerns only a table that has a column of it.
+        let has_item = self.columns().any(|mapped| mapped.from.contains("/0/"));
         let own = object.description.iter().flat_map(|known| &known.limits);
-        own.chain(preset.limits.iter().filter(concerns_table))
+        own.filter(|limit| has_item || !limit.ends_with("first item"))
+            .chain(preset.limits.iter().filter(concerns_table))
             .collect()
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sekali_db::{Database, Sandbox, is_same_table};
-use sekali_engine::sources::effect::{Effect, NeededRow};
+use sekali_engine::sources::effect::{Effect, NeededRow, ValuePath};
 use sekali_model::clock::Clock;
 use sekali_node::config::Config;
 
@@ -51,7 +51,7 @@ pub(crate) async fn preview(
         .iter()
         .find(|delivery| LossKind::of(delivery).is_some())
     {
-        let cause = explain::cause(delivery).unwrap_or_default();
+        let cause = without_filter(explain::cause(delivery).unwrap_or_default(), &subject);
         lines.push(format!(
             "warning: {} was not applied: {cause}",
             subject.events[delivery.event].name
@@ -62,6 +62,18 @@ pub(crate) async fn preview(
 
     sandbox.close().await?;
     Ok(lines)
+}
+
+/// Replaces the text and the error of a failed jq filter. The user has not written that filter, so they would explain nothing.
+fn without_filter(cause: String, subject: &TestSubject) -> String {
+    let rows = subject.source.effects.iter().filter_map(Effect::any_row);
+    for (column, value) in rows.flat_map(|row| row.names().zip(row.columns())) {
+        if matches!(value.from.0.first(), Some(filter @ ValuePath::Jq(_)) if cause.contains(&filter.as_in_preset()))
+        {
+            return format!("the file has no translation of its value for the column {column}");
+        }
+    }
+    cause
 }
 
 /// Lists the rows that the events need, and that no effect creates.

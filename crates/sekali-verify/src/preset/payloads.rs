@@ -187,6 +187,9 @@ pub struct PayloadObject {
     pub values: BTreeMap<String, Vec<String>>,
     /// The fields that are left out if they have no value, such as the quantity of a metered item.
     pub occasional: Vec<String>,
+    /// The fields that only older versions of the API have.
+    #[doc(hidden)]
+    pub retired: Vec<String>,
     /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
     pub flags: BTreeMap<String, String>,
     /// Maps the name of a text column that no field fills to a jq filter that computes it.

@@ -166,7 +166,7 @@ impl Effect {
 
         Some(format!(
             "does not find its row of {table} by the subscription's id. A customer can have several subscriptions, so the end of \
-             an old one can overwrite a new one; keep a row for each subscription, and derive the plan from those rows"
+             an old one can overwrite a new one; derive the plan from a mirror instead, as docs/use/switch.md shows"
         ))
     }
 
@@ -202,12 +202,13 @@ impl Effect {
         let has_one_state = matches!(types[..], [only] if !only.contains('*'))
             && (object.changed.len() != 1 || known.failed.is_empty());
         let id = format!("{}{}", object.at, object.id);
+        // The object `checkout_session` is the entity `checkout.session`.
+        let orders_ties = mapping.orders_ties_by_state(name)
+            || mapping.orders_ties_by_state(&name.replace('_', "."));
         let is_safe_key = |key: &ValueDefinition| {
             let is_attempt = is_id_of(key, object)
                 && known.attempt.as_ref().is_none_or(|attempt| *attempt == id);
-            is_event_id(key, mapping)
-                || key.from.0.contains(status)
-                || (is_attempt && mapping.orders_ties_by_state(name))
+            is_event_id(key, mapping) || key.from.0.contains(status) || (is_attempt && orders_ties)
         };
         if has_one_state || self.key().is_some_and(|key| key.values().any(is_safe_key)) {
             return None;

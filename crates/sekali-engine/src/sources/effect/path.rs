@@ -43,7 +43,8 @@ impl ValuePath {
     }
 
     /// Formats the path as the `payloads` of a preset write it, so that the two can be compared.
-    pub(super) fn as_in_preset(&self) -> String {
+    #[doc(hidden)]
+    pub fn as_in_preset(&self) -> String {
         match self {
             Self::Jq(computed) => computed.text().to_owned(),
             _ => self.to_string(),

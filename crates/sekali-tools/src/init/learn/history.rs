@@ -17,7 +17,7 @@ impl<'e> History<'e> {
     }
 
     /// Returns what an effect with `missing = "keep"` leaves in a column: the value in the newest event that has the field.
-    pub(super) fn value(self, path: &str) -> Option<&'e str> {
+    pub(in crate::init) fn value(self, path: &str) -> Option<&'e str> {
         self.sent(path).flatten()
     }
 
