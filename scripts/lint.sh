@@ -96,6 +96,9 @@ check_applications() {
         CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/true prisma generate --schema "$app/all.prisma" >/dev/null
         tsc --project "$app" || status=1
     done
+    for app in apps/drizzle/*; do
+        tsc --project "$app" || status=1
+    done
     printf '[mypy]\nplugins = mypy_django_plugin.main\n[mypy.plugins.django-stubs]\ndjango_settings_module = settings\n' >django.ini
     for app in apps/{django,fastapi}/*; do
         local config=
@@ -151,10 +154,14 @@ cp scripts/lint/{ruff.toml,phpmd.xml,mago.toml} "$copy"
 cp libraries/typescript/package.json "$copy/libraries/typescript"
 for framework in django fastapi express nextjs laravel php; do
     assemble "$framework" skeleton base skeleton
-    assemble "$framework" stripe base stripe
+    assemble "$framework" stripe base stripe plan
     assemble "$framework" midtrans base shop midtrans
     assemble "$framework" xendit base shop xendit
 done
+assemble drizzle postgresql ../nextjs/{base,plan} stripe postgresql
+# The project's client is for PostgreSQL, so the other dialects are checked without the handlers.
+assemble drizzle mysql ../nextjs/plan mysql
+assemble drizzle sqlite ../nextjs/plan sqlite
 cd "$copy"
 typed_files+=$'\n'$(list apps/express)
 all_files+=$'\n'$(list apps)

@@ -8,11 +8,13 @@ use crate::support::{CA, Shop, Start, TestStore, assert_has};
 
 mod app;
 mod files;
+mod first;
 mod histories;
 mod init;
 mod live;
 mod log;
 mod lost;
+mod mirror;
 mod providers;
 mod right_rows;
 mod rows;
@@ -22,7 +24,7 @@ mod stripe;
 mod together;
 mod traps;
 
-pub(crate) use stripe::{KEY, SECRET, Stripe};
+pub(crate) use stripe::{KEY, SECRET, Stripe, send};
 
 const SCHEMA: &str = "
 create table if not exists customers (id varchar(64) primary key, email varchar(100), name varchar(100) not null, plan varchar(20));

@@ -13,6 +13,8 @@ mod business;
 mod handlers;
 mod import;
 
+pub(crate) use business::redirect_to;
+
 const GUIDE: &str = include_str!("../../../../examples/switch/README.md");
 const REFERENCE: &str = include_str!("../../../../docs/reference/operations.md");
 

@@ -139,6 +139,9 @@ fn describe(difference: &Difference) -> String {
         None => "null".to_owned(),
     };
     let columns = difference.columns.iter().map(|one| {
+        if let Some(members) = differing_members(one.stored.as_deref(), one.provider.as_deref()) {
+            return format!("{} differs in {members}", one.column);
+        }
         format!(
             "{} is {}, the provider has {}",
             one.column,
@@ -159,6 +162,25 @@ fn describe(difference: &Difference) -> String {
             .chain(difference.problem.clone()),
     )
     .join("; ")
+}
+
+/// Names the members in which two JSON objects differ, if either is too long to be shown. Their beginnings would look the same.
+fn differing_members(stored: Option<&str>, provider: Option<&str>) -> Option<String> {
+    let both = [stored?, provider?];
+    if both
+        .iter()
+        .all(|text| text.chars().count() <= MAX_VALUE_LEN)
+    {
+        return None;
+    }
+    let [Ok(one), Ok(other)] = both.map(serde_json::from_str::<serde_json::Map<_, _>>) else {
+        return None;
+    };
+    let names = BTreeSet::from_iter(one.keys().chain(other.keys()));
+    let differing = names
+        .into_iter()
+        .filter(|name| one.get(*name) != other.get(*name));
+    Some(Vec::from_iter(differing.map(|name| name.escape_debug().to_string())).join(", "))
 }
 
 fn print_counts(report: &Report) {
@@ -308,7 +330,8 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
         }
         DifferenceKind::Undecided => {
             "Sekali cannot tell which value is the newest, so it leaves the column unchanged; run \
-             `sekali reconcile` to look for a lost event, or leave the column out with --columns"
+             `sekali reconcile` to look for a lost event, or leave the column out with --columns. \
+             If several objects write one row, derive it from a mirror, as docs/use/switch.md shows"
         }
         DifferenceKind::EventMissing => {
             "the provider has a state for which no webhook arrived; --yes stores the event, and \

@@ -12,6 +12,8 @@ use crate::support::{
 };
 use crate::test_command::Ended;
 
+mod histories;
+
 const PROJECTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/handlers/projects");
 
 /// Valid for every preset that is tested here.
@@ -37,9 +39,8 @@ const TOOLS: [(&str, &str); 4] = [
 ];
 
 /// Django names a table after its application and model.
-const DJANGO_TABLES: [(&str, &str); 6] = [
+const DJANGO_TABLES: [(&str, &str); 5] = [
     ("customers", "billing_customer"),
-    ("subscriptions", "billing_subscription"),
     ("credit_packs", "billing_creditpack"),
     ("products", "shop_product"),
     ("orders", "shop_order"),
@@ -59,10 +60,13 @@ struct Provider {
 
 const STRIPE: Provider = Provider {
     name: "stripe",
-    schema: include_str!("../../../../sekali-tools/src/init/app/sql/billing.sql"),
-    reset: "delete from credit_packs; delete from subscriptions; delete from customers;
+    schema: concat!(
+        include_str!("../../../../sekali-tools/src/init/app/sql/billing/billing.sql"),
+        include_str!("../../../../sekali-tools/src/init/app/sql/billing/mirror.sql"),
+    ),
+    reset: "delete from credit_packs; delete from stripe_subscriptions; delete from customers;
         insert into customers (id, email, plan, credits) values ('cus_Example1', 'old@example.com', 'free', 0)",
-    check: "select plan, credits, email, (select count(*) from subscriptions where status = 'canceled') as ended,
+    check: "select plan, credits, email, (select count(*) from stripe_subscriptions where status = 'canceled') as ended,
         (select count(*) from credit_packs) as packs from customers",
     scenarios: &[
         ("billing", "basic|100|first@example.com|0|1"),
@@ -80,7 +84,7 @@ const STRIPE: Provider = Provider {
 
 const MIDTRANS: Provider = Provider {
     name: "midtrans",
-    schema: include_str!("../../../../sekali-tools/src/init/app/sql/shop.sql"),
+    schema: include_str!("../../../../sekali-tools/src/init/app/sql/shop/shop.sql"),
     reset: "delete from payments; delete from orders; delete from products;
         insert into products (id, stock) values ('book', 10);
         insert into orders (id, product_id, quantity, total, currency, status) values
@@ -116,6 +120,8 @@ enum Framework {
     Fastapi,
     Express,
     Nextjs,
+    /// Next.js in a project that has Drizzle.
+    Drizzle,
     Laravel,
     Php,
 }
@@ -135,7 +141,7 @@ impl Framework {
                 "python -m uvicorn main:app --port $PORT",
             ),
             Self::Express => ("express", Language::Node, "node server.mjs"),
-            Self::Nextjs => (
+            Self::Nextjs | Self::Drizzle => (
                 "nextjs",
                 Language::Node,
                 "node_modules/.bin/next start --hostname 127.0.0.1 --port $PORT",
@@ -157,9 +163,152 @@ impl Framework {
             Self::Laravel => ["php-laravel-framework", "phpunit"]
                 .into_iter()
                 .for_each(require),
-            Self::Django | Self::Express | Self::Php => {}
+            Self::Django | Self::Express | Self::Drizzle | Self::Php => {}
         }
         database.url.clone()
+    }
+}
+
+/// A project in which `init --app` and its printed steps have run.
+struct Project {
+    framework: Framework,
+    preset: &'static str,
+    files: Start,
+    database: TestStore,
+    /// The database's URL as the framework spells it.
+    url: String,
+    port: String,
+    secret: String,
+}
+
+impl Project {
+    /// `flags` are further ones for `init`.
+    fn create(framework: Framework, preset: &'static str, schema: &str, flags: &[&str]) -> Self {
+        let (name, language, _) = framework.facts();
+        let files = Start::new("");
+        let folder = files.folder.path();
+        if framework != Framework::Php {
+            let own = if framework == Framework::Drizzle {
+                "drizzle"
+            } else {
+                name
+            };
+            run(Command::new("cp")
+                .arg("-r")
+                .arg(format!("{PROJECTS}/{own}/."))
+                .arg(folder));
+        }
+        let printed = files.succeeds(
+            &[
+                &["init", "new.toml", "--preset", preset, "--app", name],
+                flags,
+            ]
+            .concat(),
+        );
+        let (_, steps) = printed.split_once("export SEKALI_APP_SECRET=").unwrap();
+        let (secret, steps) = steps.split_once(' ').unwrap();
+
+        language.install(folder);
+        let database = TestStore::on(Kind::Postgres);
+        let project = Self {
+            framework,
+            preset,
+            url: framework.prepare(&database, schema),
+            port: free_port().to_string(),
+            secret: secret.to_owned(),
+            files,
+            database,
+        };
+        run(&mut project.shell(&commands_of(steps)));
+        if name == "nextjs" {
+            run(&mut project.shell("node_modules/.bin/next build"));
+        }
+        project
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let python = installed("python/bin");
+        let mut shell = Command::new("bash");
+        shell
+            .args([
+                "-ec",
+                &format!("PATH='{}':$PATH\n{script}", python.display()),
+            ])
+            .current_dir(self.files.folder.path())
+            .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
+            .env("DATABASE_URL", &self.url)
+            .env("DATABASE_DSN", pdo_dsn(&self.database.url))
+            .env("SEKALI_APP_SECRET", &self.secret)
+            .env("PORT", &self.port)
+            .env("PYTHONUNBUFFERED", "1")
+            .env("PHP_CLI_SERVER_WORKERS", "4")
+            .envs(OFFLINE);
+        shell
+    }
+
+    fn start_application(&self) -> Group {
+        let (.., serve) = self.framework.facts();
+        let log = File::create(self.files.folder.path().join("log")).unwrap();
+        let mut application = Group::start(
+            self.shell(serve)
+                .stdout(log.try_clone().unwrap())
+                .stderr(log),
+        );
+        eventually("the application listens", || {
+            let has_ended = application.process().try_wait().unwrap().is_some();
+            assert!(!has_ended, "{}", self.files.read("log"));
+            Connection::try_open(&format!("127.0.0.1:{}", self.port)).is_ok()
+        });
+        application
+    }
+
+    /// Prepares Sekali with the file that `init` has written, after an edit.
+    fn receiver(&self, edit: impl FnOnce(String) -> String) -> Start {
+        // The leading space keeps `Start` from taking the line for the store's URL.
+        let moved = |config: String, usual| {
+            config.replace(
+                &format!("url = \"http://127.0.0.1:{usual}"),
+                &format!(" url = \"http://127.0.0.1:{}", self.port),
+            )
+        };
+        let config = edit(
+            [3000, 8000]
+                .into_iter()
+                .fold(self.files.read("new.toml"), moved),
+        );
+
+        // A mirror is in the application's database.
+        let start = if config.contains("env:DATABASE_URL") {
+            let start = self.database.receiver(&config, "");
+            let shared = start
+                .read("sekali.toml")
+                .replace(&self.database.url, &self.url);
+            start.file("sekali.toml", shared)
+        } else {
+            Start::new(&config)
+        };
+        start.env("SEKALI_APP_SECRET", &self.secret).env(
+            &format!("{}_WEBHOOK_SECRET", self.preset.to_uppercase()),
+            PROVIDER_SECRET,
+        )
+    }
+
+    fn spelled(&self, sql: &str) -> String {
+        let tables = DJANGO_TABLES
+            .iter()
+            .filter(|_| self.framework == Framework::Django);
+        tables.fold(sql.to_owned(), |sql, (usual, own)| sql.replace(usual, own))
+    }
+}
+
+impl Drop for Project {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log =
+                std::fs::read_to_string(self.files.folder.path().join("log")).unwrap_or_default();
+            let end = &log[log.floor_char_boundary(log.len().saturating_sub(4000))..];
+            println!("the application logged:\n{end}");
+        }
     }
 }
 
@@ -167,94 +316,31 @@ impl Framework {
 struct Setup {
     sekali: Server,
     _application: Group,
-    framework: Framework,
-    database: TestStore,
-    project: Start,
+    project: Project,
 }
 
 impl Setup {
-    fn start(framework: Framework, preset: &str, schema: &str) -> Self {
-        let (name, language, serve) = framework.facts();
-        let project = Start::new("");
-        let folder = project.folder.path();
-        if framework != Framework::Php {
-            run(Command::new("cp")
-                .arg("-r")
-                .arg(format!("{PROJECTS}/{name}/."))
-                .arg(folder));
-        }
-        let printed = project.succeeds(&["init", "new.toml", "--preset", preset, "--app", name]);
-        let (_, steps) = printed.split_once("export SEKALI_APP_SECRET=").unwrap();
-        let (secret, steps) = steps.split_once(' ').unwrap();
-
-        language.install(folder);
-        let database = TestStore::on(Kind::Postgres);
-        let url = framework.prepare(&database, schema);
-        let port = free_port().to_string();
-        let shell = |script: &str| {
-            let python = installed("python/bin");
-            let mut shell = Command::new("bash");
-            shell
-                .args([
-                    "-ec",
-                    &format!("PATH='{}':$PATH\n{script}", python.display()),
-                ])
-                .current_dir(folder)
-                .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
-                .env("DATABASE_URL", &url)
-                .env("DATABASE_DSN", pdo_dsn(&database.url))
-                .env("SEKALI_APP_SECRET", secret)
-                .env("PORT", &port)
-                .env("PYTHONUNBUFFERED", "1")
-                .env("PHP_CLI_SERVER_WORKERS", "4")
-                .envs(OFFLINE);
-            shell
-        };
-        run(&mut shell(&commands_of(steps)));
-        if framework == Framework::Nextjs {
-            run(&mut shell("node_modules/.bin/next build"));
-        }
-        let log = File::create(folder.join("log")).unwrap();
-        let mut application =
-            Group::start(shell(serve).stdout(log.try_clone().unwrap()).stderr(log));
-        let address = format!("127.0.0.1:{port}");
-        eventually("the application listens", || {
-            let has_ended = application.process().try_wait().unwrap().is_some();
-            assert!(!has_ended, "{}", project.read("log"));
-            Connection::try_open(&address).is_ok()
-        });
-
-        // The leading space keeps `Start` from taking the line for the store's URL.
-        let moved = |config: String, usual| {
-            config.replace(
-                &format!("url = \"http://127.0.0.1:{usual}"),
-                &format!(" url = \"http://{address}"),
-            )
-        };
-        let config = [3000, 8000]
-            .into_iter()
-            .fold(project.read("new.toml"), moved);
-        let variable = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
-        let sekali = Start::new(&config)
-            .env("SEKALI_APP_SECRET", secret)
-            .env(&variable, PROVIDER_SECRET)
-            .serve();
+    fn start(framework: Framework, preset: &'static str, schema: &str) -> Self {
+        let project = Project::create(framework, preset, schema, &[]);
+        let application = project.start_application();
+        let sekali = project.receiver(|config| config).serve();
         sekali.start.succeeds(&["check", "--strict"]);
         sekali.start.succeeds(&["destinations", "test", "app"]);
         Self {
             sekali,
             _application: application,
-            framework,
-            database,
             project,
         }
     }
 
     /// Storms the application with a scenario, which must pass and leave `row`.
     fn storm(&self, provider: &Provider, (scenario, row): (&str, &str), options: &[&str]) {
-        let (reset, check) = (self.spelled(provider.reset), self.spelled(provider.check));
+        let (reset, check) = (
+            self.project.spelled(provider.reset),
+            self.project.spelled(provider.check),
+        );
         let url = self.sekali.url(&format!("/hooks/{}", provider.name));
-        let database = &self.database.url;
+        let database = &self.project.database.url;
         let name = database
             .rsplit('/')
             .next()
@@ -275,23 +361,6 @@ impl Setup {
         let values = fields.map(|field| field.split_once(" = ").unwrap().1.trim_matches('"'));
         assert_eq!(Vec::from_iter(values).join("|"), row, "{}", ended.text);
         println!("{scenario}: {}", ended.text);
-    }
-
-    fn spelled(&self, sql: &str) -> String {
-        let tables = DJANGO_TABLES
-            .iter()
-            .filter(|_| self.framework == Framework::Django);
-        tables.fold(sql.to_owned(), |sql, (usual, own)| sql.replace(usual, own))
-    }
-}
-
-impl Drop for Setup {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = self.project.read("log");
-            let end = &log[log.floor_char_boundary(log.len().saturating_sub(4000))..];
-            println!("the application logged:\n{end}");
-        }
     }
 }
 
@@ -323,6 +392,7 @@ fn passes_a_short_storm(framework: Framework, provider: &Provider) {
         eventually("the receipt is sent", || {
             setup
                 .project
+                .files
                 .read("log")
                 .contains("You bought 100 credits.")
         });
@@ -432,6 +502,12 @@ macro_rules! for_each_framework {
             }
         }
     )+};
+}
+
+#[test]
+#[ignore = "needs Node"]
+fn billing_with_drizzle() {
+    passes_a_short_storm(Framework::Drizzle, &STRIPE);
 }
 
 for_each_framework! {

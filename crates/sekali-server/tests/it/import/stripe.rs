@@ -45,7 +45,7 @@ pub(super) fn reply(status: u16, body: &Value) -> Reply {
 }
 
 /// Sends a webhook, and returns whether it was taken.
-pub(super) fn send(event: &Value, address: &str) -> bool {
+pub(crate) fn send(event: &Value, address: &str) -> bool {
     let body = event.to_string();
     let time = now().to_string();
     let signature = format!("t={time},v1={}", sign(SECRET, &time, body.as_bytes()));
@@ -104,6 +104,20 @@ impl Stripe {
              api = {{ key = 'file:api.key', url = '{}', ca_file = 'ca.pem', read = {{ lag = '0s', interval = '1ms' }} }}\n{more}",
             self.url()
         )
+    }
+
+    /// Makes a config file that `init` has written call this stand-in, and receive at the path to which [`send`] posts.
+    pub(crate) fn redirect(&self, config: &str) -> String {
+        let api = format!(
+            "[source.api]\n url = '{}'\nca_file = 'ca.pem'\nread = {{ lag = '0s', interval = '1ms' }}\n",
+            self.url()
+        );
+        config
+            .replace(
+                "preset = \"stripe\"\n",
+                "preset = \"stripe\"\npath = 'shop'\n",
+            )
+            .replace("[source.api]\n", &api)
     }
 
     pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
@@ -237,7 +251,8 @@ impl Account {
         let is_own = |object: &Value| {
             object["account"].as_str().unwrap_or_default() == request.header("stripe-account")
         };
-        let path = Vec::from_iter(request.route.strip_prefix("GET /v1/").unwrap().split('/'));
+        let route = request.route.replace("/checkout/", "/checkout.");
+        let path = Vec::from_iter(route.strip_prefix("GET /v1/").unwrap().split('/'));
         let after = request.parameter("starting_after");
         let len = self.page_len;
         let body = match path[..] {
@@ -253,6 +268,9 @@ impl Account {
                 let is_listed = |object: &&Value| {
                     is_own(object)
                         && object["deleted"] != true
+                        && request
+                            .parameter("active")
+                            .is_none_or(|active| object["active"] == (active == "true"))
                         && (kinds != "subscriptions"
                             || object["status"] != "canceled"
                             || request.parameter("status") == Some("all"))

@@ -160,32 +160,32 @@ impl Business {
 }
 
 /// Returns the shell command that makes the source call a stand-in instead of its provider.
-fn redirect_to(url: &str) -> String {
+pub(crate) fn redirect_to(url: &str) -> String {
     format!("sed -i \"/^.source.api.$/a url = '{url}'\\nca_file = 'ca.pem'\" sekali.toml")
 }
 
-/// 300 customers with a subscription each. The old view has missed three events.
+/// 300 accounts, of which every third has cancelled. The old view has missed the end of `sub_3`, and let the end of
+/// an older subscription cancel the plan of `cus_7`.
 const STRIPE_ROWS: &str = "
-insert into billing_account select n, n || '@example.com', 'cus_' || n, n % 11 = 0, 0 from generate_series(1, 300) n;
-insert into billing_subscription (account_id, stripe_id, status, price)
-    select n, 'sub_' || n, case when n = 2 then 'past_due' when n % 3 = 0 and n <> 3 then 'canceled' else 'active' end, 'price_' || n % 4
-    from generate_series(1, 300) n where n <> 7";
+insert into billing_account (id, email, stripe_customer_id, plan, subscription_id, credits)
+select n, n || '@example.com', 'cus_' || n, case when pays then 'pro' else 'free' end, case when pays then 'sub_' || n end, 0
+from generate_series(1, 300) n, lateral (select (n % 3 <> 0 or n = 3) and n <> 7 as pays) state";
 
 #[test]
 #[ignore = "needs the programs of the guide"]
 fn the_guide_takes_a_stripe_business_live() {
-    const TABLE: &str = " --table billing_subscription\n";
+    const KEY: &str = " --api-key env:STRIPE_API_KEY\n";
     let guide = manual("use/switch");
-    assert!(guide.contains(TABLE), "the page would call the real Stripe");
+    assert!(guide.contains(KEY), "the page would call the real Stripe");
     let stripe = Stripe::with_customers(300);
+    let items = json!({ "data": [{ "price": { "id": "price_Pro" } }] });
     for number in 1..=300 {
-        let item = json!({ "price": { "id": format!("price_{}", number % 4) } });
-        stripe.account().object(&format!("sub_{number}"))["items"] = json!({ "data": [item] });
-        stripe.account().object(&format!("cus_{number}"))["delinquent"] = json!(number % 11 == 0);
+        stripe.account().object(&format!("sub_{number}"))["items"] = items.clone();
     }
-    let without_account =
-        json!({ "object": "customer", "id": "cus_guest", "created": 1, "delinquent": false });
-    stripe.account().add(without_account);
+    for (id, customer) in [("sub_old", "cus_7"), ("sub_guest", "cus_guest")] {
+        let ended = json!({ "object": "subscription", "id": id, "customer": customer, "created": 1, "status": "canceled", "items": items });
+        stripe.account().add(ended);
+    }
     // The log already has an event when Sekali starts.
     stripe.change("customer.updated", "cus_1", &json!({ "name": "New" }), 600);
 
@@ -193,12 +193,10 @@ fn the_guide_takes_a_stripe_business_live() {
         ("STRIPE_API_KEY", import::KEY),
         ("STRIPE_WEBHOOK_SECRET", import::SECRET),
     ]);
-    // Only a file can name the stand-in, so the first command becomes two.
-    let in_two_steps = format!(
-        " && {} && sekali init --add{TABLE}",
-        redirect_to(&stripe.url())
-    );
-    business.page.places.push((TABLE, in_two_steps));
+    business
+        .page
+        .places
+        .push((KEY, format!("{KEY}{}\n", redirect_to(&stripe.url()))));
 
     let pay = |invoice| stripe.change("invoice.paid", invoice, &json!({ "status": "paid" }), 0);
     let deliver = |event: &Value| {
@@ -207,26 +205,24 @@ fn the_guide_takes_a_stripe_business_live() {
         let signature = format!("t={time},v1={signature}");
         business.send_to_sekali("stripe", ("Stripe-Signature", &signature), event);
     };
+    let plans = || {
+        business.sql("select string_agg(plan, ' ' order by id) from billing_account where id in (2, 3, 6, 7)")
+    };
     let mut application = None;
     let mut to_retry = Vec::new();
-    let mut is_live = false;
     business.page.play_with(&guide, |block| {
         if block.starts_with("# billing/models.py") {
             business.create("billing", include_str!("business/stripe_view.py"));
             business.sql(STRIPE_ROWS);
         } else if block.starts_with("public_url") {
-            business.accept_proposals(&["status differs from its likeliest field in 2 of 299"]);
+            business.accept_proposals(&[]);
             let url = block.replace("shop.example.com/stripe/webhook", "example.com/hooks/shop");
             let preset = "preset = \"stripe\"\n";
             business.edit_config(|config| config.replace(preset, &format!("{preset}{url}")));
-        } else if block.starts_with("[[source.effect]]") {
-            business.page.append("sekali.toml", block);
-        } else if block.starts_with("python manage.py migrate") {
+        } else if block.contains("manage.py migrate") {
             application = Some(business.deploy());
-        } else if block.contains("sekali serve") {
-            eventually("the log was read", || {
-                business.status().contains("has received none")
-            });
+        } else if block.starts_with("cus_3 ") {
+            assert_eq!(plans(), "pro pro free free");
             // The old view adds the credits, but Stripe does not get its answer.
             to_retry.push(pay("in_1"));
             business.send_to_old_view(&to_retry[0]);
@@ -234,30 +230,28 @@ fn the_guide_takes_a_stripe_business_live() {
             to_retry.push(pay("in_3"));
         } else if block.contains("proxy_pass") {
             to_retry.push(pay("in_5"));
-            for customer in ["cus_2", "cus_guest"] {
-                let change = json!({ "delinquent": true });
-                to_retry.push(stripe.change("customer.updated", customer, &change, 0));
-            }
-            to_retry.iter().chain(&to_retry).for_each(deliver);
-            business.wait_for_handlers(2);
-        } else if block.ends_with("no differences\n") {
-            business.assert_all_is_well();
-            is_live = true;
+            to_retry.push(stripe.change(
+                "customer.subscription.deleted",
+                "sub_2",
+                &json!({ "status": "canceled" }),
+                0,
+            ));
 
             // Stripe retries an update on which the old view failed, before it handled the cancellation.
-            let active = json!({ "status": "active" });
-            deliver(&stripe.change("customer.subscription.updated", "sub_6", &active, 7200));
-            business.wait_for_handlers(2);
+            let mut outdated =
+                stripe.change("customer.subscription.updated", "sub_6", &json!({}), 7200);
+            outdated["data"]["object"]["status"] = json!("active");
+            to_retry.push(outdated);
+            to_retry.iter().chain(&to_retry).for_each(deliver);
+            business.wait_for_handlers(302);
+            business.assert_all_is_well();
         }
     });
-    assert!(is_live && application.is_some());
+    assert!(application.is_some());
 
-    let status = "select status from billing_subscription where stripe_id = 'sub_6'";
-    assert_eq!(business.sql(status), "canceled");
+    assert_eq!(plans(), "free free free pro");
     let credited = "select string_agg(id || ':' || credits, ' ' order by id) from billing_account where credits > 0";
     assert_eq!(business.sql(credited), "1:100 3:100 5:100");
-    let delinquent = "select delinquent from billing_account where id = 2";
-    assert_eq!(business.sql(delinquent), "t");
     let emails = business.read("django.log");
     assert_eq!(emails.matches("You got 100 credits.").count(), 2);
 }
@@ -357,9 +351,9 @@ fn the_way_from_the_readme_to_no_differences_is_short() {
     let pages = [crate::docs::read("README.md"), manual("start/install")];
     assert_has(&pages[0], "(docs/use/switch.md)");
     let words = (pages.concat() + &guide).split_whitespace().count();
-    assert!(words <= 3500, "{words} words");
+    assert!(words <= 3000, "{words} words");
 
     let commands = guide.lines().filter(|line| line.starts_with("sekali "));
     assert!(commands.count() <= 8);
-    assert!(!guide.contains("../reference/"));
+    assert!(!guide.contains("../reference/") && !guide.contains("jq"));
 }

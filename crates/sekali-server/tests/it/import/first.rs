@@ -1,0 +1,267 @@
+//! `import.handlers`: imports reach the `latest` handlers, and those wait for the first import after the first webhook.
+
+use std::ops::Deref;
+
+use serde_json::{Value, json};
+
+use super::{SECRET, Stripe, StripeShop, fail, mirror, run, send};
+use crate::support::{
+    Application, Kind, Shop, Start, TestStore, assert_has, eventually, on_each_server,
+    on_each_store,
+};
+
+on_each_store! {
+    handlers_wait_for_an_import_after_the_first_webhook;
+}
+
+on_each_server! {
+    two_nodes_import_once_and_release_every_message: rule;
+}
+
+const HELD: &str = "webhook_outbox where error_message like 'held until%'";
+
+/// A mirror of Stripe's subscriptions, with an application that accepts everything.
+struct Mirrored<'s> {
+    shop: StripeShop<'s>,
+    application: Application,
+}
+
+impl<'s> Deref for Mirrored<'s> {
+    type Target = StripeShop<'s>;
+
+    fn deref(&self) -> &StripeShop<'s> {
+        &self.shop
+    }
+}
+
+fn head_of(body: &str) -> Value {
+    serde_json::from_str(body.lines().next().unwrap()).unwrap()
+}
+
+/// `more` continues the source after its import settings.
+fn prepare(store: &TestStore, stripe: &Stripe, application: &Application, more: &str) -> Start {
+    let more = format!(
+        "handlers = true\n{more}\n[[source.effect]]\nkind = 'message'\nto = 'app'\n\
+         [[destination]]\nid = 'app'\nkind = 'app'\n url = 'http://127.0.0.1:{}/'\nsecret = 'env:SECRET'\n\
+         [alerts]\nbacklog = '1s'\n",
+        application.port()
+    );
+    mirror::prepare(store, stripe, "subscription", &more)
+}
+
+impl<'s> Mirrored<'s> {
+    fn start(store: &'s TestStore, more: &str) -> Self {
+        let stripe = Stripe::with_customers(3);
+        let application = Application::with_bodies(0, |asked| {
+            let head = head_of(&asked["body"]);
+            (
+                200,
+                json!({ "sekali": 1, "key": head["key"], "result": "done" }).to_string(),
+            )
+        });
+        let shop = Shop::serve(store, prepare(store, &stripe, &application, more));
+        Self {
+            shop: StripeShop { stripe, shop },
+            application,
+        }
+    }
+
+    /// Lists the entities that the application was called for, sorted. That of an imported object ends with `!`.
+    fn calls(&self) -> String {
+        let call = |head: Value| {
+            let mark = if head["action"] == "import" { "!" } else { "" };
+            format!("{}{mark}", head["entity"].as_str().unwrap())
+        };
+        let asked = self.application.asked();
+        let mut calls = Vec::from_iter(asked.iter().map(|request| call(head_of(&request["body"]))));
+        calls.sort();
+        calls.join(" ")
+    }
+
+    fn wait_for_calls(&self, expected: &str) {
+        let count = expected.split(' ').count();
+        eventually("the messages are sent", || {
+            self.count("webhook_outbox where processing_status = 'processed'") >= count
+        });
+        assert_eq!(self.calls(), expected);
+    }
+
+    fn wait_until_held(&self, count: usize) {
+        eventually("the messages are held", || self.count(HELD) == count);
+    }
+
+    fn cancel(&self, id: &str) {
+        self.announce(
+            "customer.subscription.deleted",
+            id,
+            json!({ "status": "canceled" }),
+        );
+    }
+}
+
+fn handlers_wait_for_an_import_after_the_first_webhook(store: &TestStore) {
+    let mut shop = Mirrored::start(store, "");
+
+    // This import is too early, and so is one after a webhook that was ignored.
+    let mut in_test_mode = shop
+        .stripe
+        .change("customer.updated", "cus_1", &json!({}), 0);
+    in_test_mode["livemode"] = json!(false);
+    shop.deliver(&in_test_mode);
+    shop.import("--yes", &["3 objects queued for the latest handlers"]);
+    shop.wait_until_held(3);
+    store.run("update webhook_outbox set created_at = 1");
+    let status = shop.status();
+    assert_has(&status, "are waiting for its first webhook");
+    assert!(!status.contains("message_backlog"), "{status}");
+
+    // The first webhook starts an import, which fails.
+    shop.stripe.account().add_customer(4, 1);
+    shop.forbid("subscriptions");
+    shop.deliver(&shop.stripe.change(
+        "customer.subscription.deleted",
+        "sub_1",
+        &json!({ "status": "canceled" }),
+        0,
+    ));
+    shop.wait_for_status("is not complete, and its handlers are waiting for it");
+    assert_has(&shop.status(), "403");
+    shop.wait_for_status("has a backlog of 4 messages");
+    shop.wait_until_held(4);
+    assert_eq!(shop.calls(), "");
+
+    shop.shop.shop.server.kill9();
+    shop.stripe.intercept(|_| None);
+    shop.shop.shop.server.restart();
+    shop.wait_for_calls("sub_1 sub_1! sub_2! sub_3! sub_4!");
+    assert_eq!(
+        shop.settled("select distinct attempts from webhook_outbox"),
+        "1"
+    );
+    assert!(!shop.status().contains("waiting for"));
+
+    // The hold is over for good, and an unchanged account calls nothing.
+    shop.stripe.intercept(|_| None);
+    shop.shop.shop.server.kill9();
+    shop.shop.shop.server.restart();
+    shop.assert_nothing_to_write();
+    shop.change("sub_2", "status", "past_due");
+    shop.import("--yes", &["1 object queued for the latest handlers"]);
+    shop.wait_for_calls("sub_1 sub_1! sub_2! sub_2! sub_3! sub_4!");
+}
+
+fn two_nodes_import_once_and_release_every_message(kind: Kind) {
+    let store = TestStore::on(kind);
+    let shop = Mirrored::start(&store, "");
+    let second = prepare(&store, &shop.stripe, &shop.application, "").serve();
+    shop.import("--yes", &["3 written"]);
+    shop.wait_until_held(3);
+
+    let event = shop
+        .stripe
+        .change("customer.subscription.updated", "sub_1", &json!({}), 0);
+    assert!(send(&event, second.address()));
+    shop.wait_for_calls("sub_1 sub_1! sub_2! sub_3!");
+    let imports = || {
+        (shop.server.log() + &second.log())
+            .matches("import.finished")
+            .count()
+    };
+    eventually("the import is logged", || imports() > 0);
+    assert_eq!(imports(), 1);
+}
+
+#[test]
+fn a_row_is_not_written_without_its_message() {
+    let store = TestStore::sqlite();
+    let shop = Mirrored::start(&store, "");
+    store.run("create trigger refuse before insert on webhook_outbox begin select raise(abort, 'refused'); end");
+    shop.refusal("--yes");
+    assert_eq!(shop.count("stripe_subscriptions"), 0);
+}
+
+#[test]
+fn without_import_write_the_first_import_writes_only_the_mirror() {
+    let store = TestStore::sqlite();
+    store
+        .run("create table people (id text primary key, name text); create table ledger (id text)");
+    let own = "[[source.effect]]\nkind = 'upsert'\ntable = 'people'\nwhen = ['customer.updated']\nkey.id = '/data/object/id'\n\
+        columns.name = '/data/object/name'\n\
+        [[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = ['insert into ledger values (:id)']\nparameters.id = 'event:entity_id'";
+    let shop = Mirrored::start(&store, own);
+
+    shop.deliver(
+        &shop
+            .stripe
+            .change("customer.subscription.updated", "sub_1", &json!({}), 0),
+    );
+    shop.wait_for_calls("sub_1 sub_2! sub_3!");
+    assert_eq!(
+        (shop.count("stripe_subscriptions"), shop.count("people")),
+        (3, 0)
+    );
+    assert_eq!(shop.settled("select id from ledger"), "sub_1");
+    shop.wait_for_status("people: missing (3)");
+}
+
+#[test]
+fn a_row_that_cannot_be_written_keeps_the_handlers_waiting_until_an_import_by_hand_is_complete() {
+    let store = TestStore::sqlite();
+    let shop = Mirrored::start(&store, "");
+    store.run("create trigger refuse before insert on stripe_subscriptions when new.id = 'sub_2' begin select raise(abort, 'refused'); end");
+    shop.cancel("sub_1");
+    shop.wait_for_status("1 row of the mirror could not be written");
+    shop.wait_until_held(2);
+
+    store.run("drop trigger refuse");
+    shop.succeeds("import shop --yes");
+    shop.wait_for_calls("sub_1 sub_2! sub_3!");
+}
+
+#[test]
+fn removing_the_key_releases_the_held_messages() {
+    let store = TestStore::sqlite();
+    let shop = Mirrored::start(&store, "");
+    shop.import("--yes", &["3 written"]);
+    shop.wait_until_held(3);
+
+    shop.edit_config("handlers = true", "");
+    shop.server.reload();
+    shop.wait_for_calls("sub_1! sub_2! sub_3!");
+}
+
+#[test]
+fn another_source_and_another_destination_are_not_held() {
+    let store = TestStore::sqlite();
+    let other = "[[source.effect]]\nkind = 'message'\nto = 'log'\n[[destination]]\nid = 'log'\nkind = 'file'\npath = 'log.jsonl'\n\
+        [[source]]\nid = 'open'\npreset = 'stripe'\nsecrets = ['env:SECRET']\n[[source.effect]]\nkind = 'message'\nto = 'app'\n";
+    let shop = Mirrored::start(&store, "");
+    shop.edit_config("[[destination]]", &format!("{other}[[destination]]"));
+    shop.server.reload();
+    shop.forbid("subscriptions");
+
+    shop.cancel("sub_1");
+    let url = shop.server.url("/hooks/open");
+    shop.succeeds(&format!(
+        "send --preset stripe --secret env:SECRET --scenario customer --url {url}"
+    ));
+    shop.wait_until_held(1);
+    eventually("the other messages are sent", || {
+        shop.count("webhook_outbox where processing_status <> 'processed'") == 1
+    });
+    assert!(shop.calls().starts_with("cus_") && !shop.calls().contains("sub_1"));
+}
+
+#[test]
+fn the_key_needs_an_application_and_is_ignored_for_midtrans() {
+    let (store, stripe) = (TestStore::sqlite(), Stripe::with_customers(0));
+    let start = mirror::prepare(&store, &stripe, "subscription", "handlers = true");
+    assert_has(
+        &fail(&start, "check"),
+        "import.handlers: the source has no `message` effect",
+    );
+
+    let midtrans = "[[source]]\nid = 'shop'\npreset = 'midtrans'\nsecrets = ['env:SECRET']\napi.key = 'env:SECRET'\nimport.handlers = true";
+    let start = Start::new(midtrans).env("SECRET", SECRET);
+    assert_has(&run(&start, "check"), "so they reach your handlers anyway");
+}
