@@ -431,7 +431,7 @@ fn plan_effects(
             continue;
         }
 
-        let plan = match effect.matches_condition(reader.view.document()) {
+        let plan = match effect.matches_condition(&reader.view) {
             Ok(true) => effect.plan(event, reader),
             Ok(false) => continue,
             Err(failure) => Err(failure),

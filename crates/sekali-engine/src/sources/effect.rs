@@ -17,7 +17,7 @@ use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
 use sekali_model::pattern::patterns_overlap;
 use sekali_model::reason::Reason;
-use sekali_verify::{Payloads, Preset, ValueSource};
+use sekali_verify::{Payloads, Preset, ValueSource, View};
 
 use crate::sources::handler::ErasedHandler;
 use crate::sources::mapping::{ActiveRules, FieldReader, Mapping};
@@ -592,16 +592,26 @@ impl Effect {
     }
 
     /// Evaluates the effect's condition. Returns true if it has none.
-    pub(crate) fn matches_condition(&self, body: &[u8]) -> Result<bool, Failure> {
+    pub(crate) fn matches_condition(&self, view: &View<'_>) -> Result<bool, Failure> {
         let Some(condition) = &self.condition else {
             return Ok(true);
         };
-        condition.test(body).map_err(|error| error.of(&self.name))
+        match view.json().and_then(|json| condition.test_parsed(json)) {
+            Some(holds) => Ok(holds),
+            None => condition
+                .test(view.document())
+                .map_err(|error| error.of(&self.name)),
+        }
     }
 
     /// Returns whether planning the effect runs a jq filter.
-    pub(crate) fn has_filter(&self) -> bool {
-        self.condition.is_some()
+    fn has_filter(&self) -> bool {
+        self.condition.is_some() || self.needs_filter_helper()
+    }
+
+    /// Returns whether planning the effect usually runs a jq filter in a helper process.
+    pub(crate) fn needs_filter_helper(&self) -> bool {
+        self.condition.as_ref().is_some_and(Filter::needs_helper)
             || self.list().is_some_and(|list| list.incomplete_if.is_some())
             || self
                 .paths()

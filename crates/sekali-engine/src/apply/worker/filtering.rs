@@ -82,7 +82,7 @@ impl<'w> RunningFilters<'w> {
             let has_filters = worker.sources.get(&event.source).is_some_and(|source| {
                 *has_filters_by_source
                     .entry(&source.id)
-                    .or_insert_with(|| source.effects.iter().any(Effect::has_filter))
+                    .or_insert_with(|| source.effects.iter().any(Effect::needs_filter_helper))
             });
             if has_filters {
                 filtered

@@ -10,6 +10,7 @@ use jaq_core::{Compiler, Ctx, Native, ValT as _, Vars, data};
 use jaq_json::{Val, read};
 use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
+use sekali_verify::{Json, Path};
 
 mod sandbox;
 
@@ -25,6 +26,8 @@ type CompiledFilter = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 pub struct Filter {
     text: String,
     filter: Arc<CompiledFilter>,
+    /// The member that the filter compares with null, if that is all it does, as in `.account == null`.
+    null_member: Option<Path>,
 }
 
 /// The form in which a filter's output is returned.
@@ -102,11 +105,29 @@ impl Filter {
         Ok(Self {
             text: text.to_owned(),
             filter: Arc::new(filter),
+            null_member: null_member(text),
         })
     }
 
     pub(super) fn text(&self) -> &str {
         &self.text
+    }
+
+    /// Returns whether the filter usually needs a helper process. See [`Self::test_parsed`].
+    pub(super) fn needs_helper(&self) -> bool {
+        self.null_member.is_none()
+    }
+
+    /// Evaluates a condition like `.account == null` on a document that is parsed already. Returns `None` if only jq can decide.
+    ///
+    /// Every effect of Stripe's mirror has such a condition. The round trip to a helper, which parses the body again, would cost
+    /// more than the rest of the effect.
+    pub(super) fn test_parsed(&self, document: &Json<'_>) -> Option<bool> {
+        let (Some(member), Json::Object(_)) = (&self.null_member, document) else {
+            return None;
+        };
+        let found = member.find(document).ok()?;
+        Some(matches!(found, None | Some((_, Json::Null))))
     }
 
     /// Evaluates the filter as a condition. `null`, `false` and no output count as false.
@@ -176,9 +197,45 @@ impl Filter {
     }
 }
 
+/// Returns the path of the member in a filter of the form `.name == null`.
+fn null_member(filter: &str) -> Option<Path> {
+    let name = filter.trim().strip_prefix('.')?.strip_suffix(" == null")?;
+    let is_plain = !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphabetic() || byte == b'_');
+    if is_plain {
+        format!("/{name}").parse().ok()
+    } else {
+        None
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_comparison_with_null_is_decided_as_jq_would_decide_it() {
+        let condition = Filter::parse(".account == null").unwrap();
+        for (body, is_decided) in [
+            (r#"{"id": 1}"#, true),
+            (r#"{"account": null}"#, true),
+            (r#"{"account": "acct_1"}"#, true),
+            (r#"{"account": false}"#, true),
+            (r#"{"\u0061ccount": ""}"#, true),
+            (r#"{"data": {"account": 1}}"#, true),
+            (r#"{"account": null, "account": 1}"#, false),
+            ("[]", false),
+        ] {
+            let parsed = condition.test_parsed(&Json::parse(body.as_bytes()).unwrap());
+            let by_jq = condition.holds(body.as_bytes()).ok().filter(|_| is_decided);
+            assert_eq!(parsed, by_jq, "{body}");
+        }
+        for text in [". == null", ".a.b == null", ".a | .b == null", ".a != null"] {
+            assert!(Filter::parse(text).unwrap().needs_helper(), "{text}");
+        }
+    }
 
     #[test]
     fn conditions_decide_by_their_first_output() {

@@ -53,9 +53,7 @@ impl Effect {
         };
         EffectValues {
             // If the condition fails, the event becomes a dead letter. That is reported elsewhere, so it does not count as skipped.
-            is_taken: self
-                .matches_condition(lookup.view.document())
-                .unwrap_or(true),
+            is_taken: self.matches_condition(&lookup.view).unwrap_or(true),
             values: self
                 .configured_values()
                 .into_iter()
