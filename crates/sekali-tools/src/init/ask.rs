@@ -88,7 +88,7 @@ impl RowMap {
             let is_among = |mapped: &&mut MappedColumn| shared.columns.contains(&mapped.column);
             let mut text = format!("\n{}.\n", shared.text(table));
             for mapped in self.columns.iter_mut().filter(is_among) {
-                let _ = writeln!(text, "  {}  {}", mapped.column, mapped.source_name());
+                let _ = writeln!(text, "  {}  {}", mapped.column, with_example(mapped));
             }
 
             match ask(&(text + "Are they all right? yes or no [decide later]"))? {
@@ -107,18 +107,12 @@ impl RowMap {
 
     /// Returns a question with its numbered answers.
     fn listing(&self, table: &str, column: &str, question: &Question) -> String {
-        const MAX_SHOWN_CHARS: usize = 60;
         let mut text = format!("\n{table}.{column} {}.\n", question.doubt);
         for line in &question.word_table {
             let _ = writeln!(text, "    {line}");
         }
         for (number, answer) in (1..).zip(self.choices(column, question)) {
-            let _ = write!(text, "  {number}  {}", answer.source_name());
-            if let Some(value) = &answer.real_value {
-                let shown: String = value.chars().take(MAX_SHOWN_CHARS).collect();
-                let _ = write!(text, ", such as {shown:?}");
-            }
-            text.push('\n');
+            let _ = writeln!(text, "  {number}  {}", with_example(&answer));
         }
 
         let is_named = |mapped: &MappedColumn| mapped.column == column;
@@ -201,6 +195,18 @@ impl RowMap {
                 .push((column.to_owned(), Unwritten::Own(CHOSEN))),
         }
         true
+    }
+}
+
+/// Says where a value comes from, and shows one from the user's data if there is one.
+fn with_example(mapped: &MappedColumn) -> String {
+    const MAX_SHOWN_CHARS: usize = 60;
+    match &mapped.real_value {
+        Some(value) => {
+            let shown = String::from_iter(value.chars().take(MAX_SHOWN_CHARS));
+            format!("{}, such as {shown:?}", mapped.source_name())
+        }
+        None => mapped.source_name(),
     }
 }
 

@@ -24,6 +24,9 @@ impl InitPlan {
             (Some(_), None) => format!(
                 "there is no such table: {table}. `sekali migrate` or `sekali serve` will create it.\n\n"
             ),
+            (Some(_), Some(similar)) if finder.init.add => format!(
+                "warning: there is no such table: {table}. Did you mean {similar}? Then remove its effects and its statement in store.setup, and run init again.\n\n"
+            ),
             (Some(_), Some(similar)) => format!(
                 "warning: there is no such table: {table}. Did you mean {similar}? Then delete the new files and run init again.\n\n"
             ),

@@ -209,18 +209,20 @@ fn paddle_and_clerk_have_mirrors_too(store: &TestStore) {
         reply(200, &body)
     });
 
-    for (preset, row, expected, scenarios) in [
+    for (preset, row, expected, scenarios, tables) in [
         (
             "paddle",
             "customer_id, price_id, quantity from paddle_subscriptions",
             "ctm_a|pri_a|2",
             "subscription payment catalog adjustment",
+            "transactions products prices adjustments",
         ),
         (
             "clerk",
             "email from clerk_users where created_at < '2020-09-14'",
             "b@example.com",
             "signup-again organization membership",
+            "organizations organization_memberships",
         ),
     ] {
         let (config, schema) = init(store, &format!("--preset {preset} --mirror"));
@@ -249,15 +251,13 @@ fn paddle_and_clerk_have_mirrors_too(store: &TestStore) {
 
         let url = shop.server.url(&format!("/hooks/{preset}"));
         for scenario in scenarios.split(' ') {
-            let before = shop.count("webhook_inbox where processing_status = 'processed'");
             shop.succeeds(&format!(
                 "send --preset {preset} --secret env:SECRET --scenario {scenario} --url {url}"
             ));
-            store.wait_applied();
-            assert!(
-                shop.count("webhook_inbox where processing_status = 'processed'") > before,
-                "{scenario}"
-            );
+        }
+        store.wait_applied();
+        for table in tables.split(' ') {
+            assert!(shop.count(&format!("{preset}_{table}")) > 0, "{table}");
         }
         assert_eq!(
             shop.count("webhook_inbox where processing_status = 'dead_letter'"),

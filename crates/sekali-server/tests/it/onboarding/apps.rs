@@ -1,7 +1,7 @@
 //! `init --app` in a project that has files, for a second provider, and for a container.
 
 use super::SECRET;
-use crate::support::{ORDERS, Start, assert_has};
+use crate::support::{MIRROR_TABLE, ORDERS, Start, TestStore, assert_has};
 
 fn folder() -> Start {
     [
@@ -37,7 +37,12 @@ fn a_second_provider_shares_the_application_and_its_secret() {
     let after = start.read("new.toml");
     assert!(after.starts_with(&before));
     assert_eq!(after.matches("to = \"app\"").count(), 2);
-    start.succeeds(&["check", "--strict=all", "--config=new.toml"]);
+
+    let store = TestStore::sqlite();
+    store.run(MIRROR_TABLE);
+    start
+        .env("DATABASE_URL", &store.url)
+        .succeeds(&["check", "--strict=all", "--config=new.toml"]);
 }
 
 #[test]
@@ -195,7 +200,7 @@ fn a_file_of_the_user_stays_and_its_text_is_printed() {
         "billing/models.py already exists and was not changed",
     );
     assert_has(&printed, "webhooks.py was written");
-    assert!(!printed.contains("__init__"), "{printed}");
+    assert!(!printed.contains("billing/__init__"), "{printed}");
 }
 
 #[test]

@@ -250,9 +250,11 @@ fn adding_a_table_changes_nothing_else_and_maps_one_direction() {
     assert_eq!(config.matches("lookup =").count(), 1, "{config}");
     assert_has(&start.succeeds(&["check"]), "2 effects");
     assert_has(
-        &start.fails(&["init", "--add", "--table", "app_charges"]),
-        "did you mean app_charge?",
+        &start.succeeds(&["init", "--add", "--table", "app_charges"]),
+        "Did you mean app_charge? Then remove its effects",
     );
+    start.succeeds(&["migrate"]);
+    assert_has(&start.succeeds(&["check"]), "3 effects");
 }
 
 #[test]

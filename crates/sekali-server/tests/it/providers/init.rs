@@ -3,7 +3,7 @@
 use sekali_verify::Preset;
 
 use super::secret;
-use crate::support::Start;
+use crate::support::{MIRROR_TABLE, Start};
 
 /// Runs `init` for each preset. Returns the folder, in which the secrets are set, and each file from its source on.
 fn written(options: impl Fn(&Preset) -> String) -> (Start, Vec<String>) {
@@ -57,7 +57,7 @@ fn a_file_for_a_new_table_has_no_warning() {
 #[test]
 fn a_file_for_handlers_has_no_warning_that_it_does_not_accept() {
     let (start, files) = written(|_| "--app express".to_owned());
-    let mut config = "edition = 2\n".to_owned();
+    let mut config = "edition = 2\nstore.setup = 'schema.sql'\n".to_owned();
     let mut accepted = Vec::new();
     let mut destination = "";
     for file in &files {
@@ -70,6 +70,7 @@ fn a_file_for_handlers_has_no_warning_that_it_does_not_accept() {
     }
     config += &format!("[[destination]]{destination}[check]\naccept = {accepted:?}");
     start
+        .file("schema.sql", MIRROR_TABLE)
         .file("sekali.toml", config)
         .succeeds(&["check", "--strict=all"]);
 }

@@ -137,10 +137,134 @@ fn with_few_rows_every_learned_column_is_a_question() {
         assert_has(&asked, &format!("memberships.{column}"));
     }
 
+    assert_has(
+        &asked,
+        "each of memberships.team, memberships.good_until, memberships.chairs, memberships.fee agrees",
+    );
+
     // Only a terminal shows the user's values.
     std::fs::remove_file(setup.folder.folder.path().join("sekali.toml")).unwrap();
     at_terminal(&setup, OPTIONS, &"\n".repeat(12)).expect(0, &["such as \"cus_private"]);
     assert!(!setup.folder.read("sekali.toml").contains("_private"));
+
+    // One answer settles them all.
+    std::fs::remove_file(setup.folder.folder.path().join("sekali.toml")).unwrap();
+    at_terminal(&setup, OPTIONS, &format!("yes{}", "\n".repeat(12)))
+        .expect(0, &["Are they all right?"]);
+    assert!(!marks(&setup).contains("chairs"));
+}
+
+/// Runs `init` on subscriptions whose rows are these SQL expressions of `n`. Returns what it prints, and then the config file.
+fn init_with(tables: &str, user: &str, row: &str) -> String {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(&store, tables);
+    let numbers = "with recursive all_rows(n) as (select 0 union all select n + 1 from all_rows where n < 119)";
+    store.run(&format!(
+        "{numbers} insert into users select 1000 + n, {user} from all_rows; \
+         {numbers} insert into subscriptions select 'sub_private' || n, {row} from all_rows"
+    ));
+    let created_later = |n| {
+        event(n, false).replace(
+            &format!("\"created\":{START},\"currency"),
+            &format!("\"created\":{},\"currency", START - 3600 * n),
+        )
+    };
+    setup.write(
+        "events.jsonl",
+        &String::from_iter((0..120).map(created_later)),
+    );
+    setup.init("--preset stripe --environment any --table subscriptions --sample events.jsonl")
+        + &setup.folder.read("sekali.toml")
+}
+
+#[test]
+fn a_lookup_is_learned_without_an_index_and_never_against_the_rows() {
+    let tables = |column| {
+        format!(
+            "create table users (id integer primary key, {column});
+             create table subscriptions (id text primary key, user_id integer references users, status text)"
+        )
+    };
+    let said = init_with(
+        &tables("billing text"),
+        "'cus_private' || n",
+        "1000 + n, 'active'",
+    );
+    assert_has(
+        &said,
+        "\nuser_id = { from = \"/data/object/customer\", lookup = { table = \"users\", by = \"billing\"",
+    );
+    assert_has(
+        &said,
+        "create unique index users_billing_sekali on users (billing);",
+    );
+
+    // The first has the right name, but other values. The second agrees, but cannot tell two users apart.
+    for (column, value) in [
+        ("stripe_customer_id text unique", "'cus_other' || n"),
+        ("price text", "'price_' || (n % 2)"),
+    ] {
+        let said = init_with(&tables(column), value, "1000 + n, 'active'");
+        assert!(
+            !said.contains("lookup = ") && !said.contains("looked up"),
+            "{said}"
+        );
+        assert_has(&said, "subscriptions.user_id");
+    }
+}
+
+#[test]
+fn rows_decide_about_data_and_created_at_even_if_the_application_creates_them() {
+    let tables = |more| {
+        format!(
+            "create table users (id integer primary key, name text);
+             create table subscriptions (id text primary key, status text, {more})"
+        )
+    };
+    let whole = "\ndata = { from = \"/data/object\"";
+    assert_has(
+        &init_with(
+            &tables("data json"),
+            "''",
+            "'active', json_object('id', 'sub_private' || n)",
+        ),
+        whole,
+    );
+    let said = init_with(
+        &tables("data json"),
+        "''",
+        "'active', json_object('coupon', n)",
+    );
+    assert!(!said.contains(whole), "{said}");
+
+    let own = tables(
+        "user_id integer not null references users, created_at datetime default current_timestamp",
+    );
+    let said = init_with(
+        &own,
+        "''",
+        &format!("'active', 1000 + n, datetime({START} - 3600 * n, 'unixepoch')"),
+    );
+    assert_has(&said, "kind = \"update\"");
+    assert_has(&said, "\ncreated_at = { from = \"/data/object/created\"");
+}
+
+#[test]
+fn the_summary_has_only_the_limits_of_this_table() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(
+        &store,
+        "create table invoices (id text primary key, status text, starting_balance bigint, charge text)",
+    );
+    let printed = setup.init("--preset stripe --table invoices");
+    assert_has(
+        &printed,
+        "limit: only an endpoint with an older API version fills charge\n",
+    );
+    assert!(
+        !printed.contains("Connect") && !printed.contains("a question"),
+        "{printed}"
+    );
 }
 
 #[test]
