@@ -6,7 +6,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::{ReconcileSettings, Source};
-use sekali_model::handled::Registration;
+use sekali_model::handled::{HandlerKind, Registration};
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_status::handlers::registrations;
 
@@ -54,6 +54,34 @@ impl UsedTypes {
         is_forwarded
             || left_out
                 .any(|effect| effect.matches(event_type) && self.passes_on(effect, event_type))
+    }
+
+    /// Returns whether an import that writes an object makes up for every lost event with a type of this pattern.
+    ///
+    /// That is so with `import.handlers`, if nothing but rows and `latest` handlers takes those types.
+    pub(crate) fn is_made_up_for_by_import(&self, pattern: &str) -> bool {
+        let has_only_latest_handlers = |effect: &Effect| {
+            let own = self
+                .handlers
+                .iter()
+                .filter(|(to, _)| effect.destination() == Some(to));
+            let own = Vec::from_iter(own.map(|(_, handler)| handler));
+            let is_harmless = |handler: &&Registration| {
+                handler.kind == HandlerKind::Latest
+                    || !handler
+                        .types
+                        .iter()
+                        .any(|own| patterns_overlap(own, pattern))
+            };
+            !own.is_empty() && own.iter().all(is_harmless)
+        };
+        let mut left_out = self
+            .source
+            .left_out_effects()
+            .filter(|effect| effect.may_match(pattern));
+        self.source.imports_to_handlers
+            && self.source.forward().is_none()
+            && left_out.all(has_only_latest_handlers)
     }
 
     /// Returns whether a ledger, a handler or the like names a type of this pattern. One that takes every type names none.

@@ -69,6 +69,15 @@ impl Run<'_> {
             return Ok(objects);
         }
 
+        // A batch has one kind of object. Nothing is owed for it if the import itself calls all that its events would have run.
+        let mut types = objects.iter().take(1).flat_map(|first| {
+            let kind = &first.read.kind.object;
+            kind.type_patterns().chain(kind.deleted_type.clone())
+        });
+        if types.all(|own| self.used.is_made_up_for_by_import(&own)) {
+            return Ok(objects);
+        }
+
         let entities = Vec::from_iter(objects.iter().map(|object| EntityKey {
             source: self.source.id.clone(),
             scope: object.event.scope.clone(),
