@@ -70,11 +70,12 @@ impl Run<'_> {
         }
 
         // A batch has one kind of object. Nothing is owed for it if the import itself calls all that its events would have run.
-        let mut types = objects.iter().take(1).flat_map(|first| {
-            let kind = &first.read.kind.object;
-            kind.type_patterns().chain(kind.deleted_type.clone())
-        });
-        if types.all(|own| self.used.is_made_up_for_by_import(&own)) {
+        let is_made_up_for = |object: &Planned| {
+            let kind = &object.read.kind.object;
+            let mut types = kind.type_patterns().chain(kind.deleted_type.clone());
+            types.all(|own| self.used.is_made_up_for_by_import(&own))
+        };
+        if objects.first().is_none_or(is_made_up_for) {
             return Ok(objects);
         }
 

@@ -51,9 +51,9 @@ struct Starter {
     steps: &'static str,
 }
 
-const PIP: &str = "pip install SEKALI/libraries/python";
-const NPM: &str = "npm install \"$(SEKALI/packaging/build --out packages app-node)\"";
-const COMPOSER: &str = "SEKALI/packaging/build --out packages app-php && composer config repositories.sekali artifact packages && composer require sekali/app";
+const PIP: &str = "pip install \"$SEKALI/libraries/python\"";
+const NPM: &str = "npm install \"$($SEKALI/packaging/build --out packages app-node)\"";
+const COMPOSER: &str = "$SEKALI/packaging/build --out packages app-php && composer config repositories.sekali artifact packages && composer require sekali/app";
 
 impl Framework {
     fn starter(self, drizzle: Option<Drizzle>) -> Starter {
@@ -217,7 +217,7 @@ impl Framework {
     fn first_steps(self, drizzle: Option<Drizzle>) -> anyhow::Result<String> {
         let Starter { install, steps, .. } = self.starter(drizzle);
         Ok(format!(
-            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}",
+            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # $SEKALI is your clone of Sekali\n{steps}",
             // The prefix marks the console's tokens.
             new_secret()?.trim_start_matches("sek_")
         ))

@@ -164,12 +164,12 @@ pub(crate) fn redirect_to(url: &str) -> String {
     format!("sed -i \"/^.source.api.$/a url = '{url}'\\nca_file = 'ca.pem'\" sekali.toml")
 }
 
-/// 300 accounts, of which every third has cancelled. The old view has missed the end of `sub_3`, and let the end of
+/// 300 accounts, of which every third has cancelled, and one without a subscription. The old view has missed the end of `sub_3`, and let the end of
 /// an older subscription cancel the plan of `cus_7`.
 const STRIPE_ROWS: &str = "
 insert into billing_account (id, email, stripe_customer_id, plan, subscription_id, credits)
 select n, n || '@example.com', 'cus_' || n, case when pays then 'pro' else 'free' end, case when pays then 'sub_' || n end, 0
-from generate_series(1, 300) n, lateral (select (n % 3 <> 0 or n = 3) and n <> 7 as pays) state";
+from generate_series(1, 301) n, lateral (select (n % 3 <> 0 or n = 3) and n <> 7 as pays) state";
 
 #[test]
 #[ignore = "needs the programs of the guide"]

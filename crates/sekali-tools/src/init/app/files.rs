@@ -140,7 +140,8 @@ pub(in crate::init) struct Application {
 
 impl Application {
     pub(in crate::init) fn of(preset: Option<&str>) -> Option<Self> {
-        const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe";
+        const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe\n\
+            # if a webhook handler of yours is live already, go on with docs/use/switch.md, since the two must never get events at the same time";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
         let (provider, name, test_class, mirrored_kind, to_adapt) = match preset? {
             "stripe" => (
