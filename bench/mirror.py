@@ -103,7 +103,8 @@ def webhooks(sekali: str, product: Product, events: int) -> tuple[float, float]:
 def backfill(product: Product, objects: int) -> tuple[float, float]:
     """Return the objects a second, and the peak memory."""
     began = time.monotonic()
-    megabytes = peak_megabytes(subprocess.Popen(product.backfill, stdout=subprocess.DEVNULL))
+    process = subprocess.Popen(product.backfill, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    megabytes = peak_megabytes(process)
     rate = objects / (time.monotonic() - began)
     if sum(int(sql(f"select count(*) from {product.prefix}{kind}")) for kind in ("customers", "invoices")) != objects:
         sys.exit(f"the backfill of {product.prefix} lacks rows")
