@@ -283,33 +283,37 @@ impl EndpointCheck {
             }
         }
 
-        let subscribed = self.subscribed_types(&endpoints);
-        let lacking = self.unsubscribed_types(&subscribed, needed_types);
-        if !lacking.is_empty() {
+        for gap in self.subscription_gaps(&endpoints, needed_types) {
             causes.push(format!(
-                "the endpoint does not subscribe to {}; add that in {place}. {catch_up}",
-                lacking.join(", ")
-            ));
-        }
-
-        let creations = self.unsubscribed_creations(&subscribed, needed_types);
-        if !creations.is_empty() {
-            causes.push(format!(
-                "the endpoint does not subscribe to {}, so a new object has no row until it \
-                 changes; add that in {place}. {catch_up}",
-                creations.join(", ")
-            ));
-        }
-
-        let endings = self.unsubscribed_endings(&subscribed, needed_types);
-        if !endings.is_empty() {
-            causes.push(format!(
-                "the endpoint does not subscribe to {}, so Sekali never learns that such an object \
-                 has ended or was deleted; add that in {place}. {catch_up}",
-                endings.join(", ")
+                "the endpoint does not subscribe to {gap}; add that in {place}. {catch_up}"
             ));
         }
         causes
+    }
+
+    /// Describes each group of types that these endpoints lack, with its consequence.
+    fn subscription_gaps(
+        &self,
+        endpoints: &[ResponseItem<'_>],
+        needed_types: &BTreeSet<String>,
+    ) -> Vec<String> {
+        let subscribed = self.subscribed_types(endpoints);
+        let groups = [
+            (self.unsubscribed_types(&subscribed, needed_types), ""),
+            (
+                self.unsubscribed_creations(&subscribed, needed_types),
+                ", so a new object has no row until it changes",
+            ),
+            (
+                self.unsubscribed_endings(&subscribed, needed_types),
+                ", so Sekali never learns that such an object has ended or was deleted",
+            ),
+        ];
+        groups
+            .into_iter()
+            .filter(|(types, _)| !types.is_empty())
+            .map(|(types, consequence)| types.join(", ") + consequence)
+            .collect()
     }
 
     /// Lists the patterns of the types that these endpoints get, as the provider spells them.

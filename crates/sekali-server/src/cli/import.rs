@@ -160,7 +160,7 @@ async fn latest_handler_types(
             let handlers = client.probe_import().await.map_err(|problem| {
                 anyhow!(
                     "{}: {problem}; nothing was imported. --handlers needs the application to \
-                         be running, with a library newer than 0.1.2",
+                     be running, with a library newer than 0.1.2",
                     client.application.id
                 )
             })?;
@@ -176,7 +176,7 @@ async fn latest_handler_types(
     ensure!(
         !(types.is_empty() && is_forwarded),
         "source {source} calls its application through a forward, and imported objects are \
-             never forwarded; to send them to `latest` handlers, use a `message` effect"
+         never forwarded; to send them to `latest` handlers, use a `message` effect"
     );
     ensure!(
         !types.is_empty(),

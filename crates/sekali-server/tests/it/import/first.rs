@@ -51,13 +51,17 @@ fn prepare(store: &TestStore, stripe: &Stripe, application: &Application, more: 
 
 impl<'s> Mirrored<'s> {
     fn start(store: &'s TestStore, more: &str) -> Self {
+        Self::with_handler(store, more, "latest")
+    }
+
+    /// `kind` is that of the one handler that the application lists.
+    fn with_handler(store: &'s TestStore, more: &str, kind: &'static str) -> Self {
         let stripe = Stripe::with_customers(3);
-        let application = Application::with_bodies(0, |asked| {
-            let head = head_of(&asked["body"]);
-            (
-                200,
-                json!({ "sekali": 1, "key": head["key"], "result": "done" }).to_string(),
-            )
+        let application = Application::with_bodies(0, move |asked| {
+            let key = &head_of(&asked["body"])["key"];
+            let handlers = json!([{ "name": "plan", "kind": kind, "source": "shop", "types": ["customer.subscription.*"] }]);
+            let answer = json!({ "sekali": 1, "key": key, "result": "done", "handlers": handlers });
+            (200, answer.to_string())
         });
         let shop = Shop::serve(store, prepare(store, &stripe, &application, more));
         Self {
@@ -216,6 +220,25 @@ fn a_row_that_cannot_be_written_keeps_the_handlers_waiting_until_an_import_by_ha
     store.run("drop trigger refuse");
     shop.succeeds("import shop --yes");
     shop.wait_for_calls("sub_1 sub_2! sub_3!");
+}
+
+#[test]
+fn a_lost_cancellation_is_owed_to_an_each_handler_and_not_to_a_latest_one() {
+    for (kind, is_owed) in [("latest", false), ("each", true)] {
+        let store = TestStore::sqlite();
+        let shop = Mirrored::with_handler(&store, "", kind);
+        shop.forbid("events");
+        shop.announce("customer.subscription.created", "sub_1", json!({}));
+        shop.wait_for_calls("sub_1 sub_2! sub_3!");
+        eventually("the handler is recorded", || {
+            shop.count("webhook_applications") == 1
+        });
+
+        shop.change("sub_1", "status", "canceled");
+        let printed = shop.succeeds("import shop --yes");
+        assert_has(&printed, "1 object queued for the latest handlers");
+        assert_eq!(printed.contains("never handled"), is_owed, "{printed}");
+    }
 }
 
 #[test]

@@ -268,6 +268,22 @@ fn the_summary_has_only_the_limits_of_this_table() {
 }
 
 #[test]
+fn the_summary_names_the_column_of_a_failed_filter_and_not_the_error_of_jq() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(
+        &store,
+        "create table subscriptions (id text primary key, status text not null default 'INCOMPLETE')",
+    );
+    let object = json!({ "id": "sub_1", "object": "subscription", "status": 7 });
+    let event = json!({ "id": "evt_1", "type": "customer.subscription.updated", "created": START, "data": { "object": object } });
+    setup.write("1.json", &event.to_string());
+    assert_has(
+        &setup.init("--preset stripe --table subscriptions --sample 1.json"),
+        "was not applied: the file has no translation of its value for the column status\n",
+    );
+}
+
+#[test]
 fn a_sample_may_have_the_objects_as_an_api_lists_them() {
     let objects = Vec::from_iter((0..120).map(|number| subscription(number, true)));
     let lines = String::from_iter(objects.iter().map(|object| format!("{object}\r\n")));
