@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use sekali_db::error::{Error, Result};
+use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::import::ComparedRow;
 use sekali_engine::sources::effect::Effect;
 use sekali_model::event::NewEvent;
@@ -16,7 +16,7 @@ use super::kinds;
 use super::narrow::Narrower;
 use super::narrowed::Narrowed;
 use super::outcome::{RowFinding, RunFacts, classify};
-use super::plan::Planned;
+use super::plan::{Planned, ReadWithPlan};
 use super::run::Run;
 use super::store::{GiveUp, ReadMarks, ReadUnprocessed, WakeNodes};
 use super::{Difference, DifferenceKind, Progress};
@@ -36,33 +36,53 @@ const BYTES_BESIDES_BODY: u64 = 1500;
 type Unprocessed = (Status, Option<String>);
 
 impl Run<'_> {
-    /// Counts and compares the objects of a page.
+    /// Plans, counts and compares the objects of a page.
     pub(super) async fn take(&mut self, reads: Vec<FetchedObject>) -> Result<()> {
+        let objects = self.planner.plan_all(reads).await?;
+        self.take_planned(objects).await
+    }
+
+    /// Counts and compares the objects of a page.
+    pub(super) async fn take_planned(&mut self, objects: Vec<ReadWithPlan>) -> Result<()> {
         let mut numbered = Vec::new();
         if self.state.round == Round::First {
             let counts = &mut self.state.report.objects;
             // Lists start with the newest object, and a file ends with it.
             let direction = if self.reader.is_some() { 1 } else { -1 };
-            for (read, place) in reads.into_iter().zip(counts.values().sum::<u64>() as i64..) {
-                *counts.entry(read.kind.object.name.clone()).or_default() += 1;
-                numbered.push((read, place * direction));
+            let places = counts.values().sum::<u64>() as i64..;
+            for (object, place) in objects.into_iter().zip(places) {
+                let kind = &object.read.kind.object.name;
+                *counts.entry(kind.clone()).or_default() += 1;
+                numbered.push((object, place * direction));
             }
         } else {
-            numbered = self.only_postponed(reads).await?;
+            numbered = self.only_postponed(objects).await?;
         }
         self.compare(numbered).await
     }
 
+    /// Plans and compares objects that were put aside, each with its ordinal.
+    pub(super) async fn compare_again(&mut self, reads: &[(FetchedObject, i64)]) -> Result<()> {
+        for chunk in reads.chunks(MAX_OBJECTS) {
+            let (reads, ordinals): (Vec<_>, Vec<_>) = chunk.iter().cloned().unzip();
+            let objects = self.planner.plan_all(reads).await?;
+            self.compare(objects.into_iter().zip(ordinals).collect())
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Compares objects, each with its ordinal. A batch has one kind, since the next may need its rows.
-    pub(super) async fn compare(&mut self, mut reads: Vec<(FetchedObject, i64)>) -> Result<()> {
-        while let Some((first, _)) = reads.first() {
+    async fn compare(&mut self, mut numbered: Vec<(ReadWithPlan, i64)>) -> Result<()> {
+        while let Some((first, _)) = numbered.first() {
             let mut bytes = 0;
-            let fitting = reads.iter().take(MAX_OBJECTS).take_while(|(read, _)| {
+            let reads = numbered.iter().map(|(object, _)| &object.read);
+            let fitting = reads.take(MAX_OBJECTS).take_while(|read| {
                 bytes += read.json.get().len();
-                bytes <= MAX_BYTES && read.kind.object.name == first.kind.object.name
+                bytes <= MAX_BYTES && read.kind.object.name == first.read.kind.object.name
             });
-            let batch = reads.drain(..fitting.count().max(1)).collect();
-            let mut objects = self.plan(batch).await?;
+            let batch = numbered.drain(..fitting.count().max(1)).collect();
+            let mut objects = self.only_usable(batch).await?;
             self.take_own_events(&mut objects).await?;
             let mut objects = self.look_for_lost_events(objects).await?;
             while objects.iter().any(|object| !object.passes.is_empty()) {
@@ -105,29 +125,17 @@ impl Run<'_> {
         !object.is_put_aside
     }
 
-    /// Makes the events of objects, and leaves out those that are unusable or erased.
-    async fn plan(&mut self, reads: Vec<(FetchedObject, i64)>) -> Result<Vec<Planned>> {
-        let planner = self.planner.clone();
-        let plan_all = move || {
-            Vec::from_iter(
-                reads
-                    .into_iter()
-                    .map(|(read, ordinal)| (planner.plan(&read, ordinal), read)),
-            )
-        };
-
+    /// Leaves out the objects that are unusable or erased.
+    async fn only_usable(&mut self, batch: Vec<(ReadWithPlan, i64)>) -> Result<Vec<Planned>> {
         let mut objects = Vec::new();
-        for (planned, read) in tokio::task::spawn_blocking(plan_all)
-            .await
-            .map_err(|_| Error::Closed)?
-        {
-            match planned {
+        for (ReadWithPlan { read, plan }, ordinal) in batch {
+            match plan {
                 Ok(Some(object)) if self.needs_tenant && object.event.scope.is_empty() => {
                     self.found(Difference::of(DifferenceKind::Failed, &read).because(
                         "the source has several tenants; name this object's tenant with --tenant",
                     ));
                 }
-                Ok(Some(object)) => objects.push(object),
+                Ok(Some(object)) => objects.push(Planned { ordinal, ..object }),
                 Ok(None) => self.state.report.skip(
                     &read.kind.object.name,
                     "the provider has no event for its state",

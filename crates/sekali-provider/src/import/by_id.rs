@@ -353,8 +353,8 @@ impl Run<'_> {
                                 .is_ok_and(|event| event.entity_id == entity_id)
                         });
                     }
-                    self.compare(reads.into_iter().map(|read| (read, ordinal)).collect())
-                        .await?;
+                    let numbered = Vec::from_iter(reads.into_iter().map(|read| (read, ordinal)));
+                    self.compare_again(&numbered).await?;
                 }
                 ObjectAnswer::Unknown
                     if self

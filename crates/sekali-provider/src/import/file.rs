@@ -130,7 +130,7 @@ impl Run<'_> {
         self.take(page).await?;
         self.state.round = Round::Postponed;
         let postponed = std::mem::take(&mut self.postponed_lines);
-        self.compare(postponed).await
+        self.compare_again(&postponed).await
     }
 
     /// Returns the file's next object with its place, and reports what is none. `waiting` has the rest of the last array.

@@ -1,4 +1,4 @@
-//! Reads a list of objects. The next pages are requested while the last ones are compared.
+//! Reads a list of objects. The next pages are requested and planned while the last ones are compared.
 
 use std::sync::Arc;
 
@@ -7,9 +7,10 @@ use sekali_verify::api::Call;
 use tokio::sync::mpsc::{Sender, channel};
 
 use super::checkpoint::Place;
+use super::plan::{Planner, ReadWithPlan};
 use super::run::Run;
 use super::store::Mark;
-use crate::api::envelope::{FetchedObject, SourceObjectKind};
+use crate::api::envelope::SourceObjectKind;
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectReader;
 use crate::api::pages::PageCursor;
@@ -26,7 +27,7 @@ pub(super) struct List {
 }
 
 struct ListedPage {
-    reads: Vec<FetchedObject>,
+    objects: Vec<ReadWithPlan>,
     next: Option<PageCursor>,
     is_refused: bool,
 }
@@ -39,8 +40,14 @@ impl Run<'_> {
             _ => None,
         };
         let (sender, receiver) = channel(PAGES_AHEAD);
-        let request =
-            list.request_pages(self.new_reader().await?, start, self.pages_left(), sender);
+        let reader = self.new_reader().await?;
+        let request = list.request_pages(
+            reader,
+            self.planner.clone(),
+            start,
+            self.pages_left(),
+            sender,
+        );
         let compare = async {
             let mut receiver = receiver;
             let mut pages = Vec::new();
@@ -80,10 +87,10 @@ impl Run<'_> {
         }
         let count = pages.len().try_into().unwrap_or(u32::MAX);
         let next = pages.last().and_then(|page| page.next.clone());
-        let reads = Vec::from_iter(pages.into_iter().flat_map(|page| page.reads));
-        self.marks
-            .extend(reads.iter().map(|read| Mark::listed(name, &read.id)));
-        self.take(reads).await?;
+        let objects = Vec::from_iter(pages.into_iter().flat_map(|page| page.objects));
+        let ids = objects.iter().map(|object| &object.read.id);
+        self.marks.extend(ids.map(|id| Mark::listed(name, id)));
+        self.take_planned(objects).await?;
         self.advance(count, next.map(Place::BeforePage)).await
     }
 }
@@ -93,6 +100,7 @@ impl List {
     async fn request_pages(
         &self,
         mut reader: ObjectReader<'_>,
+        planner: Arc<Planner>,
         start: Option<PageCursor>,
         limit: u32,
         sender: Sender<ListedPage>,
@@ -126,7 +134,7 @@ impl List {
                 }
             }
             let page = ListedPage {
-                reads,
+                objects: planner.plan_all(reads).await?,
                 next: pages.cursor(),
                 is_refused,
             };

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use sekali_db::error::Error;
 use sekali_engine::admit::identify::ObjectEvent;
 use sekali_engine::apply::side_paths::import::Candidate;
 use sekali_engine::sources::effect::{Effect, ImportWriteMask, RowEffect, ValueDefinition};
@@ -29,10 +30,16 @@ pub(super) struct Planner {
     pub(super) undated_at: Option<i64>,
 }
 
+/// An object with the result of [`Planner::plan`].
+pub(super) struct ReadWithPlan {
+    pub(super) read: FetchedObject,
+    pub(super) plan: Result<Option<Planned>, String>,
+}
+
 /// An object on its way through a batch.
 pub(super) struct Planned {
     pub(super) read: FetchedObject,
-    /// Its place among the objects of the run.
+    /// Its place among the objects of the run. It is set when the object joins a batch.
     pub(super) ordinal: i64,
     /// The types of its state, best first.
     pub(super) types: Vec<String>,
@@ -116,12 +123,23 @@ fn skipping(tables: BTreeSet<String>) -> Option<String> {
 }
 
 impl Planner {
+    /// Plans objects on a thread that may block. No plan depends on a row, so this can run while earlier objects are written.
+    pub(super) async fn plan_all(
+        self: &Arc<Self>,
+        reads: Vec<FetchedObject>,
+    ) -> Result<Vec<ReadWithPlan>, Error> {
+        let planner = self.clone();
+        let with_plan = move |read| ReadWithPlan {
+            plan: planner.plan(&read),
+            read,
+        };
+        tokio::task::spawn_blocking(|| reads.into_iter().map(with_plan).collect())
+            .await
+            .map_err(|_| Error::Closed)
+    }
+
     /// Returns `None` if the provider has no event for the object's state. The error says why the object is unusable.
-    pub(super) fn plan(
-        &self,
-        read: &FetchedObject,
-        ordinal: i64,
-    ) -> Result<Option<Planned>, String> {
+    fn plan(&self, read: &FetchedObject) -> Result<Option<Planned>, String> {
         let source = &read.kind.source;
         let types = read.kind.types(read.item());
         let Some(best) = types.first() else {
@@ -150,7 +168,7 @@ impl Planner {
             });
         Ok(Some(Planned {
             read: read.clone(),
-            ordinal,
+            ordinal: 0,
             types,
             event,
             passes,

@@ -4,7 +4,7 @@
 
 use sekali_db::error::Result;
 
-use super::plan::Planned;
+use super::plan::{Planned, ReadWithPlan};
 use super::run::Run;
 use super::store::{Mark, ReadMarks, digest};
 use crate::api::envelope::FetchedObject;
@@ -40,24 +40,23 @@ impl Run<'_> {
     /// Picks the objects that this step has postponed, each with its ordinal.
     pub(super) async fn only_postponed(
         &mut self,
-        reads: Vec<FetchedObject>,
-    ) -> Result<Vec<(FetchedObject, i64)>> {
+        objects: Vec<ReadWithPlan>,
+    ) -> Result<Vec<(ReadWithPlan, i64)>> {
+        let reads = objects.iter().map(|object| &object.read);
         let subjects = Vec::from_iter(
-            reads
-                .iter()
-                .map(|read| Mark::listed(&read.kind.object.name, &read.id).subject),
+            reads.map(|read| Mark::listed(&read.kind.object.name, &read.id).subject),
         );
         let mut marks = self
             .store
             .read(ReadMarks(self.name(), subjects.iter().copied().collect()))
             .await?;
         marks.retain(|mark| mark.effect == self.postponed_code());
-        let found = Vec::from_iter(reads.into_iter().zip(subjects).filter_map(
-            |(read, subject)| {
-                let mark = marks
-                    .iter()
-                    .find(|mark| mark.subject == subject && mark.merit == own_digest(&read))?;
-                Some((read, mark.object))
+        let found = Vec::from_iter(objects.into_iter().zip(subjects).filter_map(
+            |(object, subject)| {
+                let mark = marks.iter().find(|mark| {
+                    mark.subject == subject && mark.merit == own_digest(&object.read)
+                })?;
+                Some((object, mark.object))
             },
         ));
         let left = self.state.postponed.entry(self.state.step).or_default();
