@@ -36,14 +36,21 @@ impl fmt::Display for Json<'_> {
 /// Writes a string. UTF-8 cannot encode lone surrogates, so they become replacement characters.
 fn write_text(f: &mut fmt::Formatter<'_>, text: &Text<'_>) -> fmt::Result {
     f.write_str("\"")?;
-    for character in String::from_utf8_lossy(text.as_bytes()).chars() {
-        match character {
-            '"' => f.write_str("\\\"")?,
-            '\\' => f.write_str("\\\\")?,
-            control if u32::from(control) < 0x20 => write!(f, "\\u{:04x}", u32::from(control))?,
-            other => fmt::Write::write_char(f, other)?,
+    let text = String::from_utf8_lossy(text.as_bytes());
+    let needs_escape = |byte: u8| matches!(byte, b'"' | b'\\' | ..0x20);
+
+    // The text between two escapes is written in one piece.
+    let mut rest = &*text;
+    while let Some(index) = rest.bytes().position(needs_escape) {
+        f.write_str(&rest[..index])?;
+        match rest.as_bytes()[index] {
+            b'"' => f.write_str("\\\"")?,
+            b'\\' => f.write_str("\\\\")?,
+            control => write!(f, "\\u{control:04x}")?,
         }
+        rest = &rest[index + 1..];
     }
+    f.write_str(rest)?;
     f.write_str("\"")
 }
 
@@ -57,7 +64,7 @@ mod tests {
             r#"{"a":[1.50,1e2,-0],"b\"\\":"x\ny","c":{"d":null,"e":true},"f":[],"g":{},"é":"😀"}"#;
         let json = Json::parse(text.as_bytes()).unwrap();
         let written = json.to_string();
-        assert!(written.contains("1.50,1e2,-0"));
+        assert_eq!(written, text.replace("\\n", "\\u000a"));
         assert_eq!(Json::parse(written.as_bytes()).unwrap(), json);
     }
 }
