@@ -279,6 +279,11 @@ fn another_role_reads_nothing_of_a_mirror_on_postgres() {
         .query("begin; set local role pg_monitor; select count(*) from stripe_customers; commit");
     assert_eq!((&*visible, shop.count("stripe_customers")), ("0", 2));
 
+    // PostgreSQL 13 has no such column, and no lz4.
+    let compression = "select coalesce(to_jsonb(a) ->> 'attcompression', 'l') from pg_attribute a \
+        where attrelid = 'stripe_customers'::regclass and attname = 'data'";
+    assert_eq!(store.query(compression), "l");
+
     // The statements run at every start, and must not wait for those who read the table.
     store.run("begin; lock table stripe_customers in row exclusive mode");
     shop.succeeds("migrate");
