@@ -341,6 +341,12 @@ impl EndpointCheck {
         self.source.mapping.rules.with_actions(&subscribed)
     }
 
+    /// Returns whether a type or a pattern overlaps with those of [`Self::subscribed_types`].
+    fn is_among(&self, own: &str, subscribed: &[String]) -> bool {
+        let own = self.at_provider(own);
+        subscribed.iter().any(|name| patterns_overlap(name, &own))
+    }
+
     /// Lists the types that create an object, that a pattern of an upsert matches, and to which no endpoint subscribes.
     ///
     /// Example: an upsert takes `customer.subscription.*`, and the endpoint gets `.updated` and `.deleted`. A customer who has just
@@ -350,10 +356,7 @@ impl EndpointCheck {
         subscribed: &[String],
         needed_types: &BTreeSet<String>,
     ) -> Vec<String> {
-        let is_subscribed = |own: &str| {
-            let own = self.at_provider(own);
-            subscribed.iter().any(|name| patterns_overlap(name, &own))
-        };
+        let is_subscribed = |own: &str| self.is_among(own, subscribed);
         let upserts = self.source.effects.iter().filter(|effect| {
             effect
                 .row()
@@ -407,10 +410,7 @@ impl EndpointCheck {
         subscribed: &[String],
         needed_types: &BTreeSet<String>,
     ) -> Vec<String> {
-        let is_subscribed = |own: &str| {
-            let own = self.at_provider(own);
-            subscribed.iter().any(|name| patterns_overlap(name, &own))
-        };
+        let is_subscribed = |own: &str| self.is_among(own, subscribed);
         let is_needed = |own: &str| {
             let mut patterns = needed_types.iter();
             !needed_types.contains(own) && patterns.any(|pattern| matches_pattern(pattern, own))

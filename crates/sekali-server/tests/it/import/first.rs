@@ -242,6 +242,30 @@ fn a_lost_cancellation_is_owed_to_an_each_handler_and_not_to_a_latest_one() {
 }
 
 #[test]
+fn no_repair_gets_a_message_past_the_hold_or_loses_one() {
+    let store = TestStore::sqlite();
+    let shop = Mirrored::start(&store, "");
+    shop.import("--yes", &["3 written"]);
+    shop.wait_until_held(3);
+    shop.forbid("subscriptions");
+    shop.announce("customer.subscription.updated", "sub_1", json!({}));
+    shop.wait_until_held(4);
+
+    shop.succeeds("events redrive --source shop --result failed,retrying");
+    shop.succeeds("events replay --source shop --entity sub_2 --force --wait --because test");
+    shop.succeeds("rebuild stripe_subscriptions");
+    shop.succeeds("prune");
+    shop.succeeds("entities erase shop --customer cus_3 --yes --force");
+    shop.server.reload();
+    shop.wait_until_held(4);
+    assert_eq!(shop.calls(), "");
+
+    shop.stripe.intercept(|_| None);
+    shop.succeeds("import shop --yes");
+    shop.wait_for_calls("sub_1 sub_1! sub_2! sub_2!");
+}
+
+#[test]
 fn removing_the_key_releases_the_held_messages() {
     let store = TestStore::sqlite();
     let shop = Mirrored::start(&store, "");
