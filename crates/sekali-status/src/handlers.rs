@@ -110,7 +110,13 @@ pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String
 
 /// The applications' answers that this node has not written to the database yet.
 #[derive(Default)]
-pub struct HandlerLog(Mutex<BTreeMap<ApplicationId, ApplicationRecord>>);
+pub struct HandlerLog {
+    new: Mutex<Records>,
+    /// The answers of the latest write, until it succeeds. A stop drops the write in progress, and then writes again.
+    writing: tokio::sync::Mutex<Records>,
+}
+
+type Records = BTreeMap<ApplicationId, ApplicationRecord>;
 
 impl HandlerLog {
     /// Adds an answer.
@@ -119,34 +125,33 @@ impl HandlerLog {
             Some(id) => ApplicationId::of_destination(id),
             None => ApplicationId::of_forward(handled.source),
         };
-        let mut records = self.records();
+        let mut records = self.new_records();
         records
             .entry(id)
             .or_default()
             .observe(handled, Clock::System.now_ms());
     }
 
-    /// Writes the answers to the database. If that fails, they stay in memory for the next try. If the database role has no grant
-    /// for the table, they are dropped.
+    /// Writes the answers to the database. If that fails or is cancelled, they stay in memory for the next try. If the database role
+    /// has no grant for the table, they are dropped.
     pub async fn record(&self, store: &Store) -> Result<()> {
-        let taken = std::mem::take(&mut *self.records());
-        if taken.is_empty() {
-            return Ok(());
-        }
-        let written = if_granted(
-            store
-                .report(store::MergeApplicationRecords(taken.clone()))
-                .await,
-        );
-        if written.is_err() {
-            for (id, record) in taken {
-                self.records().entry(id).or_default().merge(record);
-            }
-        }
-        written.map(drop)
+        let mut writing = self.writing.lock().await;
+        write_and_clear(store, &mut writing).await?;
+
+        *writing = std::mem::take(&mut *self.new_records());
+        write_and_clear(store, &mut writing).await
     }
 
-    fn records(&self) -> MutexGuard<'_, BTreeMap<ApplicationId, ApplicationRecord>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn new_records(&self) -> MutexGuard<'_, Records> {
+        self.new.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn write_and_clear(store: &Store, records: &mut Records) -> Result<()> {
+    if !records.is_empty() {
+        let merge = store::MergeApplicationRecords(records.clone());
+        if_granted(store.report(merge).await)?;
+        records.clear();
+    }
+    Ok(())
 }

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use super::model::{Model, Route, settle};
 use super::operations::{SOURCE, event};
 use super::post;
-use crate::support::{Server, TestStore, assert_has, eventually, on_each_store};
+use crate::support::{
+    Database, Kind, Server, Start, TestStore, assert_has, eventually, on_each_store,
+};
 
 on_each_store! {
     a_missing_handler_is_named_until_it_is_back_or_dismissed;
@@ -91,6 +93,35 @@ fn a_missing_handler_is_named_until_it_is_back_or_dismissed(store: &TestStore) {
         .succeeds(&["destinations", "dismiss", "app", "pay"]);
     assert!(!sekali.start.succeeds(&["status"]).contains("is back"));
     assert!(model.heads().iter().all(|head| head["sekali"] == 1));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_stop_during_the_write_of_what_handlers_did_loses_nothing_on_postgres() {
+    let (database, model) = (
+        Database::borrow(Kind::Postgres, &["receiver"]),
+        Model::start(),
+    );
+    let url = database.url("receiver");
+    let mut sekali = Start::new(&model.config(Route::Message, SOURCE))
+        .store(&format!("url = '{url}'\nallow_unsafe_durability = true"))
+        .file("schema.sql", "select 1;")
+        .with_short_timings()
+        .serve();
+
+    let lock = database.lock("webhook_applications");
+    model.answer("a", json!({ "result": "done", "ran": ["pay"] }));
+    post(&sekali, "shop", &event("a", 1));
+    Kind::Postgres.wait_until_blocked(|sql| database.count(sql) > 0);
+    sekali.terminate();
+    eventually("the node has left", || {
+        database.count("select count(stopped_at) from webhook_nodes") == 1
+    });
+    drop(lock);
+    sekali.wait_ended();
+
+    let recorded = database.sql("select handlers from webhook_applications");
+    assert_has(&recorded, r#""pay":"#);
 }
 
 #[test]
