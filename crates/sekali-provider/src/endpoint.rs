@@ -341,7 +341,7 @@ impl EndpointCheck {
         self.source.mapping.rules.with_actions(&subscribed)
     }
 
-    /// Returns whether a type or a pattern overlaps with those of [`Self::subscribed_types`].
+    /// Returns whether the endpoints subscribe to this type, or to any type of this pattern.
     fn is_among(&self, own: &str, subscribed: &[String]) -> bool {
         let own = self.at_provider(own);
         subscribed.iter().any(|name| patterns_overlap(name, &own))

@@ -112,7 +112,8 @@ pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String
 #[derive(Default)]
 pub struct HandlerLog {
     new: Mutex<Records>,
-    /// The answers of the latest write, until it succeeds. A stop drops the write in progress, and then writes again.
+    /// The answers that are being written. They stay here until the write succeeds, because a
+    /// shutdown cancels a write in progress, and its own last write must still find them.
     writing: tokio::sync::Mutex<Records>,
 }
 

@@ -312,7 +312,7 @@ impl MirrorTable {
             "do $$ begin if to_regclass('{table}') is null then\n{sql}\
              -- Only the table's owner can read it, and not a platform's public API.\n\
              alter table {table} enable row level security;\n\
-             -- This is faster than the default compression, and needs PostgreSQL 14.\n\
+             -- lz4 is faster than the default compression. A server that lacks it keeps the default.\n\
              begin execute 'alter table {table} alter column data set compression lz4';\n\
              exception when syntax_error or feature_not_supported then null; end;\n\
              end if; end $$;\n"
