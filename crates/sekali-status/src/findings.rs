@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod missing;
 pub(crate) mod notices;
+pub mod sent;
 pub mod unhandled;
 
 /// Ends the cause that counts a table's objects which lack a row that an import cannot create. It is stored, so it must not change.

@@ -12,7 +12,7 @@ use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::BareNotices;
 use sekali_engine::store::IsStored;
 use sekali_model::event::NewEvent;
-use sekali_status::findings::unhandled::ReadSent;
+use sekali_status::findings::sent::ReadSent;
 use sekali_verify::Settings;
 use tokio::time::{Instant, sleep_until};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sekali_db::error::Result;
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
-use sekali_status::findings::unhandled::ReadSent;
+use sekali_status::findings::sent::ReadSent;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 

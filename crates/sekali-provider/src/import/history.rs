@@ -9,11 +9,9 @@ use sekali_db::error::{Error, Result};
 use sekali_engine::sources::objects::{FetchRules, ObjectState};
 use sekali_engine::store::ReadPast;
 use sekali_model::clock::millis;
-use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
-use sekali_status::findings::unhandled::{
-    LostEvents, ReadSent, SaveUnhandled, SentEvent, UnhandledFinding,
-};
+use sekali_status::findings::sent::{ReadSentOrQueued, SentEvent};
+use sekali_status::findings::unhandled::{LostEvents, SaveUnhandled, UnhandledFinding};
 use sekali_verify::Settings;
 use tokio::time::Instant;
 
@@ -79,13 +77,8 @@ impl Run<'_> {
             return Ok(objects);
         }
 
-        let entities = Vec::from_iter(objects.iter().map(|object| EntityKey {
-            source: self.source.id.clone(),
-            scope: object.event.scope.clone(),
-            entity_type: object.event.entity_type.clone(),
-            entity_id: object.event.entity_id.clone(),
-        }));
-        let sent = self.store.read(ReadSent(entities.clone())).await?;
+        let entities = Vec::from_iter(objects.iter().map(Planned::entity));
+        let sent = self.store.read(ReadSentOrQueued(entities.clone())).await?;
         let ignored = self.find_ignored(&sent).await?;
         let events = Vec::from_iter(
             objects
@@ -141,12 +134,19 @@ impl Run<'_> {
                 .iter()
                 .map(|event| event.seq)
                 .chain(own.ignored.clone());
+            let is_awaited = |event: &&SentEvent| {
+                let mut types = awaited.iter().flat_map(|lost| &lost.types);
+                types.any(|name| *name == event.event_type)
+            };
+            let known = own.handled.iter().filter(is_awaited).map(|event| event.seq);
+            let known = known.chain(own.ignored.clone()).collect();
             findings.push(UnhandledFinding {
                 entity,
                 after_seq: seqs.max().unwrap_or(0),
                 lost: LostEvents {
                     awaited,
                     ignored: own.ignored,
+                    known: Some(known),
                 },
                 is_explained,
             });
@@ -237,8 +237,10 @@ fn sort_events(
         .iter()
         .filter(|event| has_only_states(read) || Some(position(event)) == last);
 
-    // An event that is newer than the read says nothing about what was lost before it.
-    let read_is_older = last.is_some_and(|(_, at_ns)| at_ns > Some(read.at_ns));
+    // An event that is newer than the read says nothing about what was lost before it. A notice
+    // becomes such an event when its object is fetched.
+    let read_is_older = last.is_some_and(|(_, at_ns)| at_ns > Some(read.at_ns))
+        || handled.iter().any(|event| event.awaits_fetch);
     ObjectEvents {
         newest: if read_is_older {
             Vec::new()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sekali_db::error::Result;
 use sekali_engine::store::IsStored;
 use sekali_model::reason::Outcome;
-use sekali_status::findings::unhandled::ReadSent;
+use sekali_status::findings::sent::ReadSent;
 use tokio::time::{Instant, sleep};
 
 use super::plan::Planned;

@@ -11,7 +11,7 @@ use sekali_engine::admit::identify::ObjectEvent;
 use sekali_engine::apply::side_paths::import::Candidate;
 use sekali_engine::sources::effect::{Effect, ImportWriteMask, RowEffect, ValueDefinition};
 use sekali_engine::sources::source::{Source, Sources};
-use sekali_model::event::NewEvent;
+use sekali_model::event::{EntityKey, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
@@ -66,6 +66,16 @@ pub(super) struct Planned {
 }
 
 impl Planned {
+    /// Returns the entity that its events are about.
+    pub(super) fn entity(&self) -> EntityKey {
+        EntityKey {
+            source: self.read.kind.source.id.clone(),
+            scope: self.event.scope.clone(),
+            entity_type: self.event.entity_type.clone(),
+            entity_id: self.event.entity_id.clone(),
+        }
+    }
+
     /// Returns whether an earlier pass has created its row in a table, or would have.
     pub(super) fn has_created(&self, table: &str) -> bool {
         self.found

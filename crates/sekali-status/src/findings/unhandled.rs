@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use serde::{Deserialize, Serialize};
 
-use super::notices::notices_of;
+use super::sent::{ReadSentOrQueued, SentEvent, date_by_notices};
 
 const STEP: &str = "look for events that were never handled";
 
@@ -28,7 +28,7 @@ pub struct UnhandledObject {
     pub entity: EntityKey,
     /// What was lost.
     pub lost: LostEvents,
-    /// The entity's last event when the loss was found, or 0.
+    /// The entity's last event when the loss was found, or 0. Only older releases go by it.
     after_seq: i64,
     /// From when it counts, in milliseconds UTC. Until then, the webhook may be on its way.
     pub(crate) found_at: i64,
@@ -41,6 +41,19 @@ pub struct LostEvents {
     pub awaited: Vec<AwaitedEvent>,
     /// The numbers of its events that were stored and ran nothing. Such an event counts as arriving when it is replayed.
     pub ignored: Vec<i64>,
+    /// The numbers of the events with an awaited type that it had when the loss was found. Any
+    /// other one counts as arriving. `None` if an older release found the loss.
+    #[serde(default)]
+    pub known: Option<Vec<i64>>,
+}
+
+/// What has become of an object's lost events.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LossState {
+    Open,
+    /// A notice about the object is stored, and its fetch may bring them.
+    AwaitsFetch,
+    Arrived,
 }
 
 /// One lost event.
@@ -68,7 +81,7 @@ impl LostEvents {
             .and_then(|json| serde_json::from_str(json).ok());
         whole.unwrap_or_else(|| Self {
             awaited: vec![AwaitedEvent { types, digest: 0 }],
-            ignored: Vec::new(),
+            ..Self::default()
         })
     }
 
@@ -91,13 +104,28 @@ impl UnhandledObject {
         at_ms <= self.found_at && types.any(|own| own == event_type)
     }
 
+    fn state(&self, events: &[SentEvent]) -> LossState {
+        if self.is_settled_by(events) {
+            LossState::Arrived
+        } else if events.iter().any(|event| event.awaits_fetch) {
+            LossState::AwaitsFetch
+        } else {
+            LossState::Open
+        }
+    }
+
     /// Returns whether all of its lost events are among the entity's events by now.
     fn is_settled_by(&self, events: &[SentEvent]) -> bool {
         let has_arrived = |event: &&SentEvent| {
             let is_given_up = event.was_refused || event.status == Some(Status::Discarded);
             let is_replayed = self.lost.ignored.contains(&event.seq)
                 && event.status != Some(Status::IgnoredUnmatched);
-            !is_given_up && (event.seq > self.after_seq || is_replayed)
+            // Events do not commit in the order of their numbers, so a new one may have a low number.
+            let is_new = match &self.lost.known {
+                Some(known) => !known.contains(&event.seq),
+                None => event.seq > self.after_seq,
+            };
+            !is_given_up && !event.awaits_fetch && (is_new || is_replayed)
         };
         // An event about a later change is not the lost one.
         //
@@ -113,71 +141,6 @@ impl UnhandledObject {
                     .iter()
                     .any(|event| lost.types.contains(&event.event_type))
             })
-    }
-}
-
-/// An event that was allowed to run all of its effects. An imported object, for example, is not.
-#[derive(Clone)]
-pub struct SentEvent {
-    /// The event's sequence number in the inbox.
-    pub seq: i64,
-    /// The event's type.
-    pub event_type: String,
-    /// Its version, if the sender has versions.
-    pub version: Option<i64>,
-    /// Its own time, in nanoseconds UTC.
-    pub occurred_at_ns: Option<i64>,
-    /// Its status, unless a later release wrote one that this release does not know.
-    pub status: Option<Status>,
-    /// Whether admission has made it a dead letter, such as a forgery or a full event at a source of thin ones.
-    pub was_refused: bool,
-    /// Its id, if its object was read from the provider's API. Its time may then be that of the read.
-    fetched_id: Option<String>,
-}
-
-static SENT: Select = Select::new(
-    "i.seq, i.event_type, i.source_version, i.occurred_at, i.processing_status, \
-     case when i.attempts = 0 and i.processing_status in ('dead_letter', 'discarded') then 1 else 0 end as was_refused, \
-     case when i.origin = 'api' then i.event_id end as fetched_id",
-    "webhook_positions p join webhook_inbox i on i.seq = p.seq",
-    "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} and i.allowed_effects is null",
-    &[Kind::Key, Kind::Key, Kind::Key, Kind::Key],
-);
-
-/// Lists the [`SentEvent`]s of each entity. Events that no worker has picked up yet are not included.
-async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec<Vec<SentEvent>>> {
-    let mut rows = ValueRows::with_capacity(4, entities.len());
-    entities
-        .iter()
-        .for_each(|entity| rows.push(columns(entity)));
-
-    let found = conn.select_all(&SENT, &rows, |index, row| {
-        let event = from_row!(row => SentEvent {
-            seq, event_type,
-            version: row.get("source_version")?,
-            occurred_at_ns: row.get("occurred_at")?,
-            status: row.get("processing_status")?,
-            was_refused, fetched_id,
-        });
-        Ok((index, event))
-    });
-
-    let mut events = Vec::from_iter(entities.iter().map(|_| Vec::new()));
-    for (index, event) in found.await.step(STEP)? {
-        events[index].push(event);
-    }
-    Ok(events)
-}
-
-/// Reads the [`SentEvent`]s of each entity.
-pub struct ReadSent(pub Vec<EntityKey>);
-
-impl Transaction for ReadSent {
-    type Output = Vec<Vec<SentEvent>>;
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        sent_events(conn, &Vec::from_iter(&self.0)).await
     }
 }
 
@@ -296,7 +259,7 @@ impl Transaction for ReadUnhandled {
         let now_ms = conn.now_ms().await.step(STEP)?;
         let open = objects
             .into_iter()
-            .filter(|(object, is_settled)| !is_settled && object.found_at <= now_ms);
+            .filter(|(object, state)| *state == LossState::Open && object.found_at <= now_ms);
         Ok(open.map(|(object, _)| object).collect())
     }
 }
@@ -337,56 +300,33 @@ async fn read_objects(
     .step(STEP)
 }
 
-/// Lists a source's objects that are not dismissed, each with whether its events have arrived since.
+/// Lists a source's objects that are not dismissed, each with what has become of its events.
 async fn not_dismissed(
     conn: &mut Conn<'_>,
     source: &Arc<str>,
-) -> Result<Vec<(UnhandledObject, bool)>> {
+) -> Result<Vec<(UnhandledObject, LossState)>> {
     let objects = read_objects(conn, source, OPEN).await?;
 
-    let mut are_settled = Vec::new();
+    let mut states = Vec::new();
     for batch in objects.chunks(500) {
-        let entities = Vec::from_iter(batch.iter().map(|object| &object.entity));
-        let mut events = sent_events(conn, &entities).await?;
-        date_by_notices(conn, &entities, &mut events).await?;
-        are_settled.extend(
+        let read = ReadSentOrQueued(batch.iter().map(|object| object.entity.clone()).collect());
+        let mut events = read.run(conn).await?;
+        date_by_notices(conn, &read.0, &mut events).await?;
+        states.extend(
             batch
                 .iter()
                 .zip(events)
-                .map(|(object, events)| object.is_settled_by(&events)),
+                .map(|(object, events)| object.state(&events)),
         );
     }
-    Ok(objects.into_iter().zip(are_settled).collect())
-}
-
-/// Gives each fetched event the time of its notice. One that is no thin event has no known time.
-async fn date_by_notices(
-    conn: &mut Conn<'_>,
-    entities: &[&EntityKey],
-    events: &mut [Vec<SentEvent>],
-) -> Result<()> {
-    let mut keys = Vec::new();
-    let mut times = Vec::new();
-    for (entity, events) in entities.iter().zip(events) {
-        for event in events {
-            if let Some(id) = &event.fetched_id {
-                keys.push([&*entity.source, &entity.scope, id]);
-                times.push(&mut event.occurred_at_ns);
-            }
-        }
-    }
-
-    for (time, notice) in times.into_iter().zip(notices_of(conn, &keys).await?) {
-        *time = notice.and_then(|notice| notice.occurred_at);
-    }
-    Ok(())
+    Ok(objects.into_iter().zip(states).collect())
 }
 
 /// Deletes the objects whose events have arrived. Otherwise they would count as unhandled again once those events are pruned.
 pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
     if conn.may("select", "webhook_unhandled").await.step(STEP)? {
-        for (object, is_settled) in not_dismissed(conn, &source.into()).await? {
-            if is_settled {
+        for (object, state) in not_dismissed(conn, &source.into()).await? {
+            if state == LossState::Arrived {
                 forget(conn, &object.entity).await?;
             }
         }
@@ -402,13 +342,14 @@ impl Transaction for DismissUnhandled {
     const STEP: &'static str = "dismiss a problem";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        // The operator has not seen a finding that does not count yet.
-        const DISMISS: &str = "update webhook_unhandled set dismissed = 1 where source = ? and dismissed = 0 and found_at <= ?";
-        let now_ms = conn.now_ms().await.step(Self::STEP)?;
-        conn.execute(DISMISS, &[Value::Text(&self.0), now_ms.into()])
-            .await
-            .step(Self::STEP)
-            .map(drop)
+        const DISMISS: &str = "update webhook_unhandled set dismissed = 1 \
+            where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+        // Only the objects that are reported now, because the operator has seen no others.
+        for object in ReadUnhandled(self.0.as_str().into()).run(conn).await? {
+            let key = columns(&object.entity);
+            conn.execute(DISMISS, &key).await.step(Self::STEP)?;
+        }
+        Ok(())
     }
 }
 

@@ -261,3 +261,28 @@ fn a_waiting_notice_is_found_and_named_by_its_payment() {
         "announces   payment tr_a\n",
     );
 }
+
+#[test]
+fn a_payment_whose_notice_waits_for_its_fetch_is_not_lost() {
+    let store = TestStore::sqlite();
+    let query = "import.unfinished = { query = 'select id from unfinished', object = 'payment' }\n";
+    let shop = start(&store, query);
+    store.run("insert into unfinished values ('tr_lost'), ('tr_queued')");
+    for id in ["tr_lost", "tr_queued"] {
+        shop.api.set(&format!("/v2/payments/{id}"), paid(id));
+    }
+    shop.stop_workers();
+    notify(&shop, "tr_queued");
+
+    let printed = shop.succeeds("import shop --unfinished");
+    assert_eq!(
+        printed.matches(": changed, never handled;").count(),
+        1,
+        "{printed}"
+    );
+    assert_has(&shop.fails("status"), "entities: tr_lost\n");
+
+    shop.start_workers();
+    assert_eq!(shop.ledger(), "tr_queued");
+    assert_has(&shop.fails("status"), "entities: tr_lost\n");
+}

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, StripeShop};
+use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, StripeShop, send};
 use crate::support::{TestStore, assert_has, eventually, now, on_each_store};
 
 pub(super) const START: &str = "reconcile.start = '2024-01-01T00:00:00Z'\n";
@@ -12,6 +12,7 @@ const PROBLEM: &str = "payment_unhandled";
 on_each_store! {
     it_is_a_problem_until_its_event_comes_or_it_is_dismissed;
     an_event_of_the_wrong_environment_has_not_run;
+    a_queued_event_is_not_lost_and_hides_no_other;
 }
 
 pub(super) fn paid(age: i64) -> Value {
@@ -81,6 +82,48 @@ fn an_event_of_the_wrong_environment_has_not_run(store: &TestStore) {
     shop.succeeds("events replay --type invoice.paid --force --because test --wait");
     assert_eq!(shop.count("ledger"), 1);
     assert!(!shop.status().contains(PROBLEM));
+}
+
+fn a_queued_event_is_not_lost_and_hides_no_other(store: &TestStore) {
+    let both = "when = ['charge.succeeded', 'charge.refunded']\n";
+    let shop = start(store, 0, &[START, LEDGER, both]);
+    shop.stop_workers();
+    let refunded = json!({ "amount_refunded": 900, "refunded": true });
+    for (id, event_type, fields) in [
+        ("ch_paid", "charge.succeeded", json!({})),
+        ("ch_refunded", "charge.refunded", refunded),
+    ] {
+        add_charge(&shop, id);
+        let event = shop.stripe.change(event_type, id, &fields, 60);
+        assert!(send(&event, shop.server.address()));
+    }
+
+    let printed = shop.succeeds("import shop");
+    assert_has(
+        &printed,
+        "ch_refunded: changed, never handled; no charge.succeeded has",
+    );
+    assert!(!printed.contains("ch_paid"), "{printed}");
+
+    shop.start_workers();
+    assert_eq!(shop.settled("select count(*) from ledger"), "2");
+    assert_has(&shop.status(), "entities: ch_refunded\"");
+}
+
+#[test]
+fn the_awaited_event_ends_the_problem_although_it_has_a_lower_number() {
+    let store = TestStore::sqlite();
+    let both = "when = ['charge.succeeded', 'charge.refunded']\n";
+    let shop = start(&store, 0, &[START, LEDGER, both]);
+    add_charge(&shop, "ch_1");
+    shop.announce("charge.succeeded", "ch_1", json!({}));
+    shop.announce("charge.refunded", "ch_1", json!({ "amount_refunded": 900 }));
+
+    // This hides the payment, as if its transaction had not committed yet.
+    store.run("update webhook_positions set entity_id = 'hidden' where seq = 1");
+    shop.import("", &["ch_1: changed, never handled; no charge.succeeded"]);
+    store.run("update webhook_positions set entity_id = 'ch_1'");
+    assert_has(&shop.succeeds("status"), "All is well");
 }
 
 #[test]

@@ -78,6 +78,17 @@ impl<'s> Shop<'s> {
         std::fs::write(path, config.replace(old, new)).unwrap();
     }
 
+    /// Makes the server store events without applying them, as if they were in a backlog.
+    pub(crate) fn stop_workers(&self) {
+        self.edit_config("[worker]\n", "[worker]\ncount = 0\n");
+        self.server.reload();
+    }
+
+    pub(crate) fn start_workers(&self) {
+        self.edit_config("[worker]\ncount = 0\n", "[worker]\n");
+        self.server.reload();
+    }
+
     /// Counts the rows of a table, which a `where` may follow.
     pub(crate) fn count(&self, rows: &str) -> usize {
         let count = self.store.query(&format!("select count(*) from {rows}"));
