@@ -181,8 +181,15 @@ impl FetchedObject {
     }
 
     fn time_ms(&self, pointer: &Pointer) -> Option<i64> {
-        let text = self.item().at(pointer)?.text();
-        Some(parse_any(&text, NumberUnit::Auto, self.kind.source.time_offset())? / 1_000_000)
+        let offset = self.kind.source.time_offset();
+        let values = self.item().all_at(pointer).into_iter();
+        let times = values.filter_map(|value| parse_any(&value.text(), NumberUnit::Auto, offset));
+        Some(times.max()? / 1_000_000)
+    }
+
+    /// Returns when the object last entered a state, in milliseconds UTC, if it says so.
+    pub(crate) fn entered_ms(&self, state: &ObjectState) -> Option<i64> {
+        state.since.iter().find_map(|at| self.time_ms(at))
     }
 
     /// Returns when the object was created, in milliseconds UTC.
@@ -232,11 +239,7 @@ impl FetchedObject {
 
         // This kind of object is never paid.
         if self.kind.object.paid_types().next().is_none() {
-            return match states
-                .iter()
-                .flat_map(|state| &state.since)
-                .find_map(|at| self.time_ms(at))
-            {
+            return match states.iter().find_map(|state| self.entered_ms(state)) {
                 Some(at) if !is_own_row => exactly(at),
                 _ => StateTime {
                     until_ms: i64::MAX,

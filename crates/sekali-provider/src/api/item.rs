@@ -35,6 +35,26 @@ impl<'j> ResponseItem<'j> {
         Self::unless_null(found.0)
     }
 
+    /// Returns the values at a pointer in which `*` stands for each element of an array.
+    pub(crate) fn all_at(self, pointer: &Pointer) -> Vec<Self> {
+        let step = |item: Self, token: &str| match item.elements() {
+            Some(elements) if token == "*" => elements,
+            Some(elements) => Vec::from_iter(
+                token
+                    .parse()
+                    .ok()
+                    .and_then(|at: usize| elements.get(at).copied()),
+            ),
+            None => Vec::from_iter(item.member(token)),
+        };
+        pointer.tokens().iter().fold(vec![self], |items, token| {
+            items
+                .into_iter()
+                .flat_map(|item| step(item, token))
+                .collect()
+        })
+    }
+
     /// Returns a member of an object, unless it is null or occurs twice.
     pub(crate) fn member(self, name: &str) -> Option<Self> {
         Self::unless_null(self.0.deserialize_map(FindMember(name)).ok()??)

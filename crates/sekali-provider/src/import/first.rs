@@ -105,7 +105,9 @@ impl Importer {
         options: &ImportOptions,
         report: &Report,
     ) -> Result<JobFindings> {
-        let mut findings = report.findings(job);
+        let has_open_rows =
+            job == ProviderJob::Unfinished || self.source.objects.own_events.is_some();
+        let mut findings = report.findings(has_open_rows);
         let may_be_first =
             self.source.imports_to_handlers && job == ProviderJob::Import && options.write;
         if !may_be_first || findings.failure.is_some() {

@@ -113,7 +113,13 @@ impl Run<'_> {
         for (((object, entity), own), history) in
             objects.iter().zip(entities).zip(events).zip(histories)
         {
-            let awaited = lost_events(&history);
+            let mut awaited = lost_events(&history);
+            let mut may_be_booked = !history.is_new && history.event_types.is_empty();
+            if let Some(missing) = &object.missing_event {
+                awaited.push(missing.awaited.clone());
+                may_be_booked |= missing.may_be_booked;
+                self.with_missing_event.insert(entity.clone());
+            }
             if awaited.is_empty() || entity.entity_id.is_empty() {
                 continue;
             }
@@ -147,6 +153,7 @@ impl Run<'_> {
                     awaited,
                     ignored: own.ignored,
                     known: Some(known),
+                    may_be_booked,
                 },
                 is_explained,
             });
@@ -268,7 +275,7 @@ impl HistoryReader {
         let own_type = object.is_own_event.then(|| &object.types[0]);
         event_types.extend(own_type.cloned());
 
-        let mut states = Self::states(read, &earlier, &event_types);
+        let mut states = self.states(read, &earlier, &event_types);
         states.retain(|state| {
             let is_reported_now = own_type.is_some_and(|own| state.types.contains(own));
             !is_reported_now && state.types.iter().any(|own| self.used.is_used(own))
@@ -290,9 +297,7 @@ impl HistoryReader {
             .last()
             .and_then(|template| read.item().expand(template, &Settings::default()));
         ObjectHistory {
-            is_new: self
-                .new_from_ms
-                .is_some_and(|from_ms| read.created_ms() >= Some(from_ms)),
+            is_new: self.is_new(read.created_ms()),
             event_types,
             states,
             carrying_types: object.types.clone(),
@@ -300,6 +305,11 @@ impl HistoryReader {
                 && first_type.is_some_and(|own| self.used.is_used(&own)),
             changed_values: self.changed_values(object, &earlier),
         }
+    }
+
+    /// Returns whether the source would still have the event of something that happened at a time.
+    fn is_new(&self, at_ms: Option<i64>) -> bool {
+        self.new_from_ms.is_some() && at_ms >= self.new_from_ms
     }
 
     /// Returns the object as a stored event shows it. An event of its entity may also carry another object.
@@ -322,6 +332,7 @@ impl HistoryReader {
 
     /// Lists the states that an object is in. `earlier` has it as its newest events show it.
     fn states(
+        &self,
         read: &FetchedObject,
         earlier: &[FetchedObject],
         event_types: &[String],
@@ -351,15 +362,22 @@ impl HistoryReader {
         let history = |state: &ObjectState| {
             let types = types_of(state, read);
             let total = total_of(state, read);
+            // Each partial refund enters the same state again. Other providers have a total for that.
+            let entered_ms = read.entered_ms(state).filter(|_| has_only_states(read));
             let shows_it = |object: &FetchedObject| {
-                let mut states = kind.states(object.item());
-                states.any(|own| types_of(own, object) == types && total_of(own, object) == total)
+                kind.states(object.item()).any(|own| {
+                    let is_earlier = object
+                        .entered_ms(own)
+                        .is_some_and(|at| Some(at) < entered_ms);
+                    types_of(own, object) == types && total_of(own, object) == total && !is_earlier
+                })
             };
             StateHistory {
                 is_unlike_newest_event: !earlier.is_empty() && !earlier.iter().any(shows_it),
+                is_new: self.is_new(entered_ms),
                 is_used_beyond_rows: false,
                 types: types.clone(),
-                total: total.clone(),
+                total: entered_ms.map_or_else(|| total.clone(), |at| format!("{total} {at}")),
             }
         };
         kind.states(read.item()).map(history).collect()

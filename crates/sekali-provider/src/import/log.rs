@@ -185,7 +185,9 @@ impl Run<'_> {
             let difference = self.unhandled(&object);
             let is_of_other_run = self.source.objects.object(&difference.object).is_some()
                 && !self.state.report.objects.contains_key(&difference.object);
-            if !is_of_other_run {
+            let is_listed = self.with_missing_event.contains(&object.entity)
+                && object.lost.shown().count() == object.lost.awaited.len();
+            if !is_of_other_run && !is_listed {
                 self.found(difference);
             }
         }
@@ -240,6 +242,9 @@ impl Run<'_> {
         );
         if !object.lost.ignored.is_empty() {
             problem += "; an event was stored, but it ran nothing";
+        }
+        if object.lost.may_be_booked {
+            problem += "; your old handler may have booked it";
         }
         Difference::new(DifferenceKind::Unhandled, kind, entity_id).because(problem)
     }

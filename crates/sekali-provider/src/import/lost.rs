@@ -2,7 +2,8 @@
 //!
 //! The provider's log answers that exactly, but there may be none, the key may not read it, or the loss may be older than it. The
 //! object is then compared with the events that ran for it, and never with its row. So a new column, or a row that someone has
-//! edited by hand, is no evidence. Nor is an object from before the source began, unless an event has shown it in another state.
+//! edited by hand, is no evidence. Nor is an object from before the source began, unless an event has shown it in another state,
+//! or the object says that it got its state later.
 
 use sekali_status::findings::unhandled::AwaitedEvent;
 
@@ -30,12 +31,14 @@ pub(super) struct ObjectHistory {
 pub(super) struct StateHistory {
     /// The provider reports the state with at least one of these types.
     pub(super) types: Vec<String>,
-    /// The amount that belongs to it, such as the refunded total.
+    /// What tells it from the same state at another time, such as the refunded total.
     pub(super) total: String,
     /// Whether one of its types runs something that imports leave out.
     pub(super) is_used_beyond_rows: bool,
     /// Whether the newest event shows the object without this state, or with another total.
     pub(super) is_unlike_newest_event: bool,
+    /// Whether the object dates it after the source began, and after all that was pruned.
+    pub(super) is_new: bool,
 }
 
 impl ObjectHistory {
@@ -64,14 +67,20 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
             .types
             .iter()
             .any(|own| object.event_types.contains(own));
-        let was_never_reported =
-            object.is_new && !was_reported && (has_no_event || state.is_used_beyond_rows);
+        let is_owed = if object.is_new {
+            has_no_event || state.is_used_beyond_rows
+        } else {
+            // Example: an order was paid before Sekali, and its refund is from this morning.
+            state.is_new && state.is_used_beyond_rows
+        };
+        let was_never_reported = is_owed && !was_reported;
 
         // Example: `charge.succeeded` ran last year, and the charge is refunded now. No event has shown that.
         if state.is_unlike_newest_event || was_never_reported {
             lost.push(AwaitedEvent {
                 types: state.types.clone(),
                 digest: digest(&state.total),
+                shown: None,
             });
         }
     }
@@ -83,6 +92,7 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
         lost.push(AwaitedEvent {
             types: object.carrying_types.clone(),
             digest: digest(&object.changed_values.join("\n")),
+            shown: None,
         });
     }
     lost
@@ -92,13 +102,15 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
 mod tests {
     use super::*;
 
-    /// Builds a history from words. A state is its type, after `$` if a ledger takes it, and before `!` if the newest event lacks it.
+    /// Builds a history from words. A state is its type, after `$` if a ledger takes it, before `!` if the newest event lacks it,
+    /// and before `+` if it is new.
     fn history(facts: &str, event_types: &str, states: &str) -> ObjectHistory {
         let state = |word: &str| StateHistory {
-            types: vec![word.trim_matches(['$', '!']).to_owned()],
+            types: vec![word.trim_matches(['$', '!', '+']).to_owned()],
             total: String::new(),
             is_used_beyond_rows: word.starts_with('$'),
             is_unlike_newest_event: word.ends_with('!'),
+            is_new: word.ends_with('+'),
         };
         ObjectHistory {
             is_new: facts.contains("new"),
@@ -116,6 +128,9 @@ mod tests {
         let cases = [
             // The object, its events, its states, and what was lost.
             ("old", "", "$paid", ""),
+            ("old", "", "$refunded+ $paid", "refunded"),
+            ("old", "", "refunded+ $paid", ""),
+            ("old", "refunded", "$refunded+ $paid", ""),
             ("old", "updated", "$paid", ""),
             ("old", "created", "$paid!", "paid"),
             ("old", "paid", "$refunded! $paid", "refunded"),

@@ -16,6 +16,7 @@ use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
 
+use super::own_events::MissingOwnEvent;
 use super::writers::value_of;
 use super::{Difference, DifferenceKind};
 use crate::api::envelope::{FetchedObject, SourceObjectKind};
@@ -53,6 +54,8 @@ pub(super) struct Planned {
     pub(super) sent_types: Vec<String>,
     /// Whether a run that writes would admit it as the provider's own event.
     pub(super) is_own_event: bool,
+    /// That event, if this run has found it missing and has not admitted it.
+    pub(super) missing_event: Option<MissingOwnEvent>,
     /// What its passes have found.
     pub(super) found: Vec<Difference>,
     /// What they have skipped, each as a table and a reason.
@@ -185,6 +188,7 @@ impl Planner {
             for_handlers,
             sent_types: Vec::new(),
             is_own_event: false,
+            missing_event: None,
             found: Vec::new(),
             skipped: BTreeSet::new(),
             unrecorded_bytes: 0,

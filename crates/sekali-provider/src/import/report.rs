@@ -5,7 +5,7 @@ use std::fmt;
 
 use sekali_engine::apply::side_paths::import::ColumnDifference;
 use sekali_model::text::counted;
-use sekali_status::findings::{JobFindings, NEEDS_ROW, ProviderJob};
+use sekali_status::findings::{JobFindings, NEEDS_ROW};
 use serde::{Deserialize, Serialize};
 
 use crate::api::envelope::FetchedObject;
@@ -254,8 +254,9 @@ impl Report {
         *self.skipped.entry(format!("{place}: {why}")).or_default() += 1;
     }
 
-    /// Returns what remains for the verdict.
-    pub(super) fn findings(&self, job: ProviderJob) -> JobFindings {
+    /// Returns what remains for the verdict. `has_open_rows` says whether the run has asked for
+    /// orders that may never have reached the provider.
+    pub(super) fn findings(&self, has_open_rows: bool) -> JobFindings {
         let mut findings = JobFindings {
             failure: self.incomplete.clone(),
             requests: self.requests,
@@ -265,10 +266,11 @@ impl Report {
             let left = count.found - count.written;
             match kind {
                 _ if left == 0 => {}
-                // Each of these is stored, and is a problem of its own.
-                DifferenceKind::Unhandled => {}
+                // Each of these is stored, and is a problem of its own. An event that only writes
+                // rows is counted as those rows.
+                DifferenceKind::Unhandled | DifferenceKind::EventMissing => {}
                 // A buyer may have left before the provider heard of the order.
-                DifferenceKind::NotAtProvider if job == ProviderJob::Unfinished => {
+                DifferenceKind::NotAtProvider if has_open_rows => {
                     findings.note = Some(format!(
                         "the provider of source {} does not know {}",
                         self.source,

@@ -1,6 +1,6 @@
 //! The state of one run, and its steps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::engine::Stepper;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadGrants;
+use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
 use sekali_status::nodes::RequireNewNodes;
 
@@ -75,6 +76,8 @@ pub(super) struct Run<'r> {
     pub(super) log: LogEvidence,
     /// When the webhooks have arrived that may have been on their way.
     pub(super) webhooks_due_at: Instant,
+    /// The objects that were reported with a missing event of their own.
+    pub(super) with_missing_event: HashSet<EntityKey>,
     /// The names of the kinds that are only read for their lost events.
     pub(super) kinds_without_rows: BTreeSet<String>,
     /// Asks for single objects. `None` for a file.
@@ -165,6 +168,7 @@ pub(super) async fn run(
         pruned_until_ms: store.read(ReadPruned(source.id.clone())).await?,
         log: LogEvidence::default(),
         webhooks_due_at: Instant::now(),
+        with_missing_event: HashSet::new(),
         kinds_without_rows: BTreeSet::new(),
         reader: None,
         tenants: options.scope.tenants.clone(),

@@ -23,6 +23,8 @@ const STEP: &str = "look for events that were never handled";
 pub struct SentEvent {
     /// The event's sequence number in the inbox.
     pub seq: i64,
+    /// The event's id.
+    pub event_id: String,
     /// The event's type.
     pub event_type: String,
     /// Its version, if the sender has versions.
@@ -37,28 +39,28 @@ pub struct SentEvent {
     /// Whether only its notice is stored so far. The other fields then describe that notice, except
     /// for the type.
     pub awaits_fetch: bool,
-    /// Its id, if its object was read from the provider's API. Its time may then be that of the read.
-    fetched_id: Option<String>,
+    /// Whether its object was read from the provider's API. Its time may then be that of the read.
+    is_fetched: bool,
 }
 
 /// The columns of `webhook_inbox i` that [`SentEvent::read`] needs.
 macro_rules! sent_columns {
     () => {
-        "i.seq, i.event_type, i.source_version, i.occurred_at, i.processing_status, \
+        "i.seq, i.event_id, i.event_type, i.source_version, i.occurred_at, i.processing_status, \
          case when i.attempts = 0 and i.processing_status in ('dead_letter', 'discarded') then 1 else 0 end as was_refused, \
-         case when i.origin = 'api' then i.event_id end as fetched_id"
+         case when i.origin = 'api' then 1 else 0 end as is_fetched"
     };
 }
 
 impl SentEvent {
     fn read(row: &NamedRow<'_>) -> Result<Self, DbError> {
         Ok(from_row!(row => Self {
-            seq, event_type,
+            seq, event_id, event_type,
             version: row.get("source_version")?,
             occurred_at_ns: row.get("occurred_at")?,
             status: row.get("processing_status")?,
             awaits_fetch: false,
-            was_refused, fetched_id,
+            was_refused, is_fetched,
         }))
     }
 }
@@ -202,8 +204,8 @@ pub(super) async fn date_by_notices(
     let mut times = Vec::new();
     for (entity, events) in entities.iter().zip(events) {
         for event in events {
-            if let Some(id) = &event.fetched_id {
-                keys.push([&*entity.source, &entity.scope, id]);
+            if event.is_fetched {
+                keys.push([&*entity.source, &entity.scope, &event.event_id]);
                 times.push(&mut event.occurred_at_ns);
             }
         }

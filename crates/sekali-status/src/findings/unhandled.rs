@@ -45,6 +45,9 @@ pub struct LostEvents {
     /// other one counts as arriving. `None` if an older release found the loss.
     #[serde(default)]
     pub known: Option<Vec<i64>>,
+    /// Whether the handler that the shop had before Sekali may have booked them.
+    #[serde(default)]
+    pub may_be_booked: bool,
 }
 
 /// What has become of an object's lost events.
@@ -63,9 +66,45 @@ pub struct AwaitedEvent {
     pub types: Vec<String>,
     /// A digest of what it has changed, which tells it from a later loss of the same type. It is 0 if an older release found it.
     pub digest: i64,
+    /// Set if the provider's API shows the very event, so that an import can run it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shown: Option<ShownEvent>,
+}
+
+/// A lost event that the provider's API has shown, as it shows the status of a Midtrans order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShownEvent {
+    /// The id that its webhook would have had.
+    pub event_id: String,
+    /// Whether `import --unfinished` has found it. A full import may not ask for its object.
+    pub is_unfinished: bool,
+}
+
+impl AwaitedEvent {
+    /// Returns whether an event of the same entity can be this one.
+    ///
+    /// Example: the refund `tx:partial_refund:200` is lost, and `tx:partial_refund:200@80.00` arrives.
+    /// Both have the time of the payment, so only the id tells them apart.
+    fn may_be(&self, event: &SentEvent) -> bool {
+        let is_same_state =
+            |shown: &ShownEvent| around_code(&shown.event_id) == around_code(&event.event_id);
+        self.types.contains(&event.event_type) && self.shown.as_ref().is_none_or(is_same_state)
+    }
+}
+
+/// Returns the parts of an event's id before and after its code. One state can have several codes.
+fn around_code(id: &str) -> (&str, &str) {
+    let id = id.split('#').next().unwrap_or(id);
+    let (main, suffix) = id.split_once('@').unwrap_or((id, ""));
+    (main.rsplit_once(':').map_or(main, |(stem, _)| stem), suffix)
 }
 
 impl LostEvents {
+    /// Lists those that an import can run.
+    pub fn shown(&self) -> impl Iterator<Item = &ShownEvent> {
+        self.awaited.iter().filter_map(|lost| lost.shown.as_ref())
+    }
+
     /// Writes an array of the awaited types, which is all that older releases read. Its last element is the rest, as JSON.
     fn to_column(&self) -> String {
         let mut elements =
@@ -80,7 +119,11 @@ impl LostEvents {
             .last()
             .and_then(|json| serde_json::from_str(json).ok());
         whole.unwrap_or_else(|| Self {
-            awaited: vec![AwaitedEvent { types, digest: 0 }],
+            awaited: vec![AwaitedEvent {
+                types,
+                digest: 0,
+                shown: None,
+            }],
             ..Self::default()
         })
     }
@@ -136,11 +179,9 @@ impl UnhandledObject {
         let arrived = Vec::from_iter(events.iter().filter(has_arrived).filter(is_from_before));
         let awaited = &self.lost.awaited;
         !awaited.is_empty()
-            && awaited.iter().all(|lost| {
-                arrived
-                    .iter()
-                    .any(|event| lost.types.contains(&event.event_type))
-            })
+            && awaited
+                .iter()
+                .all(|lost| arrived.iter().any(|event| lost.may_be(event)))
     }
 }
 

@@ -205,8 +205,17 @@ impl ProviderFacts<'_> {
         let (source, open) = (self.source, &self.unhandled);
         let at = open.iter().map(|object| object.found_at).max()?;
         let id = shell_word(&source.id);
+        let may_be_booked = open.iter().any(|object| object.lost.may_be_booked);
         let has_ignored = open.iter().any(|object| !object.lost.ignored.is_empty());
-        let remedy = if has_ignored {
+        let shown = Vec::from_iter(open.iter().flat_map(|object| object.lost.shown()));
+        let mut remedy = if !shown.is_empty() {
+            let is_unfinished = shown.iter().all(|event| event.is_unfinished);
+            let option = if is_unfinished { " --unfinished" } else { "" };
+            format!(
+                "`sekali import {id}{option} --yes` runs each lost event that the provider's API \
+                 still shows"
+            )
+        } else if has_ignored {
             "for some of these objects, an event was stored but ran nothing; `sekali events \
              list --entity ID` shows that event, and `sekali events replay EVENT --force` runs \
              it"
@@ -216,7 +225,7 @@ impl ProviderFacts<'_> {
                 "`sekali reconcile {id} --since 30d` lists the lost events, if the provider's \
                  event log still has them and api.key is allowed to read that log"
             )
-        } else if source.built.as_ref()?.objects.own_events.is_some() {
+        } else if source.built.as_ref()?.objects.own_events.is_some() && !may_be_booked {
             "have the provider send the webhooks again. If the source has no reconcile.start, \
              set it to the time at which Sekali began to receive this source's webhooks, and \
              import again"
@@ -224,6 +233,13 @@ impl ProviderFacts<'_> {
         } else {
             "have the provider send the webhooks again".to_owned()
         };
+
+        if may_be_booked {
+            remedy = format!(
+                "some of these objects are from before Sekali's first webhook, so your old handler \
+                 may have booked the change. Check that first. If it has not, {remedy}"
+            );
+        }
 
         let kind = ProblemKind::PaymentUnhandled;
         let text = format!(

@@ -62,7 +62,7 @@ pub(super) fn tables(
     )?;
     if checks.answers_with_events() && source.unfinished.is_none() {
         output::note(
-            "warning: lost notifications are not looked for until you write import.unfinished in the file, which has an example",
+            "warning: a lost notification is only reported, once a day, until you write import.unfinished in the file, which has an example",
         );
     }
     Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(source))
@@ -173,7 +173,7 @@ impl ProviderChecks {
             (Some(_), false) => format!("reads {title}'s log every 15 minutes"),
             (None, _) if self.answers_with_events() => {
                 format!(
-                    "asks {title} about each notification, and about the rows that import.unfinished selects"
+                    "asks {title} about each notification and each unfinished row, and compares your rows daily"
                 )
             }
             (None, _) => format!("compares your rows with {title}'s objects daily"),
@@ -243,16 +243,18 @@ impl ProviderChecks {
             return text;
         }
 
-        let head = "\n# A lost notification runs once, with all of its effects, when the API shows it.\n[source.import]\n";
+        let head = "\n# A lost notification runs once, with all of its effects, when the API shows it.\n\
+                    [source.import]\n\
+                    # Finds lost refunds. It takes one request for each row of your table.\n\
+                    every = \"1d\"\n";
         match source.unfinished {
             Some(query) => format!(
-                "{head}write = true\n# Each of these rows takes one request. A lost refund of another row is found by `sekali import {}`.\n\
+                "{head}write = true\n# Finds lost payments sooner. Each of these rows takes one request.\n\
                  unfinished.every = \"5m\"\nunfinished.query = {}\n",
-                self.preset.name,
                 literal(query)
             ),
             None => format!(
-                "{head}# To find lost notifications, select the ids of the orders that still wait. Each takes one request.\n\
+                "{head}# To run lost payments within minutes, select the ids of the orders that still wait. Each takes one request.\n\
                  # write = true\n\
                  # unfinished.every = \"5m\"\n\
                  # unfinished.query = \"select order_id from orders where status = 'pending'\"\n"

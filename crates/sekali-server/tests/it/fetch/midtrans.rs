@@ -341,12 +341,151 @@ fn without_yes_a_lost_notification_is_only_reported() {
     set(&shop, settlement("a"));
     set_unfinished(&shop, &["a"]);
     assert_has(&shop.succeeds("import shop --unfinished"), "event missing");
+    assert_has(&shop.fails("status"), "never handled");
     shop.change("import.write = true", EVERY);
     shop.wait_for_status("differ");
     assert_eq!(shop.rows() + &shop.ledger(), "");
-    shop.succeeds(&format!("{} --yes", shop.remedy("import")));
+    shop.succeeds(IMPORT);
     assert_eq!(shop.ledger(), "a");
     shop.wait_for_status("All is well");
+}
+
+/// Starts a shop with a ledger of payments and partial refunds, and a row for each order.
+fn start_with_refunds<'s>(store: &'s TestStore, more: &str, orders: &[&str]) -> ApiShop<'s> {
+    let refunds = ledger("partial_refund", "/refunds/-1/refund_key");
+    let shop = start(
+        store,
+        &format!(
+            "{NO_FETCH}{more}{}",
+            refunds.replacen("]]", "]]\nname = 'refunds'", 1)
+        ),
+    );
+    for order in orders {
+        store.run(&format!(
+            "insert into objects values ('{order}', 'settlement')"
+        ));
+    }
+    shop
+}
+
+/// Returns an order with a partial refund at each of these times. Their keys are `ORDER-1` and so on.
+fn refunded(order: &str, times: &[&str]) -> Value {
+    let refunds = times.iter().zip(1..).map(|(time, number)| {
+        json!({
+            "refund_chargeback_id": number, "refund_key": format!("{order}-{number}"),
+            "refund_amount": "1000.00", "created_at": time,
+        })
+    });
+    let mut transaction = transaction(order, "partial_refund", "200");
+    transaction["refunds"] = refunds.collect();
+    with(
+        transaction,
+        "refund_amount",
+        &format!("{}000.00", times.len()),
+    )
+}
+
+const APRIL: &str = "2025-04-01 10:00:00";
+const JULY: &str = "2025-07-01 10:00:00";
+const AUGUST: &str = "2025-08-01 10:00:00";
+
+#[test]
+fn a_refund_that_a_preview_finds_is_a_problem_until_it_runs() {
+    let store = TestStore::sqlite();
+    let shop = start_with_refunds(&store, START, &[]);
+    notify(&shop, settlement("a"));
+    store.wait_applied();
+    set(&shop, refunded("a", &[APRIL]));
+
+    let preview = shop.succeeds("import shop");
+    assert_eq!(preview.matches("partial_refund").count(), 2, "{preview}");
+    assert!(!shop.fails("status").contains("old handler"));
+    assert_eq!(shop.remedy("import"), "import shop --yes");
+    shop.succeeds("import shop --yes");
+    assert_eq!(shop.ledger(), "a a-1");
+    shop.assert_well();
+}
+
+#[test]
+fn a_second_refund_does_not_make_up_for_the_first() {
+    let store = TestStore::sqlite();
+    let shop = start_with_refunds(&store, START, &[]);
+    notify(&shop, settlement("a"));
+    store.wait_applied();
+    set(&shop, refunded("a", &[APRIL]));
+    shop.succeeds("import shop");
+
+    notify(&shop, refunded("a", &[APRIL, JULY]));
+    assert_eq!(shop.ledger(), "a a-2");
+    assert_has(&shop.fails("status"), "never handled");
+    notify(&shop, refunded("a", &[APRIL]));
+    assert_eq!(shop.ledger(), "a a-1 a-2");
+    shop.assert_well();
+}
+
+#[test]
+fn a_refund_that_was_booked_by_hand_only_writes_its_row() {
+    let store = TestStore::sqlite();
+    let shop = start_with_refunds(&store, START, &[]);
+    notify(&shop, settlement("a"));
+    store.wait_applied();
+    set(&shop, refunded("a", &[APRIL]));
+    shop.succeeds("import shop");
+    shop.succeeds("sources dismiss shop payment_unhandled");
+
+    shop.succeeds("import shop --yes");
+    assert_eq!(shop.rows() + " " + &shop.ledger(), "a|partial_refund a");
+    shop.assert_well();
+
+    set(&shop, refunded("a", &[APRIL, JULY]));
+    shop.succeeds("import shop --yes");
+    assert_eq!(shop.ledger(), "a a-2");
+}
+
+#[test]
+fn the_refund_of_an_order_from_before_sekali_is_named_and_not_run() {
+    let store = TestStore::sqlite();
+    let start = "reconcile.start = '2025-06-01T00:00:00Z'\n";
+    let shop = start_with_refunds(&store, start, &["early", "late"]);
+    set(&shop, refunded("early", &[APRIL]));
+    set(&shop, refunded("late", &[APRIL, JULY]));
+
+    shop.succeeds("import shop --yes");
+    assert_eq!(
+        shop.rows() + &shop.ledger(),
+        "early|partial_refund late|partial_refund"
+    );
+    let status = shop.fails("status");
+    assert_has(&status, "entities: late\n");
+    assert_has(&status, "old handler may have booked");
+
+    shop.succeeds("sources dismiss shop payment_unhandled");
+    shop.succeeds("import shop --yes");
+    shop.assert_well();
+
+    set(&shop, refunded("late", &[APRIL, JULY, AUGUST]));
+    shop.succeeds("import shop --yes");
+    assert_has(&shop.fails("status"), "entities: late\n");
+    notify(&shop, refunded("late", &[APRIL, JULY, AUGUST]));
+    assert_eq!(shop.ledger(), "late-3");
+    shop.assert_well();
+}
+
+#[test]
+fn the_daily_import_runs_a_lost_refund_and_no_payment_of_the_old_handler() {
+    let store = TestStore::sqlite();
+    let shop = start_with_refunds(&store, START, &["old", "abandoned"]);
+    set(&shop, settlement("old"));
+    notify(&shop, settlement("a"));
+    set(&shop, refunded("a", &[APRIL]));
+    store.wait_applied();
+
+    shop.change(NO_SCHEDULE, "import.every = '1d'");
+    shop.wait_for_status("old handler may have booked");
+    assert_eq!(shop.ledger(), "a a-1");
+    shop.wait_for_status("does not know 1 unfinished row");
+    shop.succeeds("sources dismiss shop payment_unhandled");
+    shop.succeeds("status");
 }
 
 #[test]
