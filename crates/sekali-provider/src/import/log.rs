@@ -257,7 +257,7 @@ fn older_events(source: &str, missing: &[MissingEvent]) -> Option<String> {
         .filter(|event| event.is_used && event.obstacle == Some(Obstacle::Older));
     let since_ms = older.clone().map(|event| event.listed_at).min()?;
     Some(format!(
-        "{} that an earlier handler may have applied; `sekali reconcile {} --since {}` lists them as older",
+        "{} that an earlier handler may have applied; `sekali reconcile {} --since {} --json` lists them as older",
         counted(older.count(), "event"),
         shell_word(source),
         time(since_ms)

@@ -130,7 +130,8 @@ impl MissingEvent {
     /// Returns whether the event counts for the metric.
     ///
     /// One from before the source's start was another receiver's job. So is one that this source neither gets nor needs.
-    pub(crate) fn is_open(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_open(&self) -> bool {
         let is_foreign = self.is_new_type && !self.is_used;
         self.recovery.is_none() && self.obstacle != Some(Obstacle::Older) && !is_foreign
     }

@@ -134,9 +134,13 @@ impl ReconcileArgs {
             applied,
             pending,
             dead_letters,
-            missing,
             ..
         } = report;
+        // A type that the operator has asked for is listed, even if the source has no use for it.
+        let (missing, others): (Vec<_>, Vec<_>) = report.missing.iter().partition(|event| {
+            let is_asked_for = !self.types.is_empty() && event.obstacle != Some(Obstacle::Older);
+            event.is_open() || event.recovery.is_some() || is_asked_for
+        });
         let second = |at_ms: i64| time(at_ms / 1000 * 1000);
 
         if !missing.is_empty() {
@@ -150,11 +154,11 @@ impl ReconcileArgs {
             };
             output::table(
                 &["time", "event", "type", "state"],
-                missing.iter().map(row).collect(),
+                missing.iter().copied().map(row).collect(),
             );
             output::line("");
         }
-        for (state, meaning) in missing.iter().map(state).collect::<BTreeSet<_>>() {
+        for (state, meaning) in missing.iter().copied().map(state).collect::<BTreeSet<_>>() {
             output::note(&format!("{state}: {meaning}"));
         }
 
@@ -172,7 +176,7 @@ impl ReconcileArgs {
         let is_unfilled_new_type = |event: &&MissingEvent| {
             event.is_new_type && event.obstacle.is_none() && event.recovery.is_none()
         };
-        let new_types = missing.iter().filter(is_unfilled_new_type);
+        let new_types = missing.iter().copied().filter(is_unfilled_new_type);
         let new_types =
             BTreeSet::from_iter(new_types.filter_map(|event| event.event_type.as_deref()));
         if !new_types.is_empty() {
@@ -199,12 +203,36 @@ impl ReconcileArgs {
         output::line(&format!(
             "{listed} listed: {applied} applied, {pending} pending, {dead_letters} dead letters, {filled} filled now"
         ));
+        if !others.is_empty() {
+            output::line(&summary_of_others(&others));
+        }
         output::line(&match (missing.len() - filled, &report.unknown) {
             (count, None) => format!("events missing: {count}"),
             (0, Some(why)) => format!("events missing: unknown, because {why}"),
             (count, Some(why)) => format!("events missing: {count} or more, because {why}"),
         });
     }
+}
+
+/// Sums up the listed events that the inbox lacks, and that were never this source's job.
+fn summary_of_others(others: &[&MissingEvent]) -> String {
+    let is_older = |event: &&&MissingEvent| event.obstacle == Some(Obstacle::Older);
+    let older = others.iter().filter(is_older).count();
+    let unused = others.len() - older;
+
+    let mut parts = Vec::new();
+    if older > 0 {
+        parts.push(format!(
+            "{older} older or dismissed, which may have been applied already (if they were not, \
+             add --fill --include-older)"
+        ));
+    }
+    if unused > 0 {
+        parts.push(format!(
+            "{unused} of types that this source neither receives nor handles (--fill stores them)"
+        ));
+    }
+    format!("not counted: {}; --json lists them", parts.join(", and "))
 }
 
 /// Returns a missing event's state, and what that means.
@@ -216,12 +244,6 @@ fn state(event: &MissingEvent) -> (&'static str, &'static str) {
             "stored from the provider's log, without a signature; the server applies it",
         ),
         (None, None) => ("missing", "add --fill to store it"),
-        (None, Some(Obstacle::Older)) => (
-            "older",
-            "it may have been applied already, because it was sent before this source's start, is \
-             too old for Sekali to remember its id, or you have dismissed its loss; if it was \
-             never applied, add --fill --include-older",
-        ),
         (None, Some(Obstacle::Redacted)) => (
             "redacted",
             "the provider removed a value that an effect reads; to store the event without that \

@@ -355,7 +355,7 @@ fn a_loss_that_was_settled_by_hand_is_not_filled_in(store: &TestStore) {
     shop.stripe.intercept(|_| None);
     assert_has(
         &shop.succeeds("reconcile shop --fill"),
-        "you have dismissed its loss",
+        "not counted: 1 older or dismissed",
     );
     shop.import(
         "",
@@ -376,4 +376,41 @@ fn a_field_that_changes_without_any_event_is_no_loss() {
     shop.announce("customer.created", "cus_1", json!({}));
     shop.change("cus_1", "name", "Other");
     shop.import("--yes", &["1 written, 0 left"]);
+}
+
+#[test]
+fn reconcile_counts_only_what_this_source_should_have_received() {
+    let store = TestStore::sqlite();
+    let start = format!(
+        "reconcile.start = '{}'\n",
+        sekali_model::text::time((now() - 100) * 1000)
+    );
+    let shop = StripeShop::start(&store, 1, &[&start, INVOICES]);
+    shop.stripe.change("invoice.paid", "in_1", &paid(200), 200);
+    shop.deliver(&shop.stripe.change("invoice.paid", "in_1", &paid(80), 80));
+    shop.stripe
+        .change("customer.updated", "cus_1", &json!({}), 70);
+    shop.stripe.change("invoice.paid", "in_1", &paid(60), 60);
+
+    let printed = shop.succeeds("reconcile shop");
+    assert_has(&printed, "events missing: 1\n");
+    assert_has(&printed, "not counted: 1 older or dismissed");
+    assert_has(
+        &printed,
+        "and 1 of types that this source neither receives nor handles",
+    );
+    assert_eq!(printed.matches("evt_").count(), 1, "{printed}");
+    assert_eq!(
+        shop.json("reconcile shop")["missing"]
+            .as_array()
+            .unwrap()
+            .len(),
+        3
+    );
+
+    assert_has(
+        &shop.succeeds("reconcile shop --type customer.*"),
+        "events missing: 1\n",
+    );
+    assert_has(&shop.succeeds("reconcile shop --fill"), "2 filled now");
 }
