@@ -154,6 +154,11 @@ pub async fn dismiss_problem(
     let subject = format!("{kind} of {source}");
     let source = source.to_owned();
     match (found, kind.spec().dismissal) {
+        (Some(problem), _) if problem.has_nothing_to_dismiss() => Err(Error::Conflict {
+            problem: format!(
+                "{subject} can still be repaired, so nothing was dismissed; `sekali status` says how"
+            ),
+        }),
         (Some(problem), DismissalRule::Causes) => {
             let causes = problem.to_dismiss.clone();
             actor

@@ -287,10 +287,10 @@ impl Health {
         for finding in findings {
             match finding {
                 DetectedProblem::Problem(problem) => {
-                    debug_assert_eq!(
-                        problem.kind.spec().dismissal == DismissalRule::Causes,
-                        !problem.to_dismiss.is_empty(),
-                        "{} needs both `DismissalRule::Causes` and `with_dismissal`, or neither",
+                    debug_assert!(
+                        problem.kind.spec().dismissal == DismissalRule::Causes
+                            || problem.to_dismiss.is_empty(),
+                        "{} needs `DismissalRule::Causes` for `with_dismissal`",
                         problem.kind
                     );
                     health.problems.push(problem);

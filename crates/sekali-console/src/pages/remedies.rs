@@ -22,7 +22,7 @@ impl RemedyLink {
             button: if can_resume {
                 Some("Resume")
             } else {
-                spec.button
+                spec.button.filter(|_| !problem.has_nothing_to_dismiss())
             },
         }
     }

@@ -105,7 +105,7 @@ fn problems(visitor: &Visitor, health: &Health, id: &str) -> Markup {
                 section.card {
                     h2.problem { (advice(&problem.text)) }
                     @if let Some(detail) = &problem.detail { p { (advice(detail)) } }
-                    (dismiss_form(visitor, id, which))
+                    @if !problem.has_nothing_to_dismiss() { (dismiss_form(visitor, id, which)) }
                 }
             }
         }

@@ -11,6 +11,7 @@ use sekali_model::clock::millis;
 use sekali_model::text::counted;
 use sekali_status::findings::missing::MissingType;
 use sekali_status::findings::unhandled::{ReadSettledByHand, UnhandledObject};
+use sekali_status::health::read_missing_events;
 use sekali_status::outages::SettleCompared;
 use sekali_status::reports::NO_WEBHOOK_YET;
 use tokio::time::Instant;
@@ -236,9 +237,13 @@ async fn save(
         });
         (key, event.listed_at, event_type)
     });
+
+    let stored = read_missing_events(store, &source).await?;
+    let still_open = stored.open().chain(&stored.expired);
     store
         .write(SaveMissing {
             source,
+            oldest_open_ms: still_open.map(|event| event.listed_at).min(),
             replaces: is_whole.then_some(since_ms..=until_ms),
             log_start_ms,
             has_schedule: reconciler.settings.every.is_some(),

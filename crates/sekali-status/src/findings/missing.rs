@@ -29,6 +29,9 @@ pub struct MissingType {
 #[derive(Default, Serialize, Deserialize)]
 struct StoredTypes {
     missing: Vec<(MissingType, BTreeSet<String>)>,
+    /// How far back the provider's log went at the last comparison, in milliseconds UTC.
+    #[serde(default)]
+    log_start_ms: i64,
 }
 
 /// An event that is still missing.
@@ -39,6 +42,8 @@ pub struct UnarrivedEvent {
     pub listed_at: i64,
     /// `None` if the log has no payload for it, or an older node has found it.
     pub event_type: Option<MissingType>,
+    /// Whether it has left the provider's log, so that it cannot be filled in any more.
+    has_expired: bool,
 }
 
 impl UnarrivedEvent {
@@ -83,8 +88,10 @@ impl Transaction for ReadMissing {
                 .missing
                 .iter()
                 .find(|(_, keys)| keys.contains(&digest));
+            let listed_at = row.get("listed_at")?;
             Ok(UnarrivedEvent {
-                listed_at: row.get("listed_at")?,
+                listed_at,
+                has_expired: listed_at < stored.log_start_ms,
                 event_type: group.map(|(event_type, _)| event_type.clone()),
                 digest,
             })
@@ -100,6 +107,7 @@ impl Transaction for ReadMissing {
 pub async fn save_types<'e>(
     conn: &mut Conn<'_>,
     source: &Arc<str>,
+    log_start_ms: i64,
     added: impl Iterator<Item = (&'e str, &'e str, &'e MissingType)>,
 ) -> Result<()> {
     const SAVE: &str = "update webhook_reconciliations set findings = ? where source = ?";
@@ -114,7 +122,11 @@ pub async fn save_types<'e>(
     }
 
     let missing = groups.into_iter().collect();
-    let json = serde_json::json!(StoredTypes { missing }).to_string();
+    let json = serde_json::json!(StoredTypes {
+        missing,
+        log_start_ms
+    })
+    .to_string();
     let values = [&*json, source].map(Value::Text);
     conn.execute(SAVE, &values).await.step(STEP).map(drop)
 }
@@ -127,6 +139,8 @@ pub struct MissingEvents {
     pub expected: Vec<UnarrivedEvent>,
     /// The events of new types that nobody has dismissed, by type.
     pub of_new_types: BTreeMap<String, Vec<UnarrivedEvent>>,
+    /// The events that have left the provider's log, and that nobody has dismissed.
+    pub expired: Vec<UnarrivedEvent>,
     /// For each type, the time of the last event that another endpoint may have handled, whether that was dismissed or not.
     pub shared_until: BTreeMap<String, i64>,
     /// For each type, the time of the last such event that an operator has dismissed.
@@ -134,26 +148,36 @@ pub struct MissingEvents {
 }
 
 impl MissingEvents {
-    /// Sorts events, which come oldest first. `is_dismissed` gets the type and the time of an event of a new type.
+    /// Sorts events, which come oldest first. `is_dismissed` gets the time of an event, after its type if
+    /// that is new, and after `None` if the event has expired.
     pub(crate) fn new(
         source: Arc<str>,
         events: Vec<UnarrivedEvent>,
-        is_dismissed: impl Fn(&str, i64) -> bool,
+        is_dismissed: impl Fn(Option<&str>, i64) -> bool,
     ) -> Self {
         let mut sorted = Self {
             source,
             expected: Vec::new(),
             of_new_types: BTreeMap::new(),
+            expired: Vec::new(),
             shared_until: BTreeMap::new(),
             dismissed_until: BTreeMap::new(),
         };
         for event in events {
+            if event.has_expired {
+                let is_settled = is_dismissed(None, event.listed_at)
+                    || is_dismissed(event.new_type(), event.listed_at);
+                if !is_settled {
+                    sorted.expired.push(event);
+                }
+                continue;
+            }
             let Some(name) = event.new_type().map(str::to_owned) else {
                 sorted.expected.push(event);
                 continue;
             };
             sorted.shared_until.insert(name.clone(), event.listed_at);
-            if is_dismissed(&name, event.listed_at) {
+            if is_dismissed(Some(&name), event.listed_at) {
                 sorted.dismissed_until.insert(name, event.listed_at);
             } else {
                 sorted.of_new_types.entry(name).or_default().push(event);
@@ -162,7 +186,7 @@ impl MissingEvents {
         sorted
     }
 
-    /// Lists the events that are a problem.
+    /// Lists the events that are a problem, and that the log still has.
     pub fn open(&self) -> impl Iterator<Item = &UnarrivedEvent> {
         self.expected
             .iter()
@@ -254,6 +278,7 @@ mod tests {
             digest: String::new(),
             listed_at: second * 1000,
             event_type: Some(MissingType { name, is_new }),
+            has_expired: false,
         }
     }
 

@@ -400,10 +400,13 @@ problems! {
     }
     EventsMissing {
         means: "The provider's event log [lists events that Sekali never \
-            received](../run/repair.md#find-webhooks-that-never-came).",
+            received](../run/repair.md#find-webhooks-that-never-came). Only those that have \
+            since left the log can be dismissed.",
         reported_after: "the comparison that finds it",
         subject: Source,
-        link: "/?source={subject}",
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
     }
     TypeNotReceived {
         means: "The provider's event log lists missing events of a type that you handle, but \

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_model::text::{counted, time};
+use sekali_model::text::{counted, shell_word, time};
 
 use super::{
     DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, WatchedSource,
@@ -24,9 +24,13 @@ pub(super) struct LostEventFacts<'s> {
     unfinished_at: Option<i64>,
 }
 
-/// Returns the cause under which the missing events of a new type are dismissed.
-fn cause(event_type: &str) -> String {
-    format!("missing before the first webhook of {event_type}")
+/// Returns the cause under which missing events are dismissed: those of a new type, or else those
+/// that have left the provider's log.
+fn cause(new_type: Option<&str>) -> String {
+    match new_type {
+        Some(name) => format!("missing before the first webhook of {name}"),
+        None => "missing, and no longer in the log".to_owned(),
+    }
 }
 
 /// Reads a source's missing events, and which of them an operator has dismissed.
@@ -98,7 +102,7 @@ pub(super) fn detect(all: &[LostEventFacts<'_>]) -> Vec<DetectedProblem> {
 impl LostEventFacts<'_> {
     fn expected_events(&self) -> Option<HealthProblem> {
         let missing = self.missing.as_ref()?;
-        let count = missing.expected.len();
+        let count = missing.expected.len() + missing.expired.len();
         if count == 0 {
             return None;
         }
@@ -110,7 +114,32 @@ impl LostEventFacts<'_> {
         );
         let at = self.compared_at.unwrap_or_default();
         let problem = HealthProblem::new(ProblemKind::EventsMissing, id, count as i64, at, text);
-        Some(problem.with_detail(missing.advice_for_expected()))
+        let Some((oldest, newest)) = missing.expired.first().zip(missing.expired.last()) else {
+            return Some(problem.with_detail(missing.advice_for_expected()));
+        };
+
+        // The others can still be filled in, so only these can be dismissed.
+        let dismissal = Dismissal::Found {
+            cause: cause(None),
+            count: missing.expired.len() as u64,
+            at: newest.listed_at,
+        };
+        let mut advice =
+            Vec::from_iter((!missing.expected.is_empty()).then(|| missing.advice_for_expected()));
+        advice.push(format!(
+            "{} from {} to {} can no longer be filled in, because the provider's log does not go \
+             back that far. `sekali import {id}` names the objects with a change that was never \
+             handled. When you have dealt with them, run `sekali sources dismiss {id} {}`",
+            counted(missing.expired.len(), "event"),
+            time(oldest.listed_at),
+            time(newest.listed_at),
+            problem.kind,
+            id = shell_word(id),
+        ));
+        Some(HealthProblem {
+            to_dismiss: [dismissal].into(),
+            ..problem.with_detail(advice.join(". "))
+        })
     }
 
     fn new_types(&self) -> Option<HealthProblem> {
@@ -121,7 +150,7 @@ impl LostEventFacts<'_> {
 
         let causes = missing.of_new_types.iter().filter_map(|(name, events)| {
             Some(Dismissal::Found {
-                cause: cause(name),
+                cause: cause(Some(name)),
                 count: events.len() as u64,
                 at: events.last()?.listed_at,
             })

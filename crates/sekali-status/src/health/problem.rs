@@ -143,6 +143,11 @@ impl HealthProblem {
         }
     }
 
+    /// Returns whether its kind can be dismissed, but none of its present causes.
+    pub fn has_nothing_to_dismiss(&self) -> bool {
+        self.kind.spec().dismissal == DismissalRule::Causes && self.to_dismiss.is_empty()
+    }
+
     /// Returns whether another problem explains this one.
     pub(super) fn is_hidden_by(&self, other: &Self) -> bool {
         let explains = match self.kind.spec().hidden_by {

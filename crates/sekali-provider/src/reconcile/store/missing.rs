@@ -12,12 +12,15 @@ use super::KeyInSource;
 
 const STEP: &str = "record the state of reconciling";
 
-/// Replaces the missing events of a window, and forgets those that have left the provider's log.
+/// Replaces the missing events of a window, and forgets those that have left the provider's log and
+/// are no longer a problem.
 pub(crate) struct SaveMissing {
     pub(crate) source: Arc<str>,
     /// The window whose stored events are replaced. With `None`, events are only added.
     pub(crate) replaces: Option<RangeInclusive<i64>>,
     pub(crate) log_start_ms: i64,
+    /// The time of the oldest event that is still a problem.
+    pub(crate) oldest_open_ms: Option<i64>,
     /// Whether the source has a schedule. If not, any problem that an earlier schedule left is cleared.
     pub(crate) has_schedule: bool,
     /// Each event with the time under which it is listed, and its type.
@@ -41,6 +44,10 @@ impl Transaction for SaveMissing {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
+        // Otherwise such an event would be missing again once it is pruned.
+        const ARRIVED: &str = "delete from webhook_missing where source = ? and listed_at < ? \
+            and (select i.seq from webhook_inbox i where i.source = webhook_missing.source \
+            and i.scope = webhook_missing.scope and i.event_id = webhook_missing.event_id) is not null";
         const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
         let source = Value::Text(&self.source);
 
@@ -49,13 +56,20 @@ impl Transaction for SaveMissing {
             .replaces
             .clone()
             .map_or((1, 0), RangeInclusive::into_inner);
+        let kept_from_ms = self
+            .log_start_ms
+            .min(self.oldest_open_ms.unwrap_or(i64::MAX));
         let window = [
             source,
             since_ms.into(),
             until_ms.into(),
-            self.log_start_ms.into(),
+            kept_from_ms.into(),
         ];
         conn.execute(CLEAR, &window).await.step(STEP)?;
+        if kept_from_ms < self.log_start_ms {
+            let expired = [source, self.log_start_ms.into()];
+            conn.execute(ARRIVED, &expired).await.step(STEP)?;
+        }
 
         for events in self.events.chunks(500) {
             let mut rows = ValueRows::with_capacity(4, events.len());
@@ -75,7 +89,7 @@ impl Transaction for SaveMissing {
         let typed = self.events.iter().filter_map(|(key, _, event_type)| {
             Some((&*key.scope, &*key.event_id, event_type.as_ref()?))
         });
-        save_types(conn, &self.source, typed).await?;
+        save_types(conn, &self.source, self.log_start_ms, typed).await?;
 
         let now_ms = conn.now_ms().await.step(STEP)?;
         conn.execute(

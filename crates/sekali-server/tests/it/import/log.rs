@@ -10,6 +10,7 @@ use super::{CUSTOMERS, INVOICES, LEDGER, StripeShop};
 use crate::support::{TestStore, assert_has, eventually, now, on_each_store};
 
 on_each_store! {
+    a_missing_event_stays_a_problem_after_it_has_left_the_log;
     a_missing_event_is_reported_and_never_run;
     a_type_that_has_never_arrived_needs_a_person;
     a_lost_thin_event_is_filled_in;
@@ -413,4 +414,29 @@ fn reconcile_counts_only_what_this_source_should_have_received() {
         "events missing: 1\n",
     );
     assert_has(&shop.succeeds("reconcile shop --fill"), "2 filled now");
+}
+
+fn a_missing_event_stays_a_problem_after_it_has_left_the_log(store: &TestStore) {
+    let shop = StripeShop::start(store, 3, &[START, INVOICES]);
+    shop.deliver(&shop.stripe.change("invoice.paid", "in_1", &paid(80), 80));
+    let late = shop.stripe.change("invoice.paid", "in_2", &paid(60), 60);
+    shop.stripe.change("invoice.paid", "in_3", &paid(70), 70);
+    shop.succeeds("reconcile shop");
+    assert_has(
+        &shop.fails("sources dismiss shop events_missing"),
+        "can still be repaired",
+    );
+
+    shop.deliver(&late);
+    store.run("update webhook_missing set listed_at = listed_at - 3000000000");
+    for _ in 0..2 {
+        shop.succeeds("reconcile shop --since 10s");
+        assert_has(&shop.fails("status"), "can no longer be filled in");
+        assert_eq!(shop.count("webhook_missing"), 1);
+    }
+
+    shop.succeeds(&shop.remedy("sources dismiss"));
+    shop.succeeds("status");
+    shop.succeeds("reconcile shop --since 10s");
+    assert_eq!(shop.count("webhook_missing"), 0);
 }
