@@ -49,11 +49,11 @@ pub fn origin(
 /// The SQL for whether the row `d` of `webhook_deliveries` records a request.
 ///
 /// An imported object or a filled-in event has such a row too, and that table has no column for the origin. A request nearly always
-/// has a signature or an address, which spares the look at its event.
+/// has a signature, which spares the look at its event. An address proves less, since the row that stores a filled-in event has that of the API.
 #[macro_export]
 macro_rules! is_request {
     () => {
-        "(d.signature_valid is not null or d.remote_address is not null \
+        "(d.signature_valid is not null or (d.remote_address is not null and d.outcome <> 'accepted') \
          or coalesce((select i.signature_valid from webhook_inbox i where i.seq = d.inbox_seq), 1) <> 0)"
     };
 }
