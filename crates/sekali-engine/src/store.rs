@@ -57,7 +57,7 @@ pub mod row_keys;
 pub mod scan;
 mod scheduled;
 mod settle;
-mod signatures;
+pub mod signatures;
 mod stalls;
 pub(crate) mod steps;
 mod summaries;

@@ -48,6 +48,7 @@ mod keys;
 mod proxies;
 mod public_url;
 mod store_health;
+mod stray;
 mod tenants;
 mod throttle;
 
@@ -268,7 +269,13 @@ impl Receiver {
 
     /// Returns the 404 for an unknown path, and counts the request.
     pub fn unknown(&self) -> Response {
-        hooks::unknown_source(&self.state)
+        stray::unknown_source(&self.state)
+    }
+
+    /// Like [`Self::unknown`], but tells the observer if the request is a source's webhook.
+    #[doc(hidden)]
+    pub async fn answer_unknown(&self, request: axum::extract::Request) -> Response {
+        stray::answer(&self.state, request).await
     }
 
     /// Checks that deliveries can be accepted now. The error says why not.

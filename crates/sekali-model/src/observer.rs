@@ -107,6 +107,9 @@ pub trait Observer: Send + Sync {
     fn received(&self, _received: Received<'_>) {}
     /// A request had an unknown source or a method that is not allowed. The argument is `source` or `method`.
     fn unknown(&self, _what: &'static str) {}
+    /// A request to an unknown path had the valid signature of a source.
+    #[doc(hidden)]
+    fn strayed(&self, _source: &str, _path: &str) {}
     /// A worker claimed an event that had been due for this many seconds.
     fn claimed(&self, _source: &str, _waited_seconds: f64) {}
     /// An attempt to apply an event ended.
@@ -142,6 +145,11 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn unknown(&self, what: &'static str) {
         self.0.unknown(what);
         self.1.unknown(what);
+    }
+
+    fn strayed(&self, source: &str, path: &str) {
+        self.0.strayed(source, path);
+        self.1.strayed(source, path);
     }
 
     fn claimed(&self, source: &str, waited_seconds: f64) {

@@ -68,7 +68,7 @@ pub(crate) fn public(app: Arc<ServerState>) -> Router {
     receiver
         .router()
         .merge(health)
-        .fallback(move || std::future::ready(unknown.unknown()))
+        .fallback(move |request| async move { unknown.answer_unknown(request).await })
 }
 
 /// Returns the internal routes: metrics, health checks and the pull API.

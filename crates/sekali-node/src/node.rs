@@ -24,6 +24,7 @@ use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::{Outcome, Reason};
 use sekali_model::timings;
 use sekali_status::handlers::HandlerLog;
+use sekali_status::incidents::strays::StrayLog;
 use sekali_status::nodes::{
     ClockOffset, Leave, NodeConfig, NodeReport, StoreFailure, probe_store, send_heartbeat,
 };
@@ -52,6 +53,7 @@ pub(crate) struct LocalNode {
     active_at: Mutex<Instant>,
     unrecorded: Mutex<UnrecordedOutages>,
     handlers: HandlerLog,
+    strays: StrayLog,
     /// The tenants of the configuration that runs.
     tenants: Mutex<TenantReporter>,
     /// The certificate that the node serves, if it terminates TLS.
@@ -132,6 +134,7 @@ impl LocalNode {
             active_at: Mutex::new(Instant::now()),
             unrecorded: Mutex::default(),
             handlers: HandlerLog::default(),
+            strays: StrayLog::default(),
             tenants: Mutex::default(),
             tls,
         }
@@ -189,24 +192,22 @@ impl LocalNode {
 
     /// Sends heartbeats, and records outages and handler runs, until the future is dropped.
     pub(crate) async fn run(&self, store: &Store) {
-        tokio::join!(
-            self.keep_reporting(store),
-            self.keep_recording_handlers(store)
-        );
+        tokio::join!(self.keep_reporting(store), self.keep_recording(store));
     }
 
-    /// Periodically records what handlers have done.
+    /// Periodically records what handlers have done, and the webhooks that came to an unknown path.
     ///
     /// This is separate from [`Self::keep_reporting`], so that a failure here does not count as an outage that refuses deliveries.
-    async fn keep_recording_handlers(&self, store: &Store) {
+    async fn keep_recording(&self, store: &Store) {
         loop {
             tokio::time::sleep(timings::RECORD_HANDLERS.get()).await;
-            if let Err(error) = self.handlers.record(store).await {
+            let handlers = self.handlers.record(store).await;
+            if let Err(error) = handlers.and(self.strays.record(store).await) {
                 tracing::warn!(
                     target: "sekali::node",
                     event = "node.report_failed",
                     error = chain(&error),
-                    "could not record what handlers have done"
+                    "could not record what handlers have done, or a webhook at an unknown path"
                 );
             }
         }
@@ -402,6 +403,11 @@ impl Observer for LocalNode {
         if let (Outcome::Timestamp, Some(drift)) = (received.outcome, received.drift_seconds) {
             self.note_clock_offset(received.source, drift as i64);
         }
+    }
+
+    fn strayed(&self, source: &str, path: &str) {
+        self.note_traffic();
+        self.strays.observe(source, path, Clock::System.now_ms());
     }
 
     fn settled(&self, _: Settled<'_>) {

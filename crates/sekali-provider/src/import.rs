@@ -332,7 +332,12 @@ impl Importer {
                 checkpoint: turn.rest,
             })
             .await?;
-        result?.log();
+
+        let report = result?;
+        if self.source.objects.own_events.is_some() {
+            report.filled.record(store, &self.source.id).await?;
+        }
+        report.log();
         Ok(())
     }
 

@@ -249,7 +249,13 @@ impl Reconciler {
                 checkpoint: encode_checkpoint(&result),
             })
             .await?;
-        result?.0.log();
+
+        let (report, _) = result?;
+        report
+            .filled_events()
+            .record(store, &self.source.id)
+            .await?;
+        report.log();
         Ok(every)
     }
 

@@ -4,8 +4,8 @@
 //! from [`FailureCause`], so they cannot disagree. Do not add a condition to one of them directly. The facts come from the database,
 //! so each node gives the same answer.
 //!
-//! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`, `ignored`, `order`, `provider` and `missing` has
-//! a detector for some of them, in two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
+//! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`, `ignored`, `order`, `provider`, `missing`
+//! and `incidents` has a detector for some of them, in two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
 //! those facts to problems and notes. `CONTRIBUTING.md` has the steps to add a problem.
 
 use std::collections::BTreeMap;
@@ -30,6 +30,7 @@ mod clock;
 mod facts;
 mod handlers;
 mod ignored;
+mod incidents;
 mod kinds;
 mod missing;
 mod order;
@@ -172,6 +173,7 @@ struct DetectorFacts<'a> {
     lost_order: Vec<LostOrder>,
     providers: Vec<provider::ProviderFacts<'a>>,
     lost_events: Vec<missing::LostEventFacts<'a>>,
+    incidents: Vec<incidents::IncidentFacts>,
 }
 
 impl<'a> DetectorFacts<'a> {
@@ -189,6 +191,7 @@ impl<'a> DetectorFacts<'a> {
             lost_order: order::read(store, settings).await,
             providers: provider::read(store, settings).await?,
             lost_events: missing::read(store, facts, settings).await?,
+            incidents: incidents::read(store, facts, settings).await?,
         })
     }
 
@@ -208,6 +211,7 @@ impl<'a> DetectorFacts<'a> {
             order::detect(facts, &self.lost_order),
             provider::detect(facts, &self.providers),
             missing::detect(&self.lost_events),
+            incidents::detect(facts, &self.incidents),
         ];
         findings.into_iter().flatten().collect()
     }

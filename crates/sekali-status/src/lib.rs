@@ -1,6 +1,7 @@
 //! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
 //!
-//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`] and [`findings`] collect its evidence.
+//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`], [`incidents`] and
+//!   [`findings`] collect its evidence.
 //! - [`idle`] tells a node when it need not look for problems, because nothing has changed.
 //! - [`reports`] and [`customers`] read what is stored, and [`display`] prepares it for people.
 //!
@@ -16,7 +17,7 @@
 //! ```text
 //! test_delivery
 //! health
-//! customers handlers idle
+//! customers handlers idle incidents
 //! display nodes watch
 //! findings matching outages reports
 //! ```
@@ -27,6 +28,7 @@ pub mod findings;
 pub mod handlers;
 pub mod health;
 pub mod idle;
+pub mod incidents;
 pub mod matching;
 pub mod nodes;
 pub mod outages;

@@ -164,6 +164,12 @@ impl Verifier {
             .collect()
     }
 
+    /// Returns whether one of the schemes passes a test. Unlike [`Self::schemes`], it copies none.
+    #[doc(hidden)]
+    pub fn any_scheme(&self, test: impl Fn(&Scheme) -> bool) -> bool {
+        self.keyed_schemes.iter().any(|keyed| test(&keyed.scheme))
+    }
+
     /// Returns the secrets, including expired ones.
     pub fn secrets(&self) -> Vec<Secret> {
         let mut all: Vec<Secret> = Vec::new();

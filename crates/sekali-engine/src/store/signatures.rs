@@ -13,9 +13,9 @@ use sha2::{Digest as _, Sha256};
 use crate::store::claim::WORKER_TIMEOUT;
 
 /// How many of a source's latest deliveries are examined.
-const SAMPLE_SIZE: usize = 20;
+pub const SAMPLE_SIZE: usize = 20;
 /// Older deliveries are ignored.
-const MAX_AGE_MS: i64 = 24 * 3_600_000;
+pub const MAX_AGE_MS: i64 = 24 * 3_600_000;
 /// How many deliveries must be rejected before a source is reported for that. Fewer may come from a test or a scanner.
 const MIN_REJECTED: usize = 5;
 
@@ -216,17 +216,20 @@ async fn read_latest_deliveries(
 }
 
 /// A sample of a source's latest deliveries, of which the newest and at least half are bad.
-struct BadSample<'d> {
-    newest: &'d DeliverySample,
-    bad_count: usize,
-    len: usize,
+pub struct BadSample<'d, D> {
+    /// The newest delivery.
+    pub newest: &'d D,
+    /// How many are bad.
+    pub bad_count: usize,
+    /// How many there are.
+    pub len: usize,
 }
 
 /// Examines the first [`SAMPLE_SIZE`] deliveries. Returns `None` unless the newest and at least half of them are bad.
-fn mostly_bad<'d>(
-    newest_first: impl Iterator<Item = &'d DeliverySample>,
-    is_bad: fn(&DeliverySample) -> bool,
-) -> Option<BadSample<'d>> {
+pub fn mostly_bad<'d, D>(
+    newest_first: impl Iterator<Item = &'d D>,
+    is_bad: fn(&D) -> bool,
+) -> Option<BadSample<'d, D>> {
     let sample: Vec<_> = newest_first.take(SAMPLE_SIZE).collect();
     let newest = *sample.first()?;
     let bad_count = sample.iter().filter(|delivery| is_bad(delivery)).count();

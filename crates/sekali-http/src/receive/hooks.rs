@@ -19,10 +19,10 @@ use sekali_engine::sources::traceparent;
 use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::{AnswerForm, Rejection, Verified, payload};
 
-use super::ReceiverState;
 use super::answer::{CustomBody, HttpAnswer, plain, request_id};
 use super::body::{BodyLimits, receive as receive_body};
 use super::proxies::{client_address, peer, public_url};
+use super::{ReceiverState, stray};
 use crate::client::FetchError;
 
 mod admit;
@@ -76,7 +76,7 @@ pub(crate) async fn receive(
         .unwrap_or_default();
     let name = path.split('/').next().unwrap_or_default();
     let Some(source) = state.sources.at(name) else {
-        return unknown_source(&state);
+        return Box::pin(stray::answer(&state, request)).await;
     };
     if !source.methods().any(|method| method == request.method()) {
         return wrong_method(&state, source);
@@ -102,11 +102,6 @@ pub(crate) async fn receive(
 
     let (parts, body) = request.into_parts();
     hook_request.answer(&parts, body).await
-}
-
-pub(super) fn unknown_source(state: &ReceiverState) -> Response {
-    state.observer.unknown("source");
-    plain(StatusCode::NOT_FOUND, "There is no such source.")
 }
 
 fn wrong_method(state: &ReceiverState, source: &Source) -> Response {

@@ -25,6 +25,12 @@ const FETCHES_PER_SOURCE: RateLimit = RateLimit {
     burst: Some(20),
 };
 
+/// The limit on requests to unknown paths that are verified.
+const STRAY_SAMPLE: RateLimit = RateLimit {
+    per_second: 1,
+    burst: Some(20),
+};
+
 /// All buckets of a process.
 pub(crate) struct Throttle {
     /// Limits the unverified requests of each address.
@@ -35,6 +41,8 @@ pub(crate) struct Throttle {
     source_fetches: HashMap<Arc<str>, Mutex<TokenBucket>>,
     /// Limits the verified deliveries of each source that has a `rate_limit`. With `secrets_query`, each tenant has its own bucket.
     verified: HashMap<Arc<str>, Buckets<Option<String>>>,
+    /// Limits the requests to unknown paths that are verified.
+    strays: Buckets<()>,
 }
 
 /// A bucket for each address or tenant.
@@ -97,7 +105,13 @@ impl Throttle {
             address_fetches: Buckets::new(FETCHES_PER_ADDRESS),
             source_fetches,
             verified,
+            strays: Buckets::new(STRAY_SAMPLE),
         }
+    }
+
+    /// Counts a request to an unknown path, and returns whether it is in the sample.
+    pub(crate) fn charge_stray(&self, now_ms: i64) -> bool {
+        self.strays.take((), now_ms).is_ok()
     }
 
     /// Counts a verified delivery to a source. The error is the `Retry-After` in seconds.

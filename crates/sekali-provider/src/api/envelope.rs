@@ -212,6 +212,14 @@ impl FetchedObject {
         self.paid_ms().or_else(|| self.created_ms())
     }
 
+    /// Like [`Self::earliest_ms`], but also goes by the time of a later state, such as a refund.
+    pub(crate) fn changed_ms(&self) -> Option<i64> {
+        let mut states = self.kind.states(self.item());
+        states
+            .find_map(|state| self.entered_ms(state))
+            .max(self.earliest_ms())
+    }
+
     /// Estimates when the object entered the state that an event type reports.
     ///
     /// `is_own_row` says whether only this object writes the row. In its own row, a cancelled subscription stays cancelled. In its

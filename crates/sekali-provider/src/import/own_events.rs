@@ -139,7 +139,9 @@ impl Run<'_> {
         if receipt.outcome != Outcome::Accepted {
             return Ok(None);
         }
-        self.state.report.stored += 1;
+        let report = &mut self.state.report;
+        report.stored += 1;
+        report.filled.add(object.read.changed_ms().unwrap_or(0));
         self.found(Difference {
             written: true,
             ..missing

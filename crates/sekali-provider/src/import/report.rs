@@ -6,6 +6,7 @@ use std::fmt;
 use sekali_engine::apply::side_paths::import::ColumnDifference;
 use sekali_model::text::counted;
 use sekali_status::findings::{JobFindings, NEEDS_ROW};
+use sekali_status::incidents::fills::FilledEvents;
 use serde::{Deserialize, Serialize};
 
 use crate::api::envelope::FetchedObject;
@@ -207,6 +208,9 @@ pub struct Report {
     pub incomplete: Option<String>,
     /// Whether the run reached a limit, so that the next one continues it.
     pub continues: bool,
+    /// The provider's own events that it has admitted.
+    #[serde(skip)]
+    pub(super) filled: FilledEvents,
 }
 
 impl Report {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use sekali_model::reason::Status;
+use sekali_status::incidents::fills::FilledEvents;
 use serde::Serialize;
 
 use crate::api::client::ApiWait;
@@ -191,6 +192,17 @@ impl Report {
             .iter()
             .filter(|event| event.recovery.is_some())
             .count()
+    }
+
+    /// Returns the events that were taken from the log. One that was resent has come as a webhook.
+    pub(super) fn filled_events(&self) -> FilledEvents {
+        let mut filled = FilledEvents::default();
+        for event in &self.missing {
+            if event.recovery == Some(Recovery::Reconciled) {
+                filled.add(event.listed_at);
+            }
+        }
+        filled
     }
 
     pub(super) fn count_stored(&mut self, status: Status) {

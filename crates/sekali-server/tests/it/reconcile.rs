@@ -13,6 +13,7 @@ mod effects;
 mod evidence;
 mod faults;
 mod keys;
+mod not_arriving;
 mod obstacles;
 mod providers;
 mod rate_limits;

@@ -224,6 +224,21 @@ problems! {
         subject: Source,
         link: "/refusals?source={subject}",
     }
+    WebhooksNotArriving {
+        means: "A source's webhooks [do not reach it](#if-webhooks-do-not-arrive). Either a \
+            schedule keeps filling its events in, or they come to an unknown path.",
+        reported_after: "two scheduled runs; for a path, as for `wrong_signatures`",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+        hidden_by: HiddenBy::Any(&[
+            ProblemKind::SecretEnded,
+            ProblemKind::WrongSignatures,
+            ProblemKind::DeliveriesRejected,
+        ]),
+        error_lists_items: true,
+    }
     DeliveriesLost {
         means: "Sekali [answered 503](#after-an-outage) to a sender that does not retry, so \
             those webhooks are lost.",
@@ -397,6 +412,7 @@ problems! {
         reported_after: "`alerts.silence` or longer",
         subject: Source,
         link: "/?source={subject}",
+        hidden_by: HiddenBy::Any(&[ProblemKind::WebhooksNotArriving]),
     }
     EventsMissing {
         means: "The provider's event log [lists events that Sekali never \

@@ -36,7 +36,7 @@ pub(crate) struct Provider {
     /// Builds an event from its id, its entity's number and its time.
     body: fn(&str, i64, i64) -> Value,
     /// Returns the headers and the body of a delivery.
-    sign: fn(&Attempt) -> (Headers, String),
+    pub(super) sign: fn(&Attempt) -> (Headers, String),
 }
 
 impl Provider {

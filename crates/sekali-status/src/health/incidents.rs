@@ -1,0 +1,150 @@
+//! Detects the problems that nodes have witnessed, and have stored in [`incidents`].
+
+use sekali_db::Store;
+use sekali_db::error::{Result, if_granted};
+use sekali_model::text::{counted, time};
+
+use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
+use crate::incidents::fills::last_webhook_at;
+use crate::incidents::strays::MostlyStray;
+use crate::incidents::{self, SourceIncidents};
+use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
+
+/// One run that fills in events only shows that a few webhooks were lost.
+const MIN_FILLED_RUNS: i64 = 2;
+
+/// The causes that are stored with a dismissal.
+const ONLY_FILLED: &str = "events are only filled in";
+const WRONG_PATH: &str = "webhooks go to an unknown path";
+
+/// What is known about one source that has incidents.
+pub(super) struct IncidentFacts {
+    id: String,
+    /// The path at which it receives webhooks, unless its settings are invalid.
+    hook: Option<String>,
+    stored: SourceIncidents,
+    mostly_stray: Option<MostlyStray>,
+    dismissed: Dismissals,
+}
+
+pub(super) async fn read(
+    store: &Store,
+    facts: &HealthFacts,
+    settings: &HealthSettings,
+) -> Result<Vec<IncidentFacts>> {
+    let mut incidents = incidents::read(store).await?;
+    let configured = settings.source_ids();
+    incidents.retain(|id, _| configured.contains(id));
+    if incidents.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
+    let mut all = Vec::new();
+    for (id, stored) in incidents {
+        let mostly_stray = match &stored.strays {
+            Some(strays) => strays.judge(store, &id, facts.traffic.now_ms).await?,
+            None => None,
+        };
+        let source = settings.built_sources().find(|source| *source.id == id);
+        all.push(IncidentFacts {
+            hook: source.map(|source| format!("/hooks/{}", source.path)),
+            dismissed: dismissed.remove(&id).unwrap_or_default(),
+            id,
+            stored,
+            mostly_stray,
+        });
+    }
+    Ok(all)
+}
+
+pub(super) fn detect(facts: &HealthFacts, all: &[IncidentFacts]) -> Vec<DetectedProblem> {
+    let mut problems = Vec::new();
+    for source in all {
+        problems.extend(
+            source
+                .wrong_path(facts)
+                .or_else(|| source.only_filled(facts)),
+        );
+    }
+    problems.into_iter().map(DetectedProblem::Problem).collect()
+}
+
+impl IncidentFacts {
+    fn wrong_path(&self, facts: &HealthFacts) -> Option<HealthProblem> {
+        let id = &self.id;
+        let MostlyStray {
+            strays,
+            requests,
+            latest_at,
+        } = *self.mostly_stray.as_ref()?;
+        let has_ended = last_webhook_at(&facts.traffic, id) > Some(latest_at);
+        if has_ended || is_dismissed(&self.dismissed, WRONG_PATH, 0, Some(latest_at)) {
+            return None;
+        }
+
+        let text = format!(
+            "{strays} of {requests} webhooks of source {id} came to an unknown path, and were \
+             answered 404"
+        );
+        let advice = format!(
+            "they must reach Sekali at {}; check the URL at the provider, and whether your proxy \
+             rewrites the path, as nginx does if proxy_pass ends in a slash",
+            self.hook.as_deref().unwrap_or("the source's path")
+        );
+        let problem = HealthProblem {
+            error: self
+                .stored
+                .strays
+                .as_ref()
+                .map(|last| format!("the last one came to {}", last.path)),
+            ..HealthProblem::new(
+                ProblemKind::WebhooksNotArriving,
+                id,
+                strays as i64,
+                latest_at,
+                text,
+            )
+        };
+        Some(problem.with_dismissal([found(WRONG_PATH, latest_at)].into(), &advice))
+    }
+
+    fn only_filled(&self, facts: &HealthFacts) -> Option<HealthProblem> {
+        let id = &self.id;
+        let filled = self.stored.fills?;
+        let since = filled.oldest_at;
+        if filled.runs < MIN_FILLED_RUNS
+            || last_webhook_at(&facts.traffic, id) >= Some(since)
+            || is_dismissed(&self.dismissed, ONLY_FILLED, 0, Some(since))
+        {
+            return None;
+        }
+
+        let text = format!(
+            "no webhook of source {id} has arrived since {}, and its schedule had to fill in {}",
+            time(since / 1000 * 1000),
+            counted(filled.events, "event")
+        );
+        let advice = "each event is applied late, and the provider may disable the endpoint; look \
+            at the provider's list of failed deliveries, and check your proxy and firewall. The \
+            next webhook ends this problem";
+        let problem = HealthProblem::new(
+            ProblemKind::WebhooksNotArriving,
+            id,
+            filled.events,
+            since,
+            text,
+        );
+        Some(problem.with_dismissal([found(ONLY_FILLED, since)].into(), advice))
+    }
+}
+
+/// Returns the dismissal of a cause, for what has begun by a time in milliseconds UTC.
+fn found(cause: &str, at: i64) -> Dismissal {
+    let cause = cause.to_owned();
+    Dismissal::Found {
+        cause,
+        count: 0,
+        at,
+    }
+}
