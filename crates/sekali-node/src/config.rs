@@ -46,6 +46,7 @@ mod provider;
 mod references;
 mod reload;
 mod retention;
+mod shared_settings;
 mod store;
 mod tls;
 mod trace;

@@ -26,7 +26,8 @@ use sekali_model::timings;
 use sekali_status::handlers::HandlerLog;
 use sekali_status::incidents::strays::StrayLog;
 use sekali_status::nodes::{
-    ClockOffset, Leave, NodeConfig, NodeReport, StoreFailure, probe_store, send_heartbeat,
+    ClockOffset, Leave, NodeConfig, NodeReport, SettingName, SharedSetting, StoreFailure,
+    probe_store, send_heartbeat,
 };
 use sekali_status::outages::{Outage, OutageKind, REPORT_TIMEOUT, RecordOutage};
 use tokio::sync::watch;
@@ -153,6 +154,23 @@ impl LocalNode {
     /// Sets what the node reports about its configuration.
     pub(crate) fn set_config(&self, config: NodeConfig) {
         self.report.send_modify(|report| report.config = config);
+    }
+
+    /// Sets the settings on which all nodes should agree. One that has not changed keeps its time.
+    pub(crate) fn set_shared_settings(&self, settings: Vec<(SettingName, String)>) {
+        let now_ms = Clock::System.now_ms();
+        self.report.send_modify(|report| {
+            let former = std::mem::take(&mut report.shared_settings);
+            for (name, value) in settings {
+                let same = former
+                    .iter()
+                    .find(|own| own.name == name && own.value == value);
+                let since = same.map_or(now_ms, |own| own.since);
+                report
+                    .shared_settings
+                    .push(SharedSetting { name, value, since });
+            }
+        });
     }
 
     /// Sets the sources whose refused deliveries are lost.

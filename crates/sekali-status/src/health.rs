@@ -211,7 +211,7 @@ impl<'a> DetectorFacts<'a> {
             order::detect(facts, &self.lost_order),
             provider::detect(facts, &self.providers),
             missing::detect(&self.lost_events),
-            incidents::detect(facts, &self.incidents),
+            incidents::detect(facts, &self.incidents, settings),
         ];
         findings.into_iter().flatten().collect()
     }

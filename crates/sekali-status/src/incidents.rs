@@ -11,6 +11,7 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use serde::{Deserialize, Serialize};
 
+pub mod disagreements;
 pub mod fills;
 pub mod strays;
 
@@ -26,6 +27,7 @@ pub(crate) type Incidents = BTreeMap<String, SourceIncidents>;
 pub(crate) struct SourceIncidents {
     pub(crate) fills: Option<fills::FilledRuns>,
     pub(crate) strays: Option<strays::StrayRequests>,
+    pub(crate) disagreements: Vec<disagreements::Disagreement>,
 }
 
 /// Reads the evidence. There is none if the database role may not read it.

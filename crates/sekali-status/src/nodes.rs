@@ -7,6 +7,7 @@
 //! Reports are evidence for operators, and no event depends on them. Nodes of 0.1.1 and engines in Rust applications do not report.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
@@ -57,6 +58,45 @@ pub struct NodeReport {
     /// For each source with `secrets_query`, the state of that query and of its tenants.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tenants: BTreeMap<String, TenantReport>,
+    /// Its settings that decide where events go. All nodes should agree on them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shared_settings: Vec<SharedSetting>,
+}
+
+/// A node's value of a setting on which all nodes should agree.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SharedSetting {
+    /// Which setting it is.
+    pub name: SettingName,
+    /// Its value. An address has a digest in place of its path, which may be a secret.
+    pub value: String,
+    /// Since when the node has had this value, in milliseconds UTC.
+    pub since: i64,
+}
+
+/// A setting on which all nodes should agree.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum SettingName {
+    /// The address of the destination with this id.
+    Destination(String),
+    /// The address to which the source with this id forwards.
+    Forward(String),
+    /// The environment of the source with this id.
+    Environment(String),
+}
+
+/// This text is stored with dismissals, so it must not change.
+impl fmt::Display for SettingName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Destination(id) => write!(f, "the address of destination {id}"),
+            Self::Forward(id) => write!(f, "the address to which source {id} forwards"),
+            Self::Environment(id) => write!(f, "the environment of source {id}"),
+        }
+    }
 }
 
 impl NodeReport {

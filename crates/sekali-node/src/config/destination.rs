@@ -80,6 +80,11 @@ impl DestinationConfig {
         self.target().ok()?.address(&config.resolver)
     }
 
+    /// Returns the URL, if it has one. It may contain a password.
+    pub(super) fn url(&self, config: &Config) -> Option<String> {
+        config.resolver.text(self.url.as_ref()?).ok()
+    }
+
     /// Fails if the values of the destination's `headers` cannot be read.
     pub fn check_headers(&self, config: &Config) -> Result<()> {
         if let Ok(DestinationTarget::App(http) | DestinationTarget::Http(http)) = self.target() {

@@ -7,6 +7,7 @@ use sekali_db::error::Result;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
 use sekali_status::idle::IdleWatch;
+use sekali_status::incidents::disagreements::watch_nodes;
 use sekali_status::watch::event_types::count_event_types;
 use sekali_status::watch::fields::watch_fields;
 use sekali_status::watch::traffic::TrafficRecorder;
@@ -26,6 +27,8 @@ struct Unrecorded {
     rows: i64,
     /// Whether messages wait. The chart of the backlog needs a sample in every minute for as long as they do.
     has_backlog: bool,
+    /// Whether two nodes differ, and that will become a problem if it lasts.
+    has_young_difference: bool,
 }
 
 /// Records until the future is dropped. Returns if the database role has no privileges on the history's tables.
@@ -47,7 +50,8 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
             round,
             Ok(Unrecorded {
                 rows: 0,
-                has_backlog: false
+                has_backlog: false,
+                has_young_difference: false,
             })
         ));
         let pause = match round {
@@ -82,7 +86,10 @@ async fn record_round(
     config: &Config,
     recorder: &mut TrafficRecorder,
 ) -> Result<Unrecorded> {
-    let mut left = Unrecorded::default();
+    let mut left = Unrecorded {
+        has_young_difference: watch_nodes(store, sources).await?,
+        ..Unrecorded::default()
+    };
     if config.admin.is_some() && !config.destination.is_empty() {
         left.has_backlog = recorder.sample_backlog(store).await?;
     }

@@ -104,6 +104,11 @@ impl ProcessState {
         }
     }
 
+    /// Returns whether this process sends messages to destinations.
+    fn relays(&self, config: &Config) -> bool {
+        self.workers(config) > 0
+    }
+
     /// Records the shutdown, and flushes the remaining traces.
     pub(super) async fn end(self) {
         self.node.leave(&self.store).await;
@@ -153,6 +158,8 @@ impl RunningServices {
         process
             .node
             .set_sources_at_risk(at_risk.map(|source| source.id.clone()).collect());
+        let shared = config.shared_settings(engine.sources(), process.relays(config));
+        process.node.set_shared_settings(shared);
         if process.role.receives() {
             receiver.tenants().read_now();
         }
@@ -362,7 +369,6 @@ async fn start_engine(
     destinations: Vec<Destination>,
 ) -> anyhow::Result<Engine> {
     let ProcessState {
-        role,
         store,
         metrics,
         traces,
@@ -387,7 +393,7 @@ async fn start_engine(
     let options = EngineOptions {
         sources,
         destinations,
-        relays: role.applies() && config.worker.count != Some(0),
+        relays: process.relays(config),
         retired: config.retired.clone(),
         limits: config.limits(),
         clock: Clock::System,

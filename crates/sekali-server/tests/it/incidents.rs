@@ -14,6 +14,7 @@ use crate::support::{
 mod causes;
 mod certificate;
 mod direct_alert;
+mod disagreement;
 mod watched;
 
 use watched::{SOURCE, Watched};

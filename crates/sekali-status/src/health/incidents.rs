@@ -2,12 +2,14 @@
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_model::text::{counted, time};
+use sekali_model::text::{counted, shell_word, time};
 
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
+use crate::incidents::disagreements::Disagreement;
 use crate::incidents::fills::last_webhook_at;
 use crate::incidents::strays::MostlyStray;
 use crate::incidents::{self, SourceIncidents};
+use crate::nodes::SettingName;
 use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
 
 /// One run that fills in events only shows that a few webhooks were lost.
@@ -58,7 +60,11 @@ pub(super) async fn read(
     Ok(all)
 }
 
-pub(super) fn detect(facts: &HealthFacts, all: &[IncidentFacts]) -> Vec<DetectedProblem> {
+pub(super) fn detect(
+    facts: &HealthFacts,
+    all: &[IncidentFacts],
+    settings: &HealthSettings,
+) -> Vec<DetectedProblem> {
     let mut problems = Vec::new();
     for source in all {
         problems.extend(
@@ -66,6 +72,7 @@ pub(super) fn detect(facts: &HealthFacts, all: &[IncidentFacts]) -> Vec<Detected
                 .wrong_path(facts)
                 .or_else(|| source.only_filled(facts)),
         );
+        problems.extend(source.disagreements(settings));
     }
     problems.into_iter().map(DetectedProblem::Problem).collect()
 }
@@ -136,6 +143,83 @@ impl IncidentFacts {
             text,
         );
         Some(problem.with_dismissal([found(ONLY_FILLED, since)].into(), advice))
+    }
+
+    fn disagreements(&self, settings: &HealthSettings) -> Option<HealthProblem> {
+        let mut open = Vec::from_iter(&self.stored.disagreements);
+        open.retain(|period| !period.is_dismissed(&self.dismissed));
+        let at = open.iter().map(|period| period.since).max()?;
+
+        let texts = Vec::from_iter(open.iter().map(|period| {
+            let [(one, one_node), (other, other_node)] = &period.sides;
+            let verb = if period.until.is_some() { "was" } else { "is" };
+            format!(
+                "{} {verb} {one} on node {one_node}, but {other} on node {other_node}",
+                period.setting
+            )
+        }));
+        let text = format!(
+            "nodes disagree about source {}: {}",
+            self.id,
+            texts.join("; ")
+        );
+
+        let mut steps = Vec::new();
+        if open.iter().any(|period| period.until.is_none()) {
+            steps.push(
+                "nodes share their work, so each takes some events. Stop the node that should not \
+                 use this database, or correct its settings"
+                    .to_owned(),
+            );
+        }
+        steps.extend(open.iter().map(|period| self.repair_of(period, settings)));
+        let kind = ProblemKind::NodesDisagree;
+        let detail = format!(
+            "{}. When that is done, or if the difference is intended, run `sekali sources dismiss {} {kind}`",
+            steps.join("; "),
+            shell_word(&self.id)
+        );
+        Some(HealthProblem {
+            to_dismiss: open.iter().map(|period| period.dismissal()).collect(),
+            ..HealthProblem::new(kind, &self.id, open.len() as i64, at, text).with_detail(detail)
+        })
+    }
+
+    /// Says how to repair what the other node has taken in a period.
+    fn repair_of(&self, period: &Disagreement, settings: &HealthSettings) -> String {
+        let mut events = format!(
+            "--source {} --since {}",
+            shell_word(&self.id),
+            time(period.events_since)
+        );
+        if let Some(until) = period.until {
+            events += &format!(" --until {}", time(until));
+        }
+
+        match &period.setting {
+            SettingName::Destination(id) => {
+                let mut applications = settings.applications.iter();
+                let is_app = applications
+                    .any(|own| own.id.forward_of.is_none() && own.id.destination == *id);
+                let repeats = if is_app {
+                    "Your application skips those that it has handled"
+                } else {
+                    "It then gets the others a second time"
+                };
+                format!(
+                    "to send {id} what the other node took, run `sekali events replay {events} --to {} \
+                     --because nodes_disagree`. {repeats}",
+                    shell_word(id)
+                )
+            }
+            SettingName::Environment(_) => format!(
+                "to apply the live events that a node ignored, run `sekali events replay {events} \
+                 --status ignored_unmatched --because nodes_disagree`"
+            ),
+            SettingName::Forward(_) => format!(
+                "`sekali events list {events}` lists the events that your application may lack"
+            ),
+        }
     }
 }
 

@@ -287,6 +287,15 @@ problems! {
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
+    NodesDisagree {
+        means: "Two nodes [have or had different settings](#if-nodes-disagree) for the address \
+            of a destination or the environment of a source, so some events went astray.",
+        reported_after: "3 min",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+    }
     TransitionIgnored {
         means: "[A state transition was ignored](effects.md#ignored-transitions), so a payment \
             or refund may be missing from your rows. Either the event for an earlier state did \
