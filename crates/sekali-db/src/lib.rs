@@ -92,9 +92,9 @@ pub use tables::{
 };
 pub use tables::{
     ChildFinder, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller, ReadRow, RowFinder,
-    SchemaCheckTarget, StateColumn, TableCopy, TableWatch, TableWriter, WriteKind, WriteOutcome,
-    WritePolicy, WrittenColumns, hand_over_sequences, has_values, is_same_table, quoted,
-    read_foreign_keys, read_left_behind, read_referrers,
+    SchemaCheckTarget, StateColumn, TableCopy, TableWatch, TableWriter, UnitCheck, WriteKind,
+    WriteOutcome, WritePolicy, WrittenColumns, WrongUnit, hand_over_sequences, has_values,
+    is_same_table, quoted, read_foreign_keys, read_left_behind, read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

@@ -10,6 +10,8 @@
 //! conflict, so a plain upsert could fail. Such a row is therefore updated first, and inserted only if it is absent.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection as _;
@@ -37,6 +39,7 @@ mod sqlite;
 mod state;
 mod swaps;
 mod targets;
+mod units;
 mod watch;
 
 pub use attached::{hand_over_sequences, read_left_behind};
@@ -52,6 +55,7 @@ pub use sample::{ReferredValue, SampleRows, SampleValues, SampledColumn};
 pub use setup::{CheckAll, Setup};
 pub use state::StateColumn;
 pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};
+pub use units::{UnitCheck, WrongUnit};
 pub use watch::TableWatch;
 pub(crate) use watch::epoch;
 
@@ -116,6 +120,8 @@ pub struct TableWriter {
     sqlite: sqlite::SqliteWrites,
     mysql: mysql::MySqlRowWriter,
     targets: targets::TargetCache,
+    /// Whether it has run since a [`UnitCheck`] last asked. Clones share it.
+    has_run: Arc<AtomicBool>,
 }
 
 /// The columns of a user's table that an effect writes.
@@ -187,6 +193,7 @@ impl TableWriter {
             sqlite: sqlite::SqliteWrites::new(kind, &columns),
             mysql: mysql::MySqlRowWriter::default(),
             targets: targets::TargetCache::default(),
+            has_run: Arc::default(),
             kind,
             columns,
         }
@@ -201,6 +208,7 @@ impl TableWriter {
         rows: &[ConvertedRow<'_>],
         guarded: bool,
     ) -> Result<WriteOutcome, DbError> {
+        self.has_run.store(true, Ordering::Relaxed);
         let outcome = self
             .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
@@ -215,6 +223,7 @@ impl TableWriter {
         conn: &mut Conn<'_>,
         rows: &[&ConvertedRow<'_>],
     ) -> Result<bool, DbError> {
+        self.has_run.store(true, Ordering::Relaxed);
         let inserted = match conn {
             Conn::Postgres { db, types, wire } => {
                 let insert = async {

@@ -28,6 +28,7 @@ mod prune;
 mod reload;
 mod serving;
 mod setup;
+mod units;
 
 pub use prune::prune_all;
 pub use reload::Reload;

@@ -71,6 +71,8 @@ pub struct HealthSettings {
     pub retired: Vec<String>,
     /// The destinations and forwards that call handlers.
     pub applications: Vec<ConfiguredApplication>,
+    /// The names of the effects for which the user has accepted the warning about wrong units.
+    pub accepted_units: Vec<String>,
     /// How long an event or message may wait.
     pub backlog: Duration,
     /// How long before its expiry a secret is a problem.

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub mod disagreements;
 pub mod fills;
 pub mod strays;
+pub mod units;
 
 /// The key of the row. No source and no job has one that begins with a slash.
 const KEY: &str = "/incidents";
@@ -28,6 +29,7 @@ pub(crate) struct SourceIncidents {
     pub(crate) fills: Option<fills::FilledRuns>,
     pub(crate) strays: Option<strays::StrayRequests>,
     pub(crate) disagreements: Vec<disagreements::Disagreement>,
+    pub(crate) wrong_units: Vec<units::WrongColumn>,
 }
 
 /// Reads the evidence. There is none if the database role may not read it.

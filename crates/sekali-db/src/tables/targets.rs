@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{Table, TableColumn, read_columns, read_table};
+use super::units::{WrongUnit, is_in_minor_units};
 use super::{TableWriter, WriteKind, epoch, vendor};
 use crate::convert::{Cell, ColumnType, Conversion, Converter, Likeness, Vendor, likeness};
 use crate::error::DbError;
@@ -97,6 +98,19 @@ impl TargetColumn {
         self.column_type.has_decimals(&self.declared)
             && !name.contains("cents")
             && !name.contains("minor")
+    }
+
+    /// Describes the column if it holds amounts such as 19.99, and gets them in minor units.
+    fn wrong_unit(&self, table: &str, samples: &[ExpectedValue]) -> Option<WrongUnit> {
+        (self.holds_main_units() && is_in_minor_units(samples)).then(|| WrongUnit {
+            table: table.to_owned(),
+            column: self.name.clone(),
+            message: format!(
+                "{} is in minor units such as cents, so {table}.{} ({}) gets 1999 for 19.99; add \
+                 minor_units with the path of the currency",
+                self.value_source, self.name, self.declared
+            ),
+        })
     }
 
     /// Returns whether the column refuses every value like the sample, or `None` if the sample has no type.
@@ -525,16 +539,7 @@ impl TableWriter {
                 self.columns.table, target.name, target.declared
             );
 
-            if target.holds_main_units()
-                && samples
-                    .iter()
-                    .any(|sample| matches!(sample, ExpectedValue::MinorUnits))
-            {
-                let message = format!(
-                    "{from} is in minor units such as cents, so {column} gets 1999 for 19.99; add minor_units with the path of the currency"
-                );
-                warnings.push(Warning::new(WarningCode::WrongUnits, message));
-            }
+            warnings.extend(target.wrong_unit(self.table(), samples).map(Warning::from));
 
             let refusals: Vec<bool> = samples
                 .iter()
@@ -551,6 +556,19 @@ impl TableWriter {
             warnings.push(Warning::new(WarningCode::TypeMismatch, message));
         }
         Ok(warnings)
+    }
+
+    /// Lists the columns that would get an amount in the wrong unit, by their present types.
+    pub(super) async fn wrong_units(
+        &self,
+        conn: &mut Conn<'_>,
+        samples: &[Vec<ExpectedValue>],
+    ) -> Result<Vec<WrongUnit>, DbError> {
+        let targets = self.read_targets(conn).await?;
+        let columns = targets.columns.iter().zip(samples);
+        Ok(columns
+            .filter_map(|(target, samples)| target.wrong_unit(self.table(), samples))
+            .collect())
     }
 
     async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<TargetColumns, DbError> {

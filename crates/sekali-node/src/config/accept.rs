@@ -15,6 +15,11 @@ pub struct CheckConfig {
 }
 
 impl CheckConfig {
+    /// Returns whether the user has accepted that the effect with this name writes wrong units.
+    pub fn accepts_units(&self, effect: &str) -> bool {
+        self.accepts(&Warning::new(WarningCode::WrongUnits, "").about(effect))
+    }
+
     /// Returns whether the user has accepted a warning.
     ///
     /// A warning about a guess is never accepted, because that would also hide the guesses of the next `init --add`.

@@ -6,6 +6,7 @@ use sekali_db::error::{Error, Result};
 use sekali_engine::sources::effect::EffectDefinition;
 use sekali_engine::sources::source::{Source, SourceDefinition, Span};
 use sekali_status::health::{ALERTS, HealthSettings, WatchedOrder};
+use sekali_status::incidents::units::UnitWatch;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -54,9 +55,18 @@ impl Config {
                 .unwrap_or(source)
                 .into()
         };
+        let sources = self.sources_without_secrets().ok();
+        let effects = sources
+            .iter()
+            .flat_map(|all| all.iter())
+            .flat_map(|source| &source.effects);
+        let mut accepted_units = Vec::from_iter(effects.map(|effect| effect.name().to_owned()));
+        accepted_units.retain(|name| self.check.accepts_units(name));
+
         HealthSettings {
+            accepted_units,
             sources: self.source.iter().map(watched).collect(),
-            order: self.sources_without_secrets().ok().map(WatchedOrder::new),
+            order: sources.map(WatchedOrder::new),
             destinations: self.destination.iter().map(|to| to.id.clone()).collect(),
             retired: self.retired.clone(),
             applications: self.applications(),
@@ -65,6 +75,11 @@ impl Config {
             silence: alerts.silence.into(),
             own_node: None,
         }
+    }
+
+    /// Returns the watch over the units of a source's amounts.
+    pub fn unit_watch(&self, source: &Source) -> UnitWatch {
+        UnitWatch::new(source, |effect| self.check.accepts_units(effect))
     }
 
     /// Builds the source of alerts, if they are enabled.

@@ -26,7 +26,7 @@ use sekali_status::nodes::RequireNewNodes;
 use sekali_status::watch::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
-use super::{history, prune};
+use super::{history, prune, units};
 use crate::alerts::Alerts;
 use crate::config::{Config, ProviderSchedule};
 use crate::http::{self, PullApi, Routes, ServerState};
@@ -307,7 +307,8 @@ impl RunningServices {
     }
 }
 
-/// Starts the background tasks of one configuration: alerts, pruning, the history, and the schedules that call providers.
+/// Starts the background tasks of one configuration: alerts, pruning, the history, the check of units, and
+/// the schedules that call providers.
 fn spawn_background_tasks(
     process: &ProcessState,
     config: &Config,
@@ -350,6 +351,20 @@ fn spawn_background_tasks(
         ),
         |(store, sources, config)| history::record(store, sources, config),
     ));
+
+    let mut watches = Vec::from_iter(
+        engine
+            .sources()
+            .iter()
+            .map(|source| config.unit_watch(source)),
+    );
+    watches.retain(|watch| !watch.is_empty());
+    if !watches.is_empty() {
+        let state = (process.store.clone(), watches);
+        tasks.push(supervisor.spawn("units", state, |(store, watches)| {
+            units::watch(store, watches)
+        }));
+    }
 
     tasks.extend(schedules.into_iter().map(|schedule| {
         supervisor.spawn(

@@ -233,6 +233,13 @@ impl Report {
         self.all_counts().map(|(.., count)| count.written).sum()
     }
 
+    /// Returns whether every difference in a table was written, if it had any.
+    pub fn leaves_right(&self, table: &str) -> bool {
+        self.all_counts().all(|(place, _, count)| {
+            count.found == count.written || !sekali_db::is_same_table(place, table)
+        })
+    }
+
     /// Returns whether rows were found missing in a table.
     pub(super) fn lacks_rows_of(&self, table: &str) -> bool {
         self.all_counts().any(|(place, kind, _)| {

@@ -10,7 +10,7 @@ use sekali_model::handled::HandlerKind;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line};
+use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line, Scope};
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_tools::samples::input::EventInput;
@@ -111,11 +111,24 @@ impl ImportArgs {
         if self.yes {
             audit::record(&store, "source.import", &self.source).await;
         }
+        let mut units = config.unit_watch(provider.source);
+        let warnings = units.warnings(&store).await?;
+
         let printer = print::Printer::new(&self);
         let report = importer
             .run(&store, input, &options, &|progress| printer.show(progress))
             .await?;
-        printer.finish(&report, provider.source, &options.scope)?;
+        printer.finish(&report, provider.source, &options.scope, &warnings)?;
+
+        units.record_written(&store).await?;
+        let reads_all =
+            self.file.is_none() && !self.unfinished && options.scope == Scope::default();
+        if reads_all && report.incomplete.is_none() && report.compared > 0 {
+            units
+                .settle(&store, |table| report.leaves_right(table))
+                .await?;
+        }
+
         let has_failed = report
             .all_counts()
             .any(|(_, kind, _)| kind == DifferenceKind::Failed);

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, stderr, stdin};
 use anyhow::ensure;
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali_db::{Database, ReadTable, Store};
+use sekali_db::{Database, ReadTable, Store, is_same_table};
 use sekali_engine::sources::source::Sources;
 use sekali_model::text::counted;
 use sekali_node::config::LogConfig;
@@ -148,6 +148,16 @@ impl RebuildArgs {
             self.say(
                 "repeat the command with --swap to bring the new table up to date and replace the original",
             );
+        }
+
+        let has_every_value = matches!(self.scope(), RebuildScope::Rows)
+            && until.is_none()
+            && rebuilt.incomplete == 0;
+        if has_every_value && (self.swap || *into == self.table) {
+            for source in sources.iter() {
+                let is_rebuilt = |table: &str| is_same_table(table, &self.table);
+                config.unit_watch(source).settle(&store, is_rebuilt).await?;
+            }
         }
         Ok(DONE)
     }

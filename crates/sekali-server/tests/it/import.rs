@@ -23,6 +23,7 @@ mod shared_rows;
 mod stripe;
 mod together;
 mod traps;
+mod units;
 
 pub(crate) use stripe::{KEY, SECRET, Stripe, send};
 

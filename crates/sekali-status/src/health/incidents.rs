@@ -1,5 +1,7 @@
 //! Detects the problems that nodes have witnessed, and have stored in [`incidents`].
 
+use std::collections::BTreeSet;
+
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
 use sekali_model::text::{counted, shell_word, time};
@@ -8,6 +10,7 @@ use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, Problem
 use crate::incidents::disagreements::Disagreement;
 use crate::incidents::fills::last_webhook_at;
 use crate::incidents::strays::MostlyStray;
+use crate::incidents::units::WrongColumn;
 use crate::incidents::{self, SourceIncidents};
 use crate::nodes::SettingName;
 use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
@@ -73,6 +76,7 @@ pub(super) fn detect(
                 .or_else(|| source.only_filled(facts)),
         );
         problems.extend(source.disagreements(settings));
+        problems.extend(source.wrong_units(settings));
     }
     problems.into_iter().map(DetectedProblem::Problem).collect()
 }
@@ -143,6 +147,46 @@ impl IncidentFacts {
             text,
         );
         Some(problem.with_dismissal([found(ONLY_FILLED, since)].into(), advice))
+    }
+
+    fn wrong_units(&self, settings: &HealthSettings) -> Option<HealthProblem> {
+        let cause = |own: &WrongColumn| format!("{}.{} has the wrong unit", own.table, own.column);
+        let mut open = Vec::from_iter(&self.stored.wrong_units);
+        open.retain(|own| {
+            !settings.accepted_units.contains(&own.effect)
+                && !is_dismissed(&self.dismissed, &cause(own), 0, Some(own.began_at))
+        });
+        let since = open.iter().map(|own| own.since).min()?;
+
+        let id = &self.id;
+        let columns = BTreeSet::from_iter(
+            open.iter()
+                .map(|own| format!("{}.{}", own.table, own.column)),
+        );
+        let text = format!(
+            "source {id} has written amounts in the wrong unit to {}, as was noticed at {}",
+            Vec::from_iter(columns.iter().cloned()).join(", "),
+            time(since / 1000 * 1000)
+        );
+        let messages = BTreeSet::from_iter(open.iter().map(|own| own.message.clone()));
+        let rebuilds = BTreeSet::from_iter(
+            open.iter()
+                .map(|own| format!("`sekali rebuild {}`", shell_word(&own.table))),
+        );
+        let advice = format!(
+            "{}. Then run `sekali reload`, and correct the rows with {}",
+            Vec::from_iter(messages).join(". "),
+            Vec::from_iter(rebuilds).join(" and ")
+        );
+        let causes = open.iter().map(|own| found(&cause(own), own.began_at));
+        let problem = HealthProblem::new(
+            ProblemKind::WrongUnits,
+            id,
+            columns.len() as i64,
+            since,
+            text,
+        );
+        Some(problem.with_dismissal(causes.collect(), &advice))
     }
 
     fn disagreements(&self, settings: &HealthSettings) -> Option<HealthProblem> {

@@ -395,6 +395,17 @@ problems! {
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
+    WrongUnits {
+        means: "Sekali has written an amount in minor units, such as cents, to a column with \
+            decimals, usually after a migration. The problem also ends if you accept the \
+            [warning](warnings.md) of the same name, or correct the effect and then rebuild or \
+            import the table.",
+        reported_after: "10 s",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+    }
     EventsMismatched {
         means: "An event finished without an error, but [lacks the fields that its effects \
             read](#events-that-do-not-match).",

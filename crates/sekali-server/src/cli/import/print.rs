@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_model::text::{counted, time};
+use sekali_model::warning::Warning;
 use sekali_provider::import::{Difference, DifferenceKind, Progress, Report, Scope};
 use sekali_status::display::format::size;
 use sekali_status::findings::NO_ROW_ADVICE;
@@ -94,6 +95,7 @@ impl<'a> Printer<'a> {
         report: &Report,
         source: &Source,
         scope: &Scope,
+        warnings: &[Warning],
     ) -> anyhow::Result<()> {
         let Self {
             args,
@@ -110,6 +112,9 @@ impl<'a> Printer<'a> {
             all["found"] = json!(report.found());
             all["written"] = json!(report.written());
             all["differences"] = json!(shown.for_json);
+            if !warnings.is_empty() {
+                all["warnings"] = warnings.iter().map(ToString::to_string).collect();
+            }
             return output::json(&all);
         }
         if !args.all && shown.counts.values().any(|count| *count > MAX_SHOWN) {
@@ -121,6 +126,9 @@ impl<'a> Printer<'a> {
         }
         for what in not_checked(args, report, source, scope) {
             output::line(&format!("not checked: {what}"));
+        }
+        for warning in warnings {
+            output::line(&format!("warning: {warning}"));
         }
         if let Some(line) = about_right_rows(args, report) {
             output::line(&line);

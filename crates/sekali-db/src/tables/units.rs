@@ -1,0 +1,82 @@
+//! Finds the columns with decimals that get an amount in minor units, such as cents.
+//!
+//! The database accepts such a write, so no event fails. A migration can cause it at any time, and
+//! it is therefore checked again after writes.
+
+use std::sync::atomic::Ordering;
+
+use sekali_model::warning::{Warning, WarningCode};
+
+use super::{Check, ExpectedValue, SchemaCheckTarget, TableWriter};
+use crate::error::{Result, StepContext as _};
+use crate::{Conn, Transaction};
+
+/// A column that gets 1999 for 19.99.
+#[derive(Clone, Debug)]
+pub struct WrongUnit {
+    /// The column's table.
+    pub table: String,
+    /// The column's name.
+    pub column: String,
+    /// What `check` says about it.
+    pub message: String,
+}
+
+impl From<WrongUnit> for Warning {
+    fn from(wrong: WrongUnit) -> Self {
+        Self::new(WarningCode::WrongUnits, wrong.message)
+    }
+}
+
+/// Checks the columns of a write that get amounts in minor units. It reads only the catalogue.
+#[derive(Clone, Debug)]
+pub struct UnitCheck {
+    /// The forms of the write. All have the same columns.
+    writes: Vec<TableWriter>,
+    samples: Vec<Vec<ExpectedValue>>,
+}
+
+impl Check {
+    /// Returns the check of its units, if it is about a write with an amount in minor units.
+    #[doc(hidden)]
+    pub fn of_units(self) -> Option<UnitCheck> {
+        let (writes, samples) = match self.checked {
+            SchemaCheckTarget::Write(write, samples) => (vec![*write], samples),
+            SchemaCheckTarget::List(writes, samples, _) => (Vec::from(*writes), samples),
+            SchemaCheckTarget::Sql(_)
+            | SchemaCheckTarget::State(_)
+            | SchemaCheckTarget::Find(_) => return None,
+        };
+        let has_amount = samples.iter().any(|own| is_in_minor_units(own));
+        has_amount.then_some(UnitCheck { writes, samples })
+    }
+}
+
+pub(super) fn is_in_minor_units(samples: &[ExpectedValue]) -> bool {
+    samples
+        .iter()
+        .any(|sample| matches!(sample, ExpectedValue::MinorUnits))
+}
+
+impl UnitCheck {
+    /// Returns whether this process has run the write since the last call.
+    pub fn take_written(&self) -> bool {
+        let forms = self.writes.iter();
+        forms
+            .filter(|write| write.has_run.swap(false, Ordering::Relaxed))
+            .count()
+            > 0
+    }
+}
+
+impl Transaction for UnitCheck {
+    type Output = Vec<WrongUnit>;
+    const STEP: &'static str = "check the units of amounts";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<WrongUnit>> {
+        self.writes[0]
+            .wrong_units(conn, &self.samples)
+            .await
+            .step(Self::STEP)
+    }
+}
