@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod missing;
 pub(crate) mod notices;
+pub mod rows;
 pub mod sent;
 pub mod unhandled;
 
@@ -87,6 +88,8 @@ pub struct JobFindings {
     pub causes: BTreeMap<String, u64>,
     /// Since when every run has found each cause, in milliseconds UTC.
     pub since: BTreeMap<String, i64>,
+    /// The rows behind the causes.
+    pub rows: rows::DifferingRows,
     /// Why the run failed or is incomplete.
     pub failure: Option<String>,
     /// A remark for the operator, which is not a problem.

@@ -21,6 +21,7 @@ use sekali_model::clock::millis;
 use tokio::sync::watch;
 
 use crate::findings::ProviderJob;
+use crate::findings::rows::RowWatch;
 use crate::handlers::ConfiguredApplication;
 use crate::nodes::NodeReport;
 
@@ -88,6 +89,20 @@ impl HealthSettings {
     pub fn source_ids(&self) -> Vec<String> {
         let configured = self.sources.iter().map(|source| source.id.clone());
         configured.chain([ALERTS.to_owned()]).collect()
+    }
+
+    /// Returns a watch for each scheduled import, whose differences may be a problem.
+    pub fn row_watches(&self) -> Vec<RowWatch> {
+        let mut watches = Vec::new();
+        for source in &self.sources {
+            let imports = source
+                .jobs
+                .iter()
+                .filter(|job| **job != ProviderJob::Endpoint);
+            watches
+                .extend(imports.filter_map(|job| Some(RowWatch::new(source.built.clone()?, *job))));
+        }
+        watches
     }
 
     /// Lists the sources whose settings are valid.

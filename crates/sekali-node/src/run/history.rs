@@ -6,6 +6,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
+use sekali_status::findings::rows::RowWatch;
 use sekali_status::idle::IdleWatch;
 use sekali_status::incidents::disagreements::watch_nodes;
 use sekali_status::watch::event_types::count_event_types;
@@ -38,6 +39,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
         .as_ref()
         .map_or(INTERVAL, |alerts| INTERVAL.min(alerts.every.0));
     let mut recorder = TrafficRecorder::default();
+    let mut rows = config.health().row_watches();
     let mut idle = IdleWatch::default();
     loop {
         if idle.can_skip_round(&store).await {
@@ -45,7 +47,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
             continue;
         }
 
-        let round = record_round(&store, &sources, &config, &mut recorder).await;
+        let round = record_round(&store, &sources, &config, &mut recorder, &mut rows).await;
         idle.end_round(matches!(
             round,
             Ok(Unrecorded {
@@ -85,6 +87,7 @@ async fn record_round(
     sources: &Sources,
     config: &Config,
     recorder: &mut TrafficRecorder,
+    rows: &mut [RowWatch],
 ) -> Result<Unrecorded> {
     let mut left = Unrecorded {
         has_young_difference: watch_nodes(store, sources).await?,
@@ -97,6 +100,9 @@ async fn record_round(
         left.rows = recorder.record(store).await?;
     }
 
+    for watch in rows {
+        watch.run_round(store).await?;
+    }
     watch_fields(store, sources).await?;
     count_event_types(store, sources).await?;
     Ok(left)

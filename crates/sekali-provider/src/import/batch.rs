@@ -118,10 +118,10 @@ impl Run<'_> {
             report.recorded += u64::from(object.is_recorded);
         }
 
-        object
-            .found
-            .drain(..)
-            .for_each(|difference| self.found(difference));
+        for difference in object.found.drain(..) {
+            self.state.report.note_row(&difference, &object.event);
+            self.found(difference);
+        }
         !object.is_put_aside
     }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use sekali_engine::apply::side_paths::import::ColumnDifference;
+use sekali_model::event::NewEvent;
 use sekali_model::text::counted;
+use sekali_status::findings::rows::DifferingRows;
 use sekali_status::findings::{JobFindings, NEEDS_ROW};
 use sekali_status::incidents::fills::FilledEvents;
 use serde::{Deserialize, Serialize};
@@ -211,6 +213,9 @@ pub struct Report {
     /// The provider's own events that it has admitted.
     #[serde(skip)]
     pub(super) filled: FilledEvents,
+    /// The rows that still differ. It lacks those of a run that this one has continued.
+    #[serde(skip)]
+    pub(super) rows: DifferingRows,
 }
 
 impl Report {
@@ -261,6 +266,23 @@ impl Report {
         }
     }
 
+    /// Notes the entity of a row that still differs, so that one of its events can end that problem.
+    pub(super) fn note_row(&mut self, difference: &Difference, event: &NewEvent) {
+        let Some(table) = difference.table.as_deref().filter(|_| !difference.written) else {
+            return;
+        };
+        let entity = (&*event.scope, &*event.entity_id);
+        if difference.kind == DifferenceKind::Differs {
+            for ColumnDifference { column, .. } in &difference.columns {
+                let cause = cause(table, Some(column), difference.kind);
+                self.rows.add(cause, (table, Some(column)), entity);
+            }
+        } else {
+            self.rows
+                .add(cause(table, None, difference.kind), (table, None), entity);
+        }
+    }
+
     pub(super) fn skip(&mut self, place: &str, why: &str) {
         *self.skipped.entry(format!("{place}: {why}")).or_default() += 1;
     }
@@ -271,6 +293,7 @@ impl Report {
         let mut findings = JobFindings {
             failure: self.incomplete.clone(),
             requests: self.requests,
+            rows: self.rows.clone(),
             ..JobFindings::default()
         };
         for (place, kind, count) in self.all_counts() {
@@ -291,12 +314,11 @@ impl Report {
                 DifferenceKind::Differs => {
                     let columns = count.columns.iter();
                     findings.causes.extend(
-                        columns.map(|(name, rows)| {
-                            (format!("{place}.{name}: {kind}"), left.min(*rows))
-                        }),
+                        columns
+                            .map(|(name, rows)| (cause(place, Some(name), kind), left.min(*rows))),
                     );
                 }
-                _ => _ = findings.causes.insert(format!("{place}: {kind}"), left),
+                _ => _ = findings.causes.insert(cause(place, None, kind), left),
             }
         }
         findings
@@ -314,5 +336,13 @@ impl Report {
             incomplete = self.incomplete,
             "compared the rows with the provider's objects"
         );
+    }
+}
+
+/// Returns the cause under which `status` counts a difference. Dismissals store it.
+fn cause(place: &str, column: Option<&str>, kind: DifferenceKind) -> String {
+    match column {
+        Some(column) => format!("{place}.{column}: {kind}"),
+        None => format!("{place}: {kind}"),
     }
 }

@@ -13,6 +13,7 @@ use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadGrants;
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
+use sekali_status::findings::rows::DifferingRows;
 use sekali_status::nodes::RequireNewNodes;
 
 use tokio::time::Instant;
@@ -238,6 +239,7 @@ impl<'r> Run<'r> {
         }
 
         self.continue_last_run(steps.len()).await?;
+        self.state.report.rows = DifferingRows::begin(self.store).await?;
         self.find_start().await?;
         if reads_log {
             self.read_log().await?;

@@ -8,6 +8,7 @@ use crate::support::{Kind, TestStore, assert_has, eventually, on_each_store};
 
 on_each_store! {
     only_unfinished_rows_are_asked_for;
+    a_row_stops_differing_when_an_event_has_written_it;
 }
 
 #[test]
@@ -110,4 +111,33 @@ fn check_names_a_wrong_setting() {
             error,
         );
     }
+}
+
+fn a_row_stops_differing_when_an_event_has_written_it(store: &TestStore) {
+    let plan = "[[source.effect]]\nkind = 'update'\nwhen = ['customer.discount.created']\ntable = 'customers'\n\
+        key.id = '/data/object/id'\ncolumns.plan = 'literal:cheap'\n[alerts]\nevery = '1s'\n";
+    let shop = StripeShop::start(store, 4, &["import.every = '1d'\n", CUSTOMERS, plan]);
+    shop.wait_for_status("customers: missing (4)");
+    shop.announce("customer.created", "cus_1", json!({}));
+    shop.announce("customer.created", "cus_2", json!({}));
+    shop.wait_for_status("customers: missing (2)");
+
+    shop.change("cus_1", "email", "new@example.com");
+    shop.import("", &["differs"]);
+    assert_has(&shop.status(), "customers.email: differs (1)");
+
+    // This event writes another column, and the import leaves that one out.
+    shop.announce("customer.discount.created", "cus_1", json!({}));
+    shop.import("--yes --missing-only", &["2 written"]);
+    eventually("only the email differs", || {
+        !shop.status().contains("missing (")
+    });
+    assert_has(&shop.status(), "customers.email: differs (1)");
+
+    shop.deliver(
+        &shop
+            .stripe
+            .change("customer.updated", "cus_1", &json!({}), 0),
+    );
+    eventually("no row differs", || !shop.status().contains("rows_differ"));
 }
