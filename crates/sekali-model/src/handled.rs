@@ -103,6 +103,8 @@ pub struct HandlerResults<'a> {
     pub source: &'a str,
     /// The event's type.
     pub event_type: &'a str,
+    /// When the event arrived, in milliseconds UTC.
+    pub received_at: i64,
     /// Whether the request was for every handler, and not only for `latest` or for one name.
     pub is_for_all: bool,
     /// Whether the result was `done`.

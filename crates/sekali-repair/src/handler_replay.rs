@@ -3,6 +3,9 @@
 //! The command calls the application itself, with the action `only`, and queues nothing. A queued message might be sent by a node
 //! of 0.1.2, which would run all handlers for it.
 //!
+//! If a deploy lost an event's only handler, the event has no receipt, and `only` does not apply. Within a period that `status`
+//! reports, such an event is sent as usual, so that one command repairs that period.
+//!
 //! The only state is in the application's receipts, which say which handlers have had an event. So the command may be interrupted
 //! and repeated.
 
@@ -11,14 +14,16 @@ use std::time::Duration;
 
 use sekali_access::actor::Actor;
 use sekali_db::Store;
-use sekali_db::error::{Error, Result};
+use sekali_db::error::{Error, Result, if_granted};
 use sekali_engine::apply::side_paths::resend::{PrepareResend, ResendObstacle, ResendableEvent};
 use sekali_engine::sources::app::{AppEvent, LibraryAction, TooOld};
 use sekali_engine::sources::source::Sources;
-use sekali_engine::store::{ReadPast, UnleasedEvent};
+use sekali_engine::store::{EventFilter, ReadPast, UnleasedEvent};
 use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::reason::Reason;
-use sekali_status::handlers::{HandlerLog, record_listing};
+use sekali_status::handlers::{
+    HandlerLog, MissedPeriod, SettleMissed, missed_periods, record_listing,
+};
 use sekali_status::test_delivery::AppClient;
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -45,6 +50,8 @@ pub struct HandlerReplay<'r> {
 struct ListedApplication {
     client: AppClient,
     registered: Vec<Registration>,
+    /// The periods that the replayed handler has missed.
+    missed: Vec<MissedPeriod>,
 }
 
 /// What a replay would do.
@@ -54,6 +61,8 @@ pub struct ReplayPlan {
     due: Vec<(i64, HandlerReport)>,
     /// How many of those have had the handler, and only wait for calls of tasks.
     pub with_pending_calls: usize,
+    /// How many of those ran no handler at all, and now run all of theirs.
+    pub without_receipt: usize,
     /// How many of those are too old for Sekali to know whether a forced replay has run the handler.
     pub with_pruned_history: usize,
     /// How many events of the handler's types are not sent, by reason.
@@ -129,7 +138,12 @@ impl<'r> HandlerReplay<'r> {
                 .ok_or_else(|| unreachable(&client, TooOld))?;
             registered
                 .retain(|registration| client.application.gets_events_from(&registration.source));
-            targets.push(ListedApplication { client, registered });
+            let missed = missed_periods(store, id, handler).await?;
+            targets.push(ListedApplication {
+                client,
+                registered,
+                missed,
+            });
         }
 
         check_handler(
@@ -186,6 +200,7 @@ impl<'r> HandlerReplay<'r> {
             forced_at,
             is_history_pruned,
             has_pending_message,
+            had_no_handler,
         } = match self.read_to_resend(past, index).await? {
             Ok(resendable) => resendable,
             Err(why) => {
@@ -198,7 +213,10 @@ impl<'r> HandlerReplay<'r> {
         let mut receipts = Vec::new();
         for replayed_at in [None].into_iter().chain(forced_at.into_iter().map(Some)) {
             event.placed.replayed_at = replayed_at;
-            match self.ask(index, &event, &LibraryAction::Inspect).await? {
+            match self
+                .ask(index, &event, Some(&LibraryAction::Inspect))
+                .await?
+            {
                 (report, None) => receipts.push(report),
                 (_, Some(problem)) => {
                     plan.failures.push(failure(seq, &event, problem));
@@ -216,7 +234,16 @@ impl<'r> HandlerReplay<'r> {
                     && registration.matches(&message.source, &message.event_type)
             })
         };
+        let mut missed = self.targets[index].missed.iter();
+        let was_missed = missed.any(|period| {
+            period.contains(&message.source, &message.event_type, message.received_at)
+        });
+
         match ReplayVerdict::of(self.handler, &first, &receipts, former, is_registered) {
+            ReplayVerdict::LeftOut(LeftOut::NoReceipt) if was_missed && had_no_handler => {
+                plan.without_receipt += 1;
+                plan.due.push((seq, first));
+            }
             ReplayVerdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
             // The message may be running those calls right now, and otherwise its retry will.
             //
@@ -261,6 +288,24 @@ impl<'r> HandlerReplay<'r> {
         tally
     }
 
+    /// Ends the problem of the missed periods that a filter covers. Call it once no event of that filter lacks the handler.
+    pub async fn settle(&self, filter: &EventFilter) -> Result<()> {
+        for target in &self.targets {
+            let mut periods = target.missed.clone();
+            periods.retain(|period| {
+                let is_registered = |own: &Registration| {
+                    own.name == self.handler && own.matches(&period.source, &period.event_type)
+                };
+                period.is_within(filter) && target.registered.iter().any(is_registered)
+            });
+            if !periods.is_empty() {
+                let settle = SettleMissed(target.client.application.id.clone(), periods);
+                if_granted(self.store.write(settle).await)?;
+            }
+        }
+        Ok(())
+    }
+
     async fn run_event(
         &mut self,
         seq: i64,
@@ -283,8 +328,9 @@ impl<'r> HandlerReplay<'r> {
             .map_err(|_| changed())?
             .event;
 
-        let action = LibraryAction::Only(self.handler.to_owned());
-        let (report, problem) = self.ask(index, &event, &action).await?;
+        let has_receipt = receipt.duplicate;
+        let action = has_receipt.then(|| LibraryAction::Only(self.handler.to_owned()));
+        let (report, problem) = self.ask(index, &event, action.as_ref()).await?;
 
         // The answer for a duplicate lists the handlers of the stored receipt. Another replay may have added this handler since the
         // plan was made, and then this run did nothing.
@@ -318,6 +364,7 @@ impl<'r> HandlerReplay<'r> {
             destination: id.forward_of.is_none().then_some(&id.destination),
             source: &message.source,
             event_type: &message.event_type,
+            received_at: message.received_at,
             is_for_all: false,
             is_done: true,
             report: &report,
@@ -330,6 +377,7 @@ impl<'r> HandlerReplay<'r> {
             handler: self.handler.to_owned(),
             is_late,
             receipt,
+            first_answer: (!has_receipt).then_some(report),
             by: actor.note("replayed"),
         };
         self.store.write(note).await
@@ -364,11 +412,14 @@ impl<'r> HandlerReplay<'r> {
         &mut self,
         index: usize,
         event: &AppEvent,
-        action: &LibraryAction,
+        action: Option<&LibraryAction>,
     ) -> Result<(HandlerReport, Option<String>)> {
         self.pace.tick().await;
         let client = &self.targets[index].client;
-        let reply = client.handlers.ask(event, action).await;
+        let reply = match action {
+            Some(action) => client.handlers.ask(event, action).await,
+            None => Ok(client.handlers.run_all(event).await),
+        };
         let reply = reply.map_err(|too_old| unreachable(client, too_old))?;
         let Some(failure) = reply.failure() else {
             return Ok((reply.report, None));

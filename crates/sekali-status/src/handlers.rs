@@ -15,10 +15,12 @@ use sekali_model::clock::Clock;
 use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
 
 mod memory;
+mod missed;
 mod overview;
 mod store;
 
 pub(crate) use memory::ApplicationRecord;
+pub use missed::{MissedPeriod, SettleMissed, missed_periods};
 pub use overview::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 pub use store::DismissHandlers;
 pub(crate) use store::ReadApplicationRecords;

@@ -196,6 +196,7 @@ impl AppRequest<'_> {
             destination: self.forward_key.is_none().then_some(self.destination),
             source: &self.event.message.source,
             event_type: &self.event.message.event_type,
+            received_at: self.event.message.received_at,
             is_for_all: !self.is_latest_only(),
             is_done: reply.result.is_ok(),
             report: &reply.report,

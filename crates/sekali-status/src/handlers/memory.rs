@@ -8,11 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_engine::sources::app::similar_pattern;
-use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
+use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::timings;
 use serde::{Deserialize, Serialize};
 
+use super::missed::{Additions, MissedPeriod};
 use crate::watch::traffic::HOUR_MS;
 
 /// The most event types that are remembered for a source. There is a limit because senders choose the types.
@@ -22,7 +23,7 @@ const MAX_TYPES: usize = 250;
 const OUTSIDE_WRITE_LASTS_MS: i64 = HOUR_MS;
 
 /// A handler that has kept appearing and disappearing for this long counts as missing, since a rolling deploy would be over.
-const LONGEST_DEPLOY_MS: i64 = 10 * 60_000;
+pub(super) const LONGEST_DEPLOY_MS: i64 = 10 * 60_000;
 /// A handler counts as steady again after this long without being absent from an answer.
 const STEADY_AFTER_MS: i64 = 60_000;
 
@@ -36,6 +37,7 @@ pub(crate) struct ApplicationRecord {
     pub(super) sources: BTreeMap<String, SourceRecord>,
     /// The unknown sources that an operator has dismissed.
     dismissed_sources: BTreeSet<String>,
+    additions: Additions,
 }
 
 /// The application's latest list of its handlers. A library of 0.1.2 sends no list.
@@ -79,6 +81,19 @@ pub(super) struct EventTypeRecord {
     /// A handler's pattern that almost matched the last event, and so may be a typo.
     similar: Option<String>,
     pub(super) handlers: BTreeMap<String, HandlerRecord>,
+    /// In a node's record, its answers about all handlers, by the handlers that they name. Only the
+    /// stored record knows which other handlers they should have named.
+    #[serde(skip)]
+    answers: BTreeMap<BTreeSet<String>, AnsweredEvents>,
+}
+
+/// The events whose answers named the same handlers.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct AnsweredEvents {
+    /// When the oldest arrived. It may have waited in a backlog.
+    since: i64,
+    /// When the last was answered.
+    until: i64,
 }
 
 /// What is known about one handler and one type.
@@ -91,6 +106,8 @@ pub(super) struct HandlerRecord {
     losses: Option<LossPeriod>,
     /// When an event last ran without the handler, after the handler had run for the type.
     bypassed_at: Option<i64>,
+    /// When the oldest such event arrived. Releases up to 0.1.4 do not record it.
+    bypassed_since: Option<i64>,
 }
 
 /// A period in which a handler was repeatedly absent from answers, with no gap longer than [`STEADY_AFTER_MS`].
@@ -139,6 +156,15 @@ impl HandlerRecord {
             .into_iter()
             .chain(losses)
             .reduce(LossPeriod::join);
+    }
+
+    fn add_bypass(&mut self, events: AnsweredEvents) {
+        self.bypassed_since = Some(self.bypassed_since.unwrap_or(i64::MAX).min(events.since));
+        self.bypassed_at = self.bypassed_at.max(Some(events.until));
+    }
+
+    fn clear_bypass(&mut self) {
+        (self.bypassed_since, self.bypassed_at) = (None, None);
     }
 
     /// Returns whether the handler is gone, or keeps disappearing. `checked_at` is when all handlers of the type were last shown.
@@ -216,6 +242,10 @@ impl ApplicationRecord {
 
     /// Merges in another record of the same application.
     pub(super) fn merge(&mut self, other: Self) {
+        for listing in self.listing.iter().chain(&other.listing) {
+            self.additions.note(&listing.handlers, listing.at);
+        }
+
         let listings = self.listing.take().into_iter().chain(other.listing);
         self.listing = listings.max_by_key(|listing| listing.at);
         let named = self
@@ -226,7 +256,10 @@ impl ApplicationRecord {
         self.named_sources = named.max_by_key(|named| named.at);
 
         for (id, incoming) in other.sources {
-            self.sources.entry(id).or_default().merge(incoming);
+            self.sources
+                .entry(id)
+                .or_default()
+                .merge(incoming, &self.additions);
         }
         if let Some(listing) = &self.listing {
             for (id, source) in &mut self.sources {
@@ -273,19 +306,43 @@ impl ApplicationRecord {
         }
     }
 
-    /// Lists the handlers that are back after events have run without them, as source, handler and the time of the last such event.
-    pub(crate) fn returned(&self) -> Vec<(&str, &str, i64)> {
-        let mut returned = Vec::new();
+    /// Lists the periods that handlers have missed, unless a handler has not been seen since.
+    pub(crate) fn missed_periods(&self) -> Vec<MissedPeriod> {
+        let mut periods = Vec::new();
         for (source, record) in &self.sources {
-            for of_type in record.types.values() {
-                let handlers = of_type.handlers.iter();
-                let present = handlers.filter(|(_, seen)| seen.matched_at >= of_type.checked_at);
-                returned.extend(present.filter_map(|(handler, seen)| {
-                    Some((&**source, &**handler, seen.bypassed_at?))
+            for (event_type, of_type) in &record.types {
+                periods.extend(of_type.handlers.iter().filter_map(|(handler, seen)| {
+                    let until = seen.bypassed_at?;
+                    (seen.matched_at >= seen.bypassed_since.unwrap_or(until)).then(|| {
+                        MissedPeriod {
+                            source: source.clone(),
+                            event_type: event_type.clone(),
+                            handler: handler.clone(),
+                            since: seen.bypassed_since,
+                            until,
+                        }
+                    })
                 }));
             }
         }
-        returned
+        periods
+    }
+
+    /// Forgets a period, unless it has changed since it was read.
+    pub(super) fn settle(&mut self, period: &MissedPeriod) {
+        let source = self.sources.get_mut(&period.source);
+        let of_type = source.and_then(|source| source.types.get_mut(&period.event_type));
+        if let Some(seen) = of_type.and_then(|of_type| of_type.handlers.get_mut(&period.handler))
+            && (seen.bypassed_since, seen.bypassed_at) == (period.since, Some(period.until))
+        {
+            seen.clear_bypass();
+        }
+    }
+
+    /// Returns whether the application has listed a handler as one that runs after the commit.
+    pub(crate) fn is_after_handler(&self, name: &str) -> bool {
+        let mut listed = self.listing.iter().flat_map(|listing| &listing.handlers);
+        listed.any(|handler| handler.name == name && handler.kind == HandlerKind::After)
     }
 
     /// Lists the handlers that write outside their event's transaction, unless an operator has dismissed that.
@@ -342,7 +399,7 @@ impl ApplicationRecord {
             source.dismissed_beside.insert(name.to_owned());
         }
 
-        // A missing handler is forgotten altogether. One that is back only loses its note about bypassed events.
+        // A missing handler is forgotten altogether. One that is back only loses the period that it has missed.
         for of_type in self
             .sources
             .values_mut()
@@ -355,7 +412,7 @@ impl ApplicationRecord {
             };
             of_type.handlers.retain(is_kept);
             if let Some(seen) = of_type.handlers.get_mut(name) {
-                seen.bypassed_at = None;
+                seen.clear_bypass();
             }
         }
 
@@ -372,14 +429,17 @@ impl SourceRecord {
             .max()
     }
 
-    fn merge(&mut self, other: Self) {
+    fn merge(&mut self, other: Self, additions: &Additions) {
         self.had_handlers_at = self.had_handlers_at.max(other.had_handlers_at);
         for (handler, at) in other.beside {
             let latest = self.beside.entry(handler).or_default();
             *latest = at.max(*latest);
         }
         for (event_type, incoming) in other.types {
-            self.types.entry(event_type).or_default().merge(incoming);
+            let of_type = self.types.entry(event_type.clone()).or_default();
+            of_type.merge(incoming, |handler| {
+                additions.expected_from(handler, &event_type)
+            });
         }
         self.limit_types();
     }
@@ -450,12 +510,32 @@ impl EventTypeRecord {
             if handled.is_for_all {
                 self.checked_at = now_ms;
                 self.note_losses();
+                self.note_answer(handled, now_ms);
             }
         }
 
         self.seen_at = now_ms;
         self.has_matched |= report.duplicate || !self.handlers.is_empty();
         self.similar = similar_pattern(&report.types, handled.event_type).cloned();
+    }
+
+    fn note_answer(&mut self, handled: HandlerResults<'_>, now_ms: i64) {
+        let report = handled.report;
+        let names = report
+            .finished()
+            .chain(&report.skipped)
+            .chain(&report.withheld);
+        let event = AnsweredEvents {
+            since: handled.received_at,
+            // The event may have arrived at a node whose clock is ahead.
+            until: now_ms.max(handled.received_at),
+        };
+        let events = self
+            .answers
+            .entry(names.cloned().collect())
+            .or_insert(event);
+        events.since = events.since.min(event.since);
+        events.until = events.until.max(event.until);
     }
 
     /// Merges one observation of a handler into its record.
@@ -477,7 +557,9 @@ impl EventTypeRecord {
         }
     }
 
-    fn merge(&mut self, other: Self) {
+    /// `expected_from` is [`Additions::expected_from`] for this type.
+    fn merge(&mut self, other: Self, expected_from: impl Fn(&str) -> Option<i64>) {
+        let known = BTreeSet::from_iter(self.handlers.keys().cloned());
         if other.seen_at >= self.seen_at {
             self.seen_at = other.seen_at;
             self.similar = other.similar;
@@ -488,11 +570,17 @@ impl EventTypeRecord {
             self.observe_handler(&handler, seen);
         }
 
-        // In a node's record, `checked_at` is the time of an answer to an event, because lists are applied only after the merge.
-        // So a handler that did not match then has really missed an event.
-        for seen in self.handlers.values_mut() {
-            if seen.ran_at.is_some() && seen.matched_at < other.checked_at {
-                seen.bypassed_at = seen.bypassed_at.max(Some(other.checked_at));
+        for (handler, seen) in &mut self.handlers {
+            let Some(ran_at) = seen.ran_at else {
+                continue;
+            };
+            // A library of 0.1.2 lists no handlers, so only its answers show since when it has one.
+            let without_list = if known.contains(handler) { 0 } else { ran_at };
+            let expected_from = expected_from(handler).unwrap_or(without_list);
+            for (names, events) in &other.answers {
+                if !names.contains(handler) && events.until >= expected_from {
+                    seen.add_bypass(*events);
+                }
             }
         }
         self.note_losses();
@@ -514,6 +602,7 @@ mod tests {
                 destination: Some("app"),
                 source: "shop",
                 event_type: "paid",
+                received_at: at,
                 is_for_all: answer["latest_only"].is_null(),
                 is_done: answer["result"].is_null(),
                 report: &serde_json::from_value(answer.clone()).unwrap(),
@@ -583,6 +672,50 @@ mod tests {
         assert!(!is_missing(LONGEST_DEPLOY_MS / 2, 0));
         assert!(is_missing(2 * LONGEST_DEPLOY_MS, 0));
         assert!(!is_missing(2 * LONGEST_DEPLOY_MS, STEADY_AFTER_MS));
+    }
+
+    /// Plays answers as one node writes them, in batches. Returns what `pay` has missed.
+    fn missed(batches: &[&[(&[&str], i64)]]) -> Vec<(Option<i64>, i64)> {
+        let mut stored = ApplicationRecord::default();
+        for answers in batches {
+            let mut batch = ApplicationRecord::default();
+            for (ran, at) in *answers {
+                let of_name = |name| json!({ "name": name, "kind": "each", "source": "shop", "types": ["pa*"] });
+                let listed = Vec::from_iter(ran.iter().map(of_name));
+                let handled = HandlerResults {
+                    destination: Some("app"),
+                    source: "shop",
+                    event_type: "paid",
+                    received_at: at - 1,
+                    is_for_all: true,
+                    is_done: true,
+                    report: &serde_json::from_value(json!({ "ran": ran, "handlers": listed }))
+                        .unwrap(),
+                };
+                batch.observe(handled, *at);
+            }
+            stored.merge(batch);
+        }
+        let periods = stored.missed_periods().into_iter();
+        periods.map(|period| (period.since, period.until)).collect()
+    }
+
+    #[test]
+    fn a_handler_that_is_back_has_missed_a_period() {
+        let (both, log): (&[&str], &[&str]) = (&["log", "pay"], &["log"]);
+        assert_eq!(missed(&[&[(both, 10)], &[(log, 20)]]), []);
+        assert_eq!(
+            missed(&[&[(both, 10)], &[(log, 20)], &[(log, 30), (both, 40)]]),
+            [(Some(19), 30)]
+        );
+
+        // The deploy that adds `pay` takes a while.
+        let added: [&[_]; 2] = [&[(log, 10)], &[(both, 20), (log, 30), (both, 40)]];
+        assert_eq!(missed(&added), []);
+        assert_eq!(
+            missed(&[added[0], added[1], &[(log, LATER), (both, LATER + 1)]]),
+            [(Some(LATER - 1), LATER)]
+        );
     }
 
     #[test]
@@ -658,6 +791,7 @@ mod tests {
                 destination: Some("app"),
                 source: "shop",
                 event_type: &number.to_string(),
+                received_at: 10,
                 is_for_all: true,
                 is_done: true,
                 report: &HandlerReport::default(),

@@ -110,7 +110,7 @@ fn key(id: &ApplicationId) -> [Value<'_>; 2] {
 }
 
 /// Locks an application's row and reads it. The lock is taken with an upsert, which also creates a missing row.
-async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationRecord> {
+pub(super) async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationRecord> {
     const STEP: &str = MergeApplicationRecords::STEP;
     const ONE: &str =
         "select handlers from webhook_applications where destination = ? and source = ?";
@@ -124,7 +124,11 @@ async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationReco
     Ok(parse(&stored.unwrap_or_default()))
 }
 
-async fn save(conn: &mut Conn<'_>, id: &ApplicationId, record: &ApplicationRecord) -> Result<()> {
+pub(super) async fn save(
+    conn: &mut Conn<'_>,
+    id: &ApplicationId,
+    record: &ApplicationRecord,
+) -> Result<()> {
     const SAVE: &str =
         "update webhook_applications set handlers = ? where destination = ? and source = ?";
     let (json, [destination, source]) = (serde_json::json!(record).to_string(), key(id));

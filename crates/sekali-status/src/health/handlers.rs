@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use sekali_model::text::{shell_word, time};
 
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
-use crate::handlers::{ApplicationRecord, ConfiguredApplication};
+use crate::handlers::{ApplicationRecord, ConfiguredApplication, MissedPeriod};
 use crate::watch::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
 const MAX_NAMED_TYPES: usize = 5;
-/// How long a note reminds of the events that a handler has missed. It expires, since Sekali cannot know if they were replayed.
-const REMINDS_FOR_MS: i64 = 7 * 24 * HOUR_MS;
+/// How long a period counts that an earlier release has noticed. A replay did not end those.
+const OLD_PERIOD_LASTS_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The applications that share a destination's id. Only `forward` can have several.
 struct ApplicationGroup<'s> {
@@ -42,19 +42,28 @@ pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<Dete
     for (id, applications) in groups {
         let group = ApplicationGroup { id, applications };
         let problems = [
-            group.missing(now_ms),
+            joined(group.missing(now_ms), group.missed(now_ms)),
             group.unknown_sources(&sources),
             group.beside(),
         ];
         findings.extend(problems.into_iter().flatten().map(DetectedProblem::Problem));
-        findings.extend(
-            group
-                .returned(now_ms)
-                .into_iter()
-                .map(DetectedProblem::Note),
-        );
     }
     findings
+}
+
+/// Joins the handlers that are missing with those that are back, since a destination has one problem of each kind.
+fn joined(missing: Option<HealthProblem>, missed: Option<HealthProblem>) -> Option<HealthProblem> {
+    let (Some(one), Some(other)) = (&missing, &missed) else {
+        return missing.or(missed);
+    };
+    let details = other.detail.iter().zip(&one.detail).next();
+    Some(HealthProblem {
+        count: one.count + other.count,
+        at: one.at.max(other.at),
+        text: format!("{}; {}", other.text, one.text),
+        detail: details.map(|(first, second)| format!("{first}. Also, {second}")),
+        ..one.clone()
+    })
 }
 
 impl ApplicationGroup<'_> {
@@ -94,7 +103,7 @@ impl ApplicationGroup<'_> {
             ProblemKind::HandlerMissing,
             missing.iter().map(|item| (item.handler, item.matched_at)),
             "events that used to run these handlers no longer do",
-            &format!("{advice}, then replay their events as docs/run/repair.md shows"),
+            &format!("{advice}. `sekali status` then prints the replay of their events"),
         )?;
         Some(HealthProblem {
             // Senders choose the event types, so they go into `error` and not into `text`.
@@ -103,29 +112,65 @@ impl ApplicationGroup<'_> {
         })
     }
 
-    /// Returns a note for each handler that is back. It is no longer missing, but the events that it missed may need a replay.
-    fn returned(&self, now_ms: i64) -> Vec<String> {
-        let mut last = BTreeMap::<&str, i64>::new();
+    /// Reports the events that ran without a handler that is back.
+    fn missed(&self, now_ms: i64) -> Option<HealthProblem> {
+        // One command replays all types of a handler and a source.
+        let mut periods = BTreeMap::<_, MissedPeriod>::new();
         for (application, record) in &self.applications {
-            for (source, handler, at) in record.returned() {
-                if application.gets_events_from(source) && now_ms - at < REMINDS_FOR_MS {
-                    let latest = last.entry(handler).or_default();
-                    *latest = at.max(*latest);
+            let missing = record.missing(now_ms);
+            for new in record.missed_periods() {
+                let is_too_old = new.since.is_none() && now_ms - new.until > OLD_PERIOD_LASTS_MS;
+                let is_missing = missing.iter().any(|item| item.handler == new.handler);
+                if is_too_old || is_missing || !application.gets_events_from(&new.source) {
+                    continue;
                 }
+                let key = (
+                    new.handler.clone(),
+                    new.source.clone(),
+                    record.is_after_handler(&new.handler),
+                );
+                let period = periods.entry(key).or_insert(new.clone());
+                period.since = period.since.min(new.since);
+                period.until = period.until.max(new.until);
             }
         }
-        let note = |(handler, at)| {
+
+        let steps = periods
+            .iter()
+            .map(|((.., is_after), period)| self.replay_of(period, *is_after));
+        self.problem(
+            ProblemKind::HandlerMissing,
+            periods
+                .values()
+                .map(|period| (&*period.handler, period.until)),
+            "these handlers are back, but some events ran without them",
+            &Vec::from_iter(steps).join("; "),
+        )
+    }
+
+    /// Says how to run a handler for the events that it has missed.
+    fn replay_of(&self, period: &MissedPeriod, is_after_handler: bool) -> String {
+        let MissedPeriod {
+            source, handler, ..
+        } = period;
+        let since = period.since.map(|at| time(at / 1000 * 1000));
+        let until = time(period.until / 1000 * 1000 + 1000);
+
+        let mut command = format!("sekali events replay --source {}", shell_word(source));
+        command.extend(since.iter().map(|since| format!(" --since {since}")));
+        command += &format!(" --until {until} --to {}", shell_word(self.id));
+        let from = since.map_or_else(String::new, |since| format!(" from {since}"));
+        let missed = format!("{handler} missed events of {source}{from} until {until}");
+
+        if is_after_handler {
+            // The receipts do not show whether such a handler has run.
+            format!("{missed}: run `{command} --because handler_missing`, and then dismiss this")
+        } else {
             format!(
-                "{}: {handler} is back, but the handler did not run for some events until {}; \
-                 replay those events as docs/run/repair.md shows, then run `sekali destinations \
-                 dismiss {} {}`",
-                self.id,
-                time(at),
-                shell_word(self.id),
+                "{missed}: run `{command} --handler {} --yes`",
                 shell_word(handler)
             )
-        };
-        last.into_iter().map(note).collect()
+        }
     }
 
     fn unknown_sources(&self, sources: &[String]) -> Option<HealthProblem> {

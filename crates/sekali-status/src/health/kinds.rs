@@ -352,7 +352,7 @@ problems! {
     }
     HandlerMissing {
         means: "A handler that used to run for an event type [no longer handles that \
-            type](#handlers).",
+            type](#handlers). Or it is back, and the events that it missed have not been replayed.",
         reported_after: "the next event, but no sooner than 15 s after the application last \
             named the handler",
         subject: Destination,

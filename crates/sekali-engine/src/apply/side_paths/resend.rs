@@ -4,7 +4,7 @@
 //! since sending that event would run other handlers.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
+use sekali_db::{Conn, Transaction, Value};
 use sekali_model::headers;
 use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Reason;
@@ -14,7 +14,7 @@ use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{Exclusion, MatchedEvent, prepare};
 use crate::apply::write::messages::planned_messages;
-use crate::sources::app::{AppEvent, FORWARD};
+use crate::sources::app::{AppEvent, FORWARD, read_summary};
 use crate::sources::outbox::Destination;
 use crate::sources::source::{ORIGIN_HEADER, Sources};
 use crate::store::{UnleasedEvent, has_pending_message, read_attempts, read_handler_positions};
@@ -29,6 +29,8 @@ pub struct ResendableEvent {
     pub is_history_pruned: bool,
     /// Whether one of its messages to the destination is in flight, or will be sent.
     pub has_pending_message: bool,
+    /// Whether the application has had it, and each answer said that no handler matched.
+    pub had_no_handler: bool,
 }
 
 /// Why a stored event is not sent.
@@ -143,6 +145,28 @@ impl PrepareResend {
         Ok(key)
     }
 
+    /// Reads [`ResendableEvent::had_no_handler`].
+    ///
+    /// Such an event has no receipt. Nor has one whose receipt was pruned, and that must not run again.
+    async fn had_no_handler(&self, conn: &mut Conn<'_>) -> Result<bool, DbError> {
+        const MESSAGES: &str = "select case when processing_status = 'processed' then error_message end \
+            from webhook_outbox where inbox_seq = ? and destination = ?";
+        const FORWARDS: &str = "select message from webhook_attempts where inbox_seq = ? and attempt > 0 and status = 'processed'";
+
+        let seq = self.matched.event.seq.into();
+        let mut notes: Vec<Option<String>> = conn
+            .query_column(MESSAGES, &[seq, Value::Text(&self.to)])
+            .await?;
+        if notes.is_empty() && self.to == FORWARD {
+            notes = conn.query_column(FORWARDS, &[seq]).await?;
+        }
+        let reason = |note: &Option<String>| read_summary(note.as_deref()?)?.0;
+        Ok(!notes.is_empty()
+            && notes
+                .iter()
+                .all(|note| reason(note) == Some(Reason::NoEffect)))
+    }
+
     /// Returns the event's present sort key, if the handlers follow the payment states of its order. The keys in the event's
     /// messages may be older than that.
     async fn key_by_states(
@@ -202,6 +226,7 @@ impl Transaction for PrepareResend {
             forced_at,
             is_history_pruned: attempts.first().is_none_or(|first| first.is_replay),
             has_pending_message: has_pending_message(conn, seq, &self.to).await?,
+            had_no_handler: self.had_no_handler(conn).await.step(Self::STEP)?,
         })
     }
 }

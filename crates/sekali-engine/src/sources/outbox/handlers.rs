@@ -88,6 +88,11 @@ impl Handlers {
         }
     }
 
+    /// Sends an event to all of its handlers, as the relay does. Only commands call this.
+    pub async fn run_all(&self, event: &AppEvent) -> AppReply {
+        self.send_request(&self.request(event)).await
+    }
+
     /// Sends a message that belongs to no stored event, such as a test, and asks for the list of handlers.
     pub async fn test(&self, message: Message) -> AppReply {
         let event = AppEvent::new(message, None);

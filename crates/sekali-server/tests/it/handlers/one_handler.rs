@@ -19,6 +19,8 @@ use crate::support::{
 on_each_store! {
     #[ignore = "needs Python"]
     a_new_handler_runs_alone_and_once;
+    #[ignore = "needs Python"]
+    what_a_handler_missed_is_a_problem_until_its_replay;
 }
 
 pub(super) struct PythonShop<'s> {
@@ -360,4 +362,53 @@ fn doctor_lists_the_handlers_and_status_misses_one_before_its_next_event() {
     shop.write("deployed", &format!("each shop pay *\n{others}"));
     assert_eq!(shop.run("doctor").0, 0);
     assert_eq!(shop.run("status").0, 0);
+}
+
+fn what_a_handler_missed_is_a_problem_until_its_replay(store: &TestStore) {
+    replay_what_was_missed(store, Route::Message);
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn what_the_handler_of_a_forward_missed_is_a_problem_until_its_replay() {
+    replay_what_was_missed(&TestStore::sqlite(), Route::Forward);
+}
+
+fn replay_what_was_missed(store: &TestStore, route: Route) {
+    let shop = PythonShop::start(store, route, SOURCE, "each shop pay paid");
+    shop.receive(&["before"]);
+    shop.write("deployed", "each shop log refunded");
+    shop.receive(&["alone"]);
+    shop.write("deployed", "each shop log paid");
+    shop.receive(&["logged"]);
+    shop.wait_for_status("no longer do: pay");
+
+    shop.write("deployed", "each shop pay paid\neach shop log paid");
+    shop.receive(&["after"]);
+    shop.wait_for_status("ran without them: pay");
+    let remedy = shop.remedy("events replay");
+
+    // None of these shows that the whole period has run.
+    assert_has(
+        &shop.fails(&remedy.replace("--yes", "")),
+        "events that lack pay: 2",
+    );
+    shop.succeeds(&format!("{remedy} --id logged"));
+    shop.write("wait-alone", "");
+    shop.write(
+        "deployed",
+        "each shop pay paid\neach shop log paid\neach shop points paid",
+    );
+    assert_has(&shop.fails(&remedy), "1 failed or waiting");
+    assert_has(&shop.fails("status"), "ran without them: pay");
+
+    shop.remove("wait-alone");
+    assert_has(&shop.succeeds(&remedy), "pay: 1 ran");
+    assert_has(&shop.succeeds("status"), "All is well");
+    assert_has(&shop.succeeds(&remedy), "events that lack pay: 0");
+    assert_eq!(shop.runs("pay"), ["before", "after", "logged", "alone"]);
+    assert_has(
+        &shop.succeeds("events show alone"),
+        "for the handler pay, which ran",
+    );
 }

@@ -80,18 +80,20 @@ fn a_missing_handler_is_named_until_it_is_back_or_dismissed(store: &TestStore) {
         let verdict = sekali.run(&["status"]).stdout;
         String::from_utf8(verdict)
             .unwrap()
-            .contains("no longer do: log\n")
+            .contains("ran without them: pay; app: events that used to run these handlers no longer do: log\n")
     });
     dismiss(&sekali, &wait_for(&sekali, &["handler_missing"])[0]);
-    wait_for(&sekali, &[]);
-    assert_has(
-        &sekali.start.succeeds(&["status"]),
-        "pay is back, but the handler did not run for some events until 20",
+    let problem = &wait_for(&sekali, &["handler_missing"])[0];
+    assert_eq!(
+        problem["text"],
+        "app: these handlers are back, but some events ran without them: pay"
     );
-    sekali
-        .start
-        .succeeds(&["destinations", "dismiss", "app", "pay"]);
-    assert!(!sekali.start.succeeds(&["status"]).contains("is back"));
+    assert_has(
+        problem["detail"].as_str().unwrap(),
+        "pay missed events of shop from 20",
+    );
+    dismiss(&sekali, problem);
+    wait_for(&sekali, &[]);
     assert!(model.heads().iter().all(|head| head["sekali"] == 1));
 }
 

@@ -70,8 +70,11 @@ impl ReplayArgs {
 
         let count = plan.count();
         let is_whole = plan.is_whole();
-        if count == 0 || self.dry_run {
+        if self.dry_run && count > 0 {
             return Ok(if is_whole { DONE } else { FAILED });
+        }
+        if count == 0 {
+            return self.conclude(&replay, is_whole).await;
         }
         if !self.yes {
             bail!("nothing has run; to run {handler}, repeat the command with --yes");
@@ -95,8 +98,19 @@ impl ReplayArgs {
             None if !tally.failures.is_empty() => {
                 bail!("some events are not finished; remove the cause, and repeat the command")
             }
-            None => Ok(if is_whole { DONE } else { FAILED }),
+            None => self.conclude(&replay, is_whole).await,
         }
+    }
+
+    /// Returns the exit code of a replay that has nothing left to send, and tells `status` of it.
+    async fn conclude(&self, replay: &HandlerReplay<'_>, is_whole: bool) -> anyhow::Result<u8> {
+        if !is_whole {
+            return Ok(FAILED);
+        }
+        if self.chosen.payload.is_none() {
+            replay.settle(&self.chosen.filter.to_filter()?).await?;
+        }
+        Ok(DONE)
     }
 
     fn former_names(&self) -> anyhow::Result<FormerNames> {
@@ -149,6 +163,12 @@ fn print_plan(plan: &ReplayPlan, handler: &str) {
         "events that lack {handler}: {}",
         plan.count() - plan.with_pending_calls
     ));
+    if plan.without_receipt > 0 {
+        output::line(&format!(
+            "  {} of them ran no handler while it was missing, and will run all of their handlers",
+            plan.without_receipt
+        ));
+    }
     if plan.with_pending_calls > 0 {
         output::line(&format!(
             "events that it has handled, but whose tasks have not run: {}",
