@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_model::clock::Clock;
+use sekali_verify::Environment;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
@@ -66,6 +67,8 @@ pub(crate) struct Relay {
     blocking_destinations: Arc<HashSet<Arc<str>>>,
     /// The sources whose events can contradict their signatures.
     contradictable_sources: Arc<HashSet<Arc<str>>>,
+    /// The sources that are set to the test environment.
+    test_sources: Arc<HashSet<Arc<str>>>,
     held_sources: Arc<HeldSources>,
 }
 
@@ -134,6 +137,11 @@ impl Relay {
             .filter(|source| source.mapping.has_claims())
             .map(|source| source.id.clone())
             .collect();
+        let test_sources = sources
+            .iter()
+            .filter(|source| source.only_environment() == Some(Environment::Test))
+            .map(|source| source.id.clone())
+            .collect();
         let blocking_destinations = destinations
             .iter()
             .filter(|destination| destination.blocks_on_dead)
@@ -160,6 +168,7 @@ impl Relay {
             destinations: Arc::new(destinations.into_iter().map(id_and_state).collect()),
             blocking_destinations: Arc::new(blocking_destinations),
             contradictable_sources: Arc::new(contradictable_sources),
+            test_sources: Arc::new(test_sources),
         }
     }
 
@@ -255,6 +264,7 @@ impl Relay {
             leases,
             blocking: self.blocking_destinations.clone(),
             with_claims: self.contradictable_sources.clone(),
+            at_test: self.test_sources.clone(),
         }
     }
 

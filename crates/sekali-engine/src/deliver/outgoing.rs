@@ -7,6 +7,7 @@ use sekali_model::headers;
 use sekali_model::observer::Observer;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
+use sekali_verify::Environment;
 
 use crate::sources::app::{AppAnswer, AppEvent};
 use crate::sources::outbox::{Answer, Destination, Message, Publisher};
@@ -71,15 +72,28 @@ pub(super) fn build_message(
     to: &Destination,
     sources: &Sources,
 ) -> Result<Message, Answer> {
-    let permanent = |reason: Reason| Answer {
+    let with_text = |reason: Reason, message: String| Answer {
         http_status: None,
         failure: Some(Failure {
             reason,
-            message: reason.sentence().to_owned(),
+            message,
             is_permanent: true,
             retry_after: None,
         }),
     };
+    let permanent = |reason: Reason| with_text(reason, reason.sentence().to_owned());
+
+    // Example: production is copied to staging while a payment's message waits. Staging's
+    // application must not mail that customer.
+    if let Some(event) = &message.event_at_test
+        && let Some(source) = sources.get(&message.source)
+        && source.environment_of(event) == Some(Environment::Live)
+    {
+        return Err(with_text(
+            Reason::NoEffect,
+            source.explain_exclusion(Environment::Live),
+        ));
+    }
 
     // The last attempt ended without a result, for example because its process died.
     if message.attempt > i64::from(to.retry.max_attempts) {

@@ -126,6 +126,7 @@ pub fn of_message(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
     Ok(match (status, row.get("status_reason")?) {
         (Some(Status::Processed), Some(Reason::NoEffect)) => Some(Detail::NoHandler),
         (Some(Status::DeadLetter), Some(Reason::WaitingForRow)) => Some(Detail::WaitTimedOut),
+        (Some(Status::DeadLetter), Some(Reason::NoEffect)) => Some(Detail::LiveIgnored),
         _ => None,
     })
 }

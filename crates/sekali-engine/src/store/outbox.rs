@@ -23,6 +23,7 @@ use sekali_model::reason::{Reason, Status};
 use super::chunks::{EncodedChunk, NewChunk};
 use super::claim::WORKER_TIMEOUT;
 use super::leases::{LeasedRows, Leases, is_still_leased, read_leased};
+use super::past::find_event;
 use super::payloads::StoredBody;
 use super::queue::MESSAGES;
 
@@ -143,6 +144,7 @@ impl WrittenMessages<'_> {
             is_damaged: false,
             is_transformed: message.body.is_some(),
             original: None,
+            event_at_test: None,
             handler_position: message.handler_position.cloned(),
             waits_since_ms: None,
             first_wait_ms: None,
@@ -364,6 +366,8 @@ pub(crate) struct LeasedMessage {
     pub(crate) is_transformed: bool,
     /// The event's own body, if `body` is transformed and the source is one of [`ReadMessages::with_claims`].
     pub(crate) original: Option<Bytes>,
+    /// Its event, if the source is one of [`ReadMessages::at_test`].
+    pub(crate) event_at_test: Option<Box<ClaimedEvent>>,
     /// The event's position for an application's handlers. `None` if the message was made for another kind of destination.
     pub(crate) handler_position: Option<HandlerPosition>,
     /// When the message's current wait began, in milliseconds UTC. A failure or a redrive ends a wait.
@@ -393,6 +397,8 @@ pub(crate) struct ReadMessages {
     /// The sources whose events can contradict their signatures. The relay checks that against the signed body, so it needs the
     /// original body of a transformed message.
     pub(crate) with_claims: Arc<HashSet<Arc<str>>>,
+    /// The sources that are set to the test environment. The relay checks whether their events are live.
+    pub(crate) at_test: Arc<HashSet<Arc<str>>>,
 }
 
 /// Reads the untransformed body of a message's event.
@@ -456,6 +462,7 @@ impl Transaction for ReadMessages {
 
         self.read_original_bodies(conn, &mut messages.leased)
             .await?;
+        self.read_events_at_test(conn, &mut messages.leased).await?;
         self.read_predecessors(conn, &mut messages.leased).await?;
         rivals::read(conn, &mut messages.leased).await?;
         Ok(messages)
@@ -474,6 +481,20 @@ impl ReadMessages {
                 let seq = [message.seq.into()];
                 let body = conn.query_one(ORIGINAL_BODY, &seq, StoredBody::read_bytes);
                 message.original = body.await.step(Self::STEP)?.flatten().map(Bytes::from);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets [`LeasedMessage::event_at_test`] for the messages that need it.
+    async fn read_events_at_test(
+        &self,
+        conn: &mut Conn<'_>,
+        messages: &mut [LeasedMessage],
+    ) -> Result<()> {
+        for message in messages {
+            if self.at_test.contains(&*message.source) {
+                message.event_at_test = find_event(conn, message.inbox_seq).await?.map(Box::new);
             }
         }
         Ok(())
@@ -567,6 +588,7 @@ fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessa
         is_damaged,
         is_transformed: row.get("is_transformed")?,
         original: None,
+        event_at_test: None,
         handler_position: handler_position(row)?,
         waits_since_ms: row.get("waits_since")?,
         first_wait_ms: row.get("first_wait")?,

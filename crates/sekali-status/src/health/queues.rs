@@ -259,6 +259,19 @@ impl HealthFacts {
             });
         }
 
+        if kind == ProblemKind::MessageDeadLetter && failure.reason == Some(Reason::NoEffect) {
+            let text = format!(
+                "{text}: a live event was not sent, because its source has environment = \"test\""
+            );
+            let detail = format!(
+                "in a copy of production, drop them with `sekali messages discard --all --to {id}`. In \
+                 production, correct the setting on every node, and run `{retry}`"
+            );
+            return Some(
+                HealthProblem::new(kind, id, depth.dead_letters, at, text).with_detail(detail),
+            );
+        }
+
         let cause = self.cause(queue, failure);
         let is_of_source = matches!(queue, WatchedQueue::Events(_));
         let detail = match &cause {

@@ -21,6 +21,7 @@ parameters.id = 'event:id'
 ";
 
 on_each_store! {
+    a_copy_of_production_does_not_send_its_live_messages;
     the_printed_replay_pays_the_ignored_live_events_and_no_others;
 }
 
@@ -172,4 +173,41 @@ fn two_replays_on_two_nodes_pay_each_event_once_on_postgres() {
     let command = format!("{} --wait", shop.remedy("events replay"));
     at_once(2, |_| shop.run(&command));
     assert_eq!(ledger(&shop), ids.join(" "));
+}
+
+fn a_copy_of_production_does_not_send_its_live_messages(store: &TestStore) {
+    let to_files = "[[source.effect]]\nkind = 'message'\nto = 'out'\ntransform = '{ id }'\n\
+        [[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'";
+    let schema = "create table if not exists ledger (id varchar(64) not null)";
+    let start = store.receiver(&format!("{SOURCE}{to_files}"), schema);
+    start.succeeds(&["migrate"]);
+    start.succeeds(&["destinations", "pause", "out"]);
+    let mut shop = Shop::serve(store, start);
+    pay(&shop, "live_1");
+    pay(&shop, "live_2");
+    let unmarked = json!({ "id": "unmarked", "type": "charge.succeeded", "created": now(), "data": { "object": { "id": "ch" } } });
+    send_as_stripe(&shop.server, &unmarked);
+    store.wait_applied();
+
+    shop.edit_config("'live'", "'test'");
+    shop.server.terminate();
+    shop.server.wait_ended();
+    shop.server.restart();
+    shop.succeeds("destinations resume out");
+    let sent =
+        || std::fs::read_to_string(shop.server.folder().join("out.jsonl")).unwrap_or_default();
+    shop.wait_for_status("out has 2 dead letters: a live event was not sent");
+    eventually("the other one is sent", || sent().contains("unmarked"));
+    assert_has(&shop.succeeds("events show live_1 --json"), "live_ignored");
+
+    // A redrive in the copy changes nothing. One in production sends the message.
+    shop.succeeds("events redrive live_1");
+    shop.wait_for_status("out has 2 dead letters");
+    assert!(!sent().contains("live_"));
+    change(&shop, "'test'", "'live'");
+    shop.succeeds("events redrive live_1");
+    eventually("it is sent", || sent().contains("live_1"));
+    shop.succeeds(&shop.remedy("messages discard"));
+    shop.succeeds("status");
+    assert!(!sent().contains("live_2"));
 }
