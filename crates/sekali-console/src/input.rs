@@ -174,6 +174,7 @@ impl EventQuery {
         expect_unfinished(&mut filter, &results).map_err(Problem::invalid)?;
         Ok(BulkSelection::Events {
             filter,
+            tenant: None,
             results,
             before: self.page()?.list.before_seq,
         })

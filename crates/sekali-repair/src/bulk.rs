@@ -20,7 +20,7 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
 use sekali_status::reports::messages::ListMessages;
 use sekali_status::reports::{
-    EventRow, FindEvents, ListEvents, NextRetryable, ResultKind, RetryBounds, Retryable,
+    EventRow, FindEvents, ListEvents, NextRetryable, ResultKind, RetryBounds, Retryable, ShowEvent,
 };
 
 use crate::messages::{ChangeMessages, MessageAction, RetryMessages};
@@ -39,6 +39,8 @@ pub enum BulkSelection {
     Events {
         /// Selects the events.
         filter: EventFilter,
+        /// Only events of this tenant.
+        tenant: Option<String>,
         /// Only events with one of these results. If empty, the result does not matter.
         results: Vec<ResultKind>,
         /// Only events below this sequence number.
@@ -87,10 +89,18 @@ impl BulkSelection {
     fn subject(&self) -> String {
         match self {
             Self::Events {
-                filter, results, ..
-            } if !results.is_empty() => {
+                filter,
+                tenant,
+                results,
+                ..
+            } if !results.is_empty() || tenant.is_some() => {
                 let mut subject = serde_json::json!(filter);
-                subject["result"] = serde_json::json!(results);
+                if !results.is_empty() {
+                    subject["result"] = serde_json::json!(results);
+                }
+                if let Some(tenant) = tenant {
+                    subject["tenant"] = tenant.as_str().into();
+                }
                 subject.to_string()
             }
             Self::Events { filter, .. } | Self::Counted(Retryable::Events(filter), _) => {
@@ -109,15 +119,17 @@ impl BulkSelection {
         match self {
             Self::Events {
                 filter,
+                tenant,
                 results,
                 before,
             } => {
                 let includes_refusals = filter.reason == Some(Reason::MessageRefused);
                 let is_wanted = |event: &EventRow| includes_refusals || !event.is_refused();
-                Ok((
-                    matching(store, filter, results, before, is_wanted).await?,
-                    None,
-                ))
+                let find = FindEvents {
+                    results,
+                    ..first_page(filter, tenant, before)
+                };
+                Ok((matching(store, find, is_wanted).await?, None))
             }
             Self::DeadMessages { destination, after } => {
                 let list = ListMessages {
@@ -148,24 +160,24 @@ impl BulkSelection {
     }
 }
 
+fn first_page(filter: EventFilter, tenant: Option<String>, before_seq: Option<i64>) -> FindEvents {
+    let list = ListEvents {
+        filter,
+        before_seq,
+        limit: BATCH_LEN as i64,
+    };
+    FindEvents {
+        tenant,
+        ..list.into()
+    }
+}
+
 /// Returns the sequence numbers of all matching events, oldest first. A page has the newest first, so all pages are read.
 async fn matching(
     store: &Store,
-    filter: EventFilter,
-    results: Vec<ResultKind>,
-    before: Option<i64>,
+    mut find: FindEvents,
     is_wanted: impl Fn(&EventRow) -> bool,
 ) -> Result<Vec<i64>> {
-    let list = ListEvents {
-        filter,
-        before_seq: before,
-        limit: BATCH_LEN as i64,
-    };
-    let mut find = FindEvents {
-        results,
-        ..list.into()
-    };
-
     let mut seqs = Vec::new();
     loop {
         let page = store.read(find.clone()).await?;
@@ -186,14 +198,30 @@ async fn matching(
 /// Lists the dead letters that match a filter and must be read again before they can run, oldest first.
 ///
 /// It leaves out the full events of a source that fetches. Their thin twins may have run, so a person has to name each.
-pub async fn unusable(store: &Store, filter: EventFilter, sources: &Sources) -> Result<Vec<i64>> {
+pub async fn unusable(
+    store: &Store,
+    filter: EventFilter,
+    tenant: Option<String>,
+    sources: &Sources,
+) -> Result<Vec<i64>> {
     let may_be_twin = |event: &EventRow| {
         let source = sources.get(&event.source);
         event.origin == EventOrigin::Webhook
             && source.is_some_and(|source| source.thin_events().is_some())
     };
     let is_wanted = |event: &EventRow| is_unusable(event) && !may_be_twin(event);
-    matching(store, filter, Vec::new(), None, is_wanted).await
+    matching(store, first_page(filter, tenant, None), is_wanted).await
+}
+
+/// Lists one tenant's events that have an id.
+pub async fn with_id(store: &Store, named: &ShowEvent, tenant: &str) -> Result<Vec<i64>> {
+    let filter = EventFilter {
+        source: named.source.clone(),
+        id_prefix: Some(named.id.clone()),
+        ..EventFilter::default()
+    };
+    let find = first_page(filter, Some(tenant.to_owned()), None);
+    matching(store, find, |event| event.event_id == named.id).await
 }
 
 /// The result of a bulk action.

@@ -272,8 +272,8 @@ impl ProviderFacts<'_> {
         );
         let detail = format!(
             "configure the provider to send only thin events to this source. A full event may \
-             be the only report of a payment, and `sekali import {}` shows which changes were \
-             never handled. `sekali events list --status dead_letter` lists the full events. If \
+             be the only report of a payment, and `sekali import {0}` shows which changes were \
+             never handled. `sekali events list --source {0} --result failed` lists the full events. If \
              no thin event reported the same change, apply the full event with `sekali events \
              redrive ID`. If a thin event has already applied the change, run `sekali events \
              dismiss ID --because handled`",

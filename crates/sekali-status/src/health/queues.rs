@@ -241,11 +241,7 @@ impl HealthFacts {
             "{owner} {id} has {}",
             counted(depth.dead_letters, "dead letter")
         );
-        let retry = match queue {
-            WatchedQueue::Events(_) => format!("sekali events redrive {filter}"),
-            // The other destinations may not want their dead letters.
-            WatchedQueue::Messages(_) => format!("sekali messages redrive --all --to {id}"),
-        };
+        let retry = format!("sekali events redrive {filter}");
 
         let at = depth.last_dead_at.unwrap_or_default();
         if failure.detail == Some(Detail::NotConfirmed) {
@@ -305,7 +301,7 @@ impl HealthFacts {
         let (kind, list) = match queue {
             WatchedQueue::Events(id) => (
                 ProblemKind::EventBacklog,
-                format!("sekali events list --source {id} --status received"),
+                format!("sekali events list --source {id} --result waiting,retrying"),
             ),
             WatchedQueue::Messages(id) if self.is_paused(id) => return None,
             WatchedQueue::Messages(id) => (

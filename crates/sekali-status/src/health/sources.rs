@@ -265,7 +265,7 @@ fn contradicted(id: &str, events: AlertCondition) -> HealthProblem {
     );
     let detail = format!(
         "such an event may be forged, so Sekali does not apply it. `sekali events list --source \
-         {id} --status dead_letter` lists these events. Look up the true status at the \
+         {id} --result failed` lists these events. Look up the true status at the \
          provider, then run `sekali events dismiss`"
     );
     let kind = ProblemKind::SignatureContradicted;

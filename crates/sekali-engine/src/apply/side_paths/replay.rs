@@ -23,8 +23,9 @@ use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
-    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, ReadPast, ReplayProgress,
-    ReplayRow, UnleasedEvent, advance_replay, count_replayed, deliver_again,
+    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, NextOfTenant, ReadPast,
+    ReadReplayTenant, ReplayProgress, ReplayRow, UnleasedEvent, advance_replay, count_replayed,
+    deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -130,7 +131,9 @@ impl Worker {
             below: replay.end_seq,
             limit: usize::try_from(replay.per_second.clamp(1, MAX_BATCH_LEN)).unwrap_or(1),
         };
-        let (seqs, mut next_seq) = self.claims.store.read(next_events).await?;
+        let store = &self.claims.store;
+        let tenant = store.read(ReadReplayTenant(replay.id.clone())).await?;
+        let (seqs, mut next_seq) = store.read(NextOfTenant(next_events, tenant)).await?;
 
         let mut skipped = 0;
         let needs_bodies = replay.destination.is_some() || replay.payload_filter.is_some();

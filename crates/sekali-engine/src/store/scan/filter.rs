@@ -99,7 +99,7 @@ impl EventFilter {
 
 impl<'f> WhereClause<'f> {
     /// Adds a condition. Each of its placeholders gets `value`.
-    fn and(&mut self, condition: &str, value: Value<'f>) {
+    pub(super) fn and(&mut self, condition: &str, value: Value<'f>) {
         self.sql.push_str(" and ");
         self.sql.push_str(condition);
         self.values.extend(condition.matches('?').map(|_| value));

@@ -21,7 +21,7 @@ use sekali_repair::corrections::Erase;
 use sekali_repair::erasure;
 use sekali_repair::erasure::HideResult;
 use sekali_repair::retry::FindRetryable;
-use sekali_status::reports::{ReadDepth, ShowEvent};
+use sekali_status::reports::ReadDepth;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use serde_json::json;
@@ -68,7 +68,8 @@ impl RedriveArgs {
                 ..self.filter.to_filter()?
             };
             let sources = config.sources_without_secrets()?;
-            let unusable = bulk::unusable(&store, filter, &sources).await?;
+            let unusable =
+                bulk::unusable(&store, filter, self.filter.tenant.clone(), &sources).await?;
             let count = self.readmit(&config, &store, unusable).await?;
             return self.print(count, 0);
         }
@@ -80,16 +81,11 @@ impl RedriveArgs {
         let mut seqs = Vec::new();
         let mut unusable = Vec::new();
         for id in &self.ids {
-            let history = store
-                .read(ShowEvent {
-                    id: id.clone(),
-                    source: self.filter.source.clone(),
-                })
-                .await?;
-            if bulk::is_unusable(&history.event) {
-                unusable.push(history.event.seq);
+            let event = self.filter.find(&store, id).await?;
+            if bulk::is_unusable(&event) {
+                unusable.push(event.seq);
             } else {
-                seqs.push(history.event.seq);
+                seqs.push(event.seq);
             }
         }
 
@@ -161,7 +157,9 @@ impl RedriveArgs {
         let mut filter = self.filter.to_filter()?;
         let results = self.results.kinds.clone();
         let has_reason = filter.reason.is_some();
-        let is_filtered = filter != EventFilter::default() || !results.is_empty();
+        let tenant = self.filter.tenant.clone();
+        let is_filtered =
+            filter != EventFilter::default() || !results.is_empty() || tenant.is_some();
         let is_unconfirmed = !is_filtered && !self.all && !self.dry_run;
         expect_unfinished(&mut filter, &results).map_err(anyhow::Error::msg)?;
 
@@ -175,6 +173,7 @@ impl RedriveArgs {
 
         let selection = BulkSelection::Events {
             filter,
+            tenant,
             results,
             before: None,
         };

@@ -2,16 +2,22 @@
 
 use anyhow::bail;
 use clap::Args;
+use sekali_db::Store;
+use sekali_db::error::Error;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Reason, Status};
+use sekali_repair::bulk;
 use sekali_status::display::format::parse_time;
-use sekali_status::reports::{FindEvents, ListEvents, ResultKind};
+use sekali_status::reports::{EventRow, FindEvents, ListEvents, ResultKind, ShowEvent};
 
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {
     /// Only events of this source
     #[arg(long)]
     pub(super) source: Option<String>,
+    /// Only events of this tenant
+    #[arg(long, visible_alias = "scope")]
+    pub(super) tenant: Option<String>,
     /// Only events with this stored status: received, processed, failed, dead_letter, … The status
     /// does not say whether the event's handlers and messages succeeded
     #[arg(long, value_parser = parse_status)]
@@ -73,9 +79,6 @@ pub(super) struct ListFilterArgs {
     pub(super) common: FilterArgs,
     #[command(flatten)]
     pub(super) results: ResultArgs,
-    /// Only events of this tenant
-    #[arg(long, visible_alias = "scope")]
-    tenant: Option<String>,
     /// Only events that name one of your rows by this key, such as an order number
     #[arg(long)]
     key: Option<String>,
@@ -90,7 +93,7 @@ impl ListFilterArgs {
                 before_seq,
                 limit,
             },
-            tenant: self.tenant.clone(),
+            tenant: self.common.tenant.clone(),
             row_key: self.key.clone(),
             results: self.results.kinds.clone(),
             except_source: None,
@@ -100,7 +103,32 @@ impl ListFilterArgs {
 }
 
 impl FilterArgs {
-    /// Converts the options to the store's filter. Fails if the time range is empty.
+    /// Finds an event by its id or its #NUMBER, within the source and the tenant.
+    pub(super) async fn find(&self, store: &Store, id: &str) -> anyhow::Result<EventRow> {
+        let mut show = ShowEvent {
+            id: id.to_owned(),
+            source: self.source.clone(),
+        };
+
+        // Several tenants may have an event with this id.
+        if let Some(tenant) = &self.tenant
+            && let [seq] = bulk::with_id(store, &show, tenant).await?[..]
+        {
+            show.id = format!("#{seq}");
+        }
+        let event = store.read(show).await?.event;
+        if self
+            .tenant
+            .as_ref()
+            .is_some_and(|tenant| *tenant != event.scope)
+        {
+            let (what, name) = ("event", id.to_owned());
+            return Err(Error::NotFound { what, name }.into());
+        }
+        Ok(event)
+    }
+
+    /// Converts the options to the store's filter, which lacks the tenant. Fails if the time range is empty.
     pub(super) fn to_filter(&self) -> anyhow::Result<EventFilter> {
         if let (Some(since), Some(until)) = (self.since, self.until)
             && since >= until

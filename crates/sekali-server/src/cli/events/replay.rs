@@ -12,9 +12,8 @@ use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_repair::replays::StartReplay;
+use sekali_repair::replays::{StartReplay, StartReplayOfTenant};
 use sekali_repair::{actions, bulk};
-use sekali_status::reports::ShowEvent;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use sekali_verify::Environment;
@@ -79,11 +78,7 @@ impl ReplayArgs {
         let actor = audit::actor().with_reason(self.because.clone());
 
         if let Some(id) = &self.event {
-            let show = ShowEvent {
-                id: id.clone(),
-                source: self.chosen.filter.source.clone(),
-            };
-            let event = store.read(show).await?.event;
+            let event = self.chosen.filter.find(&store, id).await?;
             let note = actor.note("replayed");
             actions::replay_event(&store, &actor, event.seq, self.force, note).await?;
             if self.wait {
@@ -132,6 +127,7 @@ impl ReplayArgs {
             started_by: actor.person.name.clone(),
             reason: self.because.clone().unwrap_or_default(),
         };
+        let replay = StartReplayOfTenant(replay, self.chosen.filter.tenant.clone());
         let subject = self.audit_subject()?;
         let id = actor
             .commit(&store, "replay.start", &subject.to_string(), replay)
@@ -151,6 +147,9 @@ impl ReplayArgs {
 
     fn audit_subject(&self) -> anyhow::Result<serde_json::Value> {
         let mut subject = serde_json::to_value(self.chosen.filter.to_filter()?)?;
+        if let Some(tenant) = &self.chosen.filter.tenant {
+            subject["tenant"] = tenant.as_str().into();
+        }
         subject["destination"] = self.to.clone().into();
         subject["force"] = self.force.into();
         // The jq filter itself may hold private values.

@@ -5,7 +5,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use sekali_db::Store;
 use sekali_engine::sources::effect::Filter as PayloadFilter;
-use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
+use sekali_engine::store::{EventFilter, FindSpan, NextEvents, NextOfTenant};
 use sekali_status::reports::{EventWithBody, ReadEvents};
 use sekali_terminal::output;
 use sekali_tools::where_filter::matches_where;
@@ -42,6 +42,7 @@ impl EventSelection {
         Ok(EventScan {
             store,
             filter,
+            tenant: self.filter.tenant.clone(),
             payload,
             from,
             below,
@@ -54,6 +55,7 @@ impl EventSelection {
 pub(super) struct EventScan<'s> {
     store: &'s Store,
     filter: EventFilter,
+    tenant: Option<String>,
     payload: Option<PayloadFilter>,
     from: i64,
     below: i64,
@@ -73,7 +75,10 @@ impl EventScan<'_> {
             below: self.below,
             limit: PAGE_SIZE,
         };
-        let (seqs, from) = self.store.read(next).await?;
+        let (seqs, from) = self
+            .store
+            .read(NextOfTenant(next, self.tenant.clone()))
+            .await?;
         self.from = from;
         self.progress
             .set_message(format!("event #{from} of #{}", self.below));

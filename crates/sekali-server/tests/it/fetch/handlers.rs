@@ -67,7 +67,7 @@ fn each_handlers_need_accept_fetched_in_python() {
     shop.succeeds("check");
     update(&shop, "evt_3", "Di");
     assert_eq!(runs("pay"), "evt_3");
-    shop.succeeds(&shop.remedy("messages redrive"));
+    shop.succeeds(&shop.remedy("events redrive"));
     assert_eq!(runs("keep"), "evt_1 evt_0 evt_2 evt_3");
     assert_eq!(runs("pay"), "evt_3 evt_2");
     shop.assert_well();

@@ -2,8 +2,12 @@
 
 use sekali_testkit::free_port;
 
-use super::{WRONG, assert_no_secret, payment, receiver, sign_up};
-use crate::support::{Shop, Start, TestStore, assert_has, eventually};
+use super::{WRONG, assert_no_secret, payment, receiver, secret_of, sign_up};
+use crate::support::{Shop, Start, TestStore, assert_has, eventually, hook, on_each_store};
+
+on_each_store! {
+    a_redrive_and_a_replay_take_only_one_tenant;
+}
 
 const EVENTS: &str = "{\"order\":\"o1\",\"by\":\"first\",\"version\":1}\n{\"order\":\"o1\",\"by\":\"second\",\"version\":2}\n";
 
@@ -137,4 +141,49 @@ fn a_kept_request_is_verified_and_admitted_with_its_tenant_s_secrets() {
             "late|late"
         );
     }
+}
+
+fn a_redrive_and_a_replay_take_only_one_tenant(store: &TestStore) {
+    let shop = Shop::serve(store, receiver(store, &["a", "b", "c"], ""));
+    let unwritable = |tenant: &str| {
+        let body = r#"{ "order": "o1", "version": 1 }"#;
+        hook("o1", body)
+            .to(&format!("shops/{tenant}"))
+            .secret(&secret_of(tenant))
+    };
+    for tenant in ["a", "b", "c"] {
+        assert_eq!(unwritable(tenant).send(&shop.server).status, 202);
+    }
+    eventually("all have failed", || {
+        shop.count("webhook_inbox where processing_status = 'dead_letter'") == 3
+    });
+    shop.edit_config("\"/by\"", "\"literal:first\"");
+    shop.server.reload();
+
+    assert_has(
+        &shop.succeeds("events redrive --tenant a --result failed"),
+        "1 events will",
+    );
+    assert_has(
+        &shop.succeeds("events redrive o1 --tenant b"),
+        "1 events will",
+    );
+    assert_has(&shop.fails("events redrive #3 --tenant b"), "not found");
+    assert_eq!(shop.settled("select shop_id from payments"), "a b");
+
+    let replayed = || {
+        shop.settled("select i.scope from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq where a.reason = 'replayed'")
+    };
+    assert_has(
+        &shop.succeeds("events replay --tenant b --dry-run"),
+        "1 events match",
+    );
+    shop.succeeds("events replay --tenant b --force --because test --wait");
+    assert_eq!(replayed(), "b");
+    shop.succeeds("events replay o1 --tenant a --force --wait");
+    assert_eq!(replayed(), "a b");
+    assert_eq!(
+        shop.count("webhook_audit where subject like '%\"tenant\":\"%'"),
+        2
+    );
 }

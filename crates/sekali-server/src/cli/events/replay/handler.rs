@@ -107,7 +107,7 @@ impl ReplayArgs {
         if !is_whole {
             return Ok(FAILED);
         }
-        if self.chosen.payload.is_none() {
+        if self.chosen.payload.is_none() && self.chosen.filter.tenant.is_none() {
             replay.settle(&self.chosen.filter.to_filter()?).await?;
         }
         Ok(DONE)
