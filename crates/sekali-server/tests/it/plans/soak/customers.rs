@@ -16,6 +16,12 @@ const EVENTS: &str = "
         from NUMBERS order by n;
     insert into webhook_payloads (seq, headers, body) select seq, '{}', '{}' from webhook_inbox;";
 
+/// Marks the events as seen by the node's watchers. They would read all of them in their next
+/// round, and the database's counters cannot tell that from the reads of a page.
+const WATCHED: &str = "
+    insert into webhook_cursors (name, last_id) select 'webhook_inbox', max(seq) from webhook_inbox;
+    insert into webhook_cursors (name, last_id) select 'webhook_fields', max(seq) from webhook_inbox;";
+
 /// Asserts that no request touches more than `most` pages or rows, before and after `analyze`.
 fn assert_bounded(database: &Database, start: Start, most: i64) {
     let config = config(database, "async")
@@ -34,8 +40,8 @@ fn assert_bounded(database: &Database, start: Start, most: i64) {
         "generate_series(1, 100000) n",
         "(select seq as n from seq_1_to_100000) numbers",
     );
+    database.sql(&(EVENTS.replace("NUMBERS", numbers) + WATCHED));
     let server = start.serve();
-    database.sql(&EVENTS.replace("NUMBERS", numbers));
     for statistics in [
         "select 1",
         database.pick("analyze", "analyze table webhook_inbox, webhook_payloads"),
