@@ -1,7 +1,8 @@
 //! Seeded histories that lose a tenth of their webhooks.
 //!
-//! The configuration is what `init --api-key` writes, with a ledger and a handler, and with schedules that run every second. In the
-//! end, each entry is in the ledger once, or `status` names it. None is there twice. `SEKALI_SEEDS` sets the number of histories.
+//! The configuration is what `init --api-key` writes, with a ledger and a handler, and with schedules that run every second. An
+//! import runs during a backlog, and an operator then does what `status` says and nothing else. Before and after that, `status` is green
+//! if and only if the ledger is complete. No entry is there twice. `SEKALI_SEEDS` sets the number of histories.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -100,7 +101,8 @@ impl<'s> History<'s> {
         };
         let config = format!(
             "{written}\n[[source.effect]]\nkind = 'sql'\nwhen = {types:?}\norder = 'none'\n{accepted}\
-             statements = ['insert into ledger (kind, id) values (:kind, :id)']\nparameters = {{ kind = 'event:type', id = '{id}' }}\n{}",
+             statements = ['insert into ledger (kind, id) values (:kind, :id)']\nparameters = {{ kind = 'event:type', id = '{id}' }}\n{}\n\
+             [alerts]\nevery = '1s'\n",
             app.config
                 .replace("to = 'app'\n", &format!("to = 'app'\n{accepted}"))
         );
@@ -143,6 +145,42 @@ impl<'s> History<'s> {
             ledger.lines().count()
         );
         missing
+    }
+
+    /// Runs an import while the workers are behind, and asserts that it calls no queued event lost.
+    ///
+    /// `happen` delivers the events of the backlog, and returns the ids of their objects.
+    fn import_during_backlog(shop: &Shop<'_>, happen: impl FnOnce() -> Vec<String>) {
+        shop.stop_workers();
+        let queued = happen();
+        let preview = shop.succeeds("import shop --all");
+        for id in queued {
+            let is_called_lost = |what| preview.contains(&format!(" {id}: {what}"));
+            assert!(
+                !is_called_lost("changed, never handled") && !is_called_lost("event missing"),
+                "{id} is only queued:\n{preview}"
+            );
+        }
+        shop.start_workers();
+    }
+
+    /// Asserts that `status` is red exactly while the ledger lacks an entry, and returns what it says.
+    ///
+    /// `is_unsure` says that events of another endpoint are not dismissed yet, which is red too.
+    fn assert_status_tells(&self, types: &[&str], is_unsure: bool) -> String {
+        let missing = self.missing(types);
+        let mut status = String::new();
+        // A row that an event has written since the import stops counting in the node's next round.
+        eventually("status agrees with the ledger", || {
+            status = self.shop.prints("status");
+            let is_green = status.starts_with("All is well");
+            assert!(
+                !is_green || missing.is_empty(),
+                "nothing names {missing:?}:\n{status}"
+            );
+            is_green || is_unsure || !missing.is_empty()
+        });
+        status
     }
 
     /// Waits until a scheduled run has begun and ended.

@@ -54,7 +54,10 @@ fn change(transactions: &Transactions, order: &str, status: &str, age: i64) -> V
         hex::encode(Sha512::digest(format!("{order}{code}10000.00{SECRET}"))).into();
     match status {
         "settlement" => transaction["settlement_time"] = time.into(),
-        "refund" => transaction["refund_amount"] = "10000.00".into(),
+        "refund" => {
+            transaction["refund_amount"] = "10000.00".into();
+            transaction["refunds"] = json!([{ "refund_chargeback_id": 1, "created_at": time }]);
+        }
         _ => {}
     }
     all.insert(order.to_owned(), transaction.clone());
@@ -127,19 +130,49 @@ fn play(story: Story, mut random: fastrand::Rng) {
         }
     }
 
-    // No schedule asks about a finished order, so its refund takes a whole import.
-    history.wait_for_schedule("import.finished");
-    history.shop.succeeds("import shop --yes");
-    retries.iter().for_each(notify);
-    let missing = history.missing(&TYPES);
-    let status = history.shop.prints("status");
-    for entry in &missing {
-        let (_, order) = entry.split_once('|').unwrap();
-        assert!(status.contains(order), "nothing names {entry}:\n{status}");
+    // An order from before Sekali is refunded, and that notification is lost.
+    if earlier_orders > 0 {
+        change(&transactions, "old-0", "refund", -1);
+        history.expect("refund", "old-0");
     }
-    assert_eq!(
-        missing.is_empty(),
-        status.contains("All is well"),
-        "{status}"
-    );
+
+    history.wait_for_schedule("import.finished");
+    store.run("insert into orders (order_id, status) values ('queued', 'pending')");
+    history.expect("settlement", "queued");
+    History::import_during_backlog(&history.shop, || {
+        notify(&change(&transactions, "queued", "settlement", 0));
+        vec!["queued".to_owned()]
+    });
+    retries.iter().for_each(notify);
+
+    // That import has only looked. The operator runs the one that `status` names.
+    let status = history.assert_status_tells(&TYPES, false);
+    if status.contains("--yes") {
+        history.shop.succeeds(&history.shop.remedy("import"));
+    }
+
+    // What the API no longer shows, or the old handler may have booked, is booked by hand.
+    let status = history.assert_status_tells(&TYPES, false);
+    let missing = history.missing(&TYPES);
+    let named = status
+        .split_once("entities: ")
+        .map(|(_, rest)| rest.lines().next().unwrap());
+    for order in named.into_iter().flat_map(|ids| ids.split(", ")) {
+        let mut lacking = missing
+            .iter()
+            .filter_map(|entry| entry.strip_suffix(&format!("|{order}")));
+        let event_type = lacking
+            .next()
+            .unwrap_or_else(|| panic!("{order} lacks nothing:\n{status}"));
+        history.pay_elsewhere(event_type, order);
+    }
+    if named.is_some() {
+        history
+            .shop
+            .succeeds(&history.shop.remedy("sources dismiss"));
+    }
+
+    history.shop.succeeds("import shop --yes");
+    assert_eq!(history.missing(&TYPES), [].into(), "{status}");
+    history.assert_status_tells(&TYPES, false);
 }

@@ -69,6 +69,14 @@ impl Business<'_> {
         assert!(send(webhook, self.history.shop.server.address()));
     }
 
+    fn import_during_backlog(&mut self) {
+        let queued = [TYPES[0], MOVED_LATER, TYPES[0]].map(|event_type| self.happen(event_type, 0));
+        History::import_during_backlog(&self.history.shop, || {
+            queued.iter().for_each(|(webhook, _)| self.deliver(webhook));
+            queued.iter().map(|(_, id)| id.clone()).collect()
+        });
+    }
+
     /// Checks that a command in `status` lists each entry that the ledger lacks.
     fn assert_missing_are_named(&self) {
         let shop = &self.history.shop;
@@ -158,6 +166,8 @@ fn play(story: Story, mut random: fastrand::Rng, is_thin: bool) {
             }
         }
     }
+
+    business.import_during_backlog();
     business.history.wait_for_schedule("reconcile.finished");
     business.assert_missing_are_named();
 
@@ -169,7 +179,9 @@ fn play(story: Story, mut random: fastrand::Rng, is_thin: bool) {
     business.assert_missing_are_named();
 
     // The operator follows the advice, and knows until when the old endpoint was on.
-    let status = shop.prints("status");
+    let status = business
+        .history
+        .assert_status_tells(&TYPES, story == Story::OneTypeAtATime);
     assert!(
         story != Story::FirstRefundLost || status.contains("--type charge.refunded"),
         "{status}"
@@ -196,6 +208,5 @@ fn play(story: Story, mut random: fastrand::Rng, is_thin: bool) {
         "{status}\n{}",
         shop.prints("reconcile shop")
     );
-    shop.succeeds("import shop --yes");
-    shop.succeeds("status");
+    business.history.assert_status_tells(&TYPES, false);
 }
