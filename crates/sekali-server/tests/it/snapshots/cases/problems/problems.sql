@@ -95,8 +95,16 @@ insert into webhook_applications values ('app', '', '{
 delete from webhook_reconciliations;
 insert into webhook_reconciliations (source, api_host, compared_at, problem, findings) values
     ('stripe', '', 1767225600000, 'the key has expired',
-        '{"missing": [[{"name": "charge.refunded", "is_new": true}, ["a196570c98c32d01"]]]}'),
+        '{"missing": [[{"name": "charge.refunded", "is_new": true}, ["a196570c98c32d01"]]], "log_start_ms": 1767000000000}'),
     ('stripe/import', '', null, null, '{"at": 1767225600000, "causes": {"orders: missing": 2}, "failure": "the API answers 500"}'),
     ('stripe/endpoint', '', null, null, '{"at": 1767225600000, "causes": {"it is disabled": 1}}');
-insert into webhook_missing values ('stripe', '', 'evt_lost', 1767225600000), ('stripe', '', 'evt_first_refund', 1767225600000);
+insert into webhook_missing values ('stripe', '', 'evt_expired', 1764547200000), ('stripe', '', 'evt_lost', 1767225600000), ('stripe', '', 'evt_first_refund', 1767225600000);
 insert into webhook_unhandled values ('stripe', '', 'invoice', 'in_1', 0, '["invoice.paid"]', 1767225600000, 0);
+
+-- webhooks_not_arriving, nodes_disagree and wrong_units
+insert into webhook_reconciliations (source, api_host, findings) values ('/incidents', '', '{"stripe": {
+    "fills": {"runs": 2, "events": 20, "oldest_at": 1767225600000},
+    "disagreements": [{"setting": {"destination": "app"}, "since": 1767225600000, "until": 1767229200000, "events_since": 1767225000000,
+        "sides": [["shop:8000 (path #1a2b3c)", "web-1:8686"], ["staging:8000 (path #1a2b3c)", "staging-1:8686"]]}],
+    "wrong_units": [{"table": "orders", "column": "total", "effect": "orders", "since": 1767225600000, "began_at": 1767225600000, "is_corrected": false,
+        "message": "/data/object/total is in minor units such as cents, so orders.total (decimal(10,2)) gets 1999 for 19.99; add minor_units with the path of the currency"}]}}');
