@@ -116,6 +116,7 @@ impl Draft {
             .filter_map(|effect| effect.destination());
         Ok(api::SourceUse {
             unfinished: None,
+            writes_ids: api::writes_ids(&config, self.index),
             writes_only_mirror: !tables.is_empty()
                 && tables
                     .iter()

@@ -7,6 +7,7 @@ use sekali_db::{ColumnType, Database, Table};
 use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_model::clock::Clock;
 use sekali_model::text::time;
+use sekali_node::config::Config;
 use sekali_terminal::output;
 use sekali_verify::api::Api;
 use sekali_verify::{Preset, Settings};
@@ -40,6 +41,8 @@ pub(super) fn check_reference(reference: &str) -> anyhow::Result<()> {
 pub(super) struct SourceUse<'u> {
     /// The query for the rows that wait for a payment, if there is a table.
     pub(super) unfinished: Option<&'u str>,
+    /// Whether it writes the ids of the provider's objects to a table. See [`writes_ids`].
+    pub(super) writes_ids: bool,
     /// Whether it writes tables, and all of them are the mirror's.
     pub(super) writes_only_mirror: bool,
     /// Whether it sends its events to handlers.
@@ -62,10 +65,26 @@ pub(super) fn tables(
     )?;
     if checks.answers_with_events() && source.unfinished.is_none() {
         output::note(
-            "warning: a lost notification is only reported, once a day, until you write import.unfinished in the file, which has an example",
+            "warning: a lost notification does not run until you write import.unfinished in the file, which has an example",
         );
     }
     Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(source))
+}
+
+/// Returns whether a source writes the ids of its provider's objects to a table. If the provider has
+/// no lists, an import asks for those.
+pub(super) fn writes_ids(config: &Config, index: usize) -> bool {
+    let built = config.source.get(index).and_then(|source| {
+        let sources = config.sources_without_secrets().ok()?;
+        sources.get(&source.id).cloned()
+    });
+    built.is_some_and(|source| {
+        source.objects.objects.iter().any(|object| {
+            let path = format!("{}/{}", object.at(), object.id_member());
+            let mut effects = source.importing_effects();
+            effects.any(|effect| effect.id_column(&path, true).is_some())
+        })
+    })
 }
 
 /// Returns whether an import can list the provider's objects. Only then can handlers wait for a complete one.
@@ -243,10 +262,13 @@ impl ProviderChecks {
             return text;
         }
 
-        let head = "\n# A lost notification runs once, with all of its effects, when the API shows it.\n\
-                    [source.import]\n\
-                    # Finds lost refunds. It takes one request for each row of your table.\n\
-                    every = \"1d\"\n";
+        let mark = if source.writes_ids { "" } else { "# " };
+        let head = format!(
+            "\n# A lost notification runs once, with all of its effects, when the API shows it.\n\
+             [source.import]\n\
+             # Finds lost refunds. It takes one request for each order in a table that an effect writes.\n\
+             {mark}every = \"1d\"\n"
+        );
         match source.unfinished {
             Some(query) => format!(
                 "{head}write = true\n# Finds lost payments sooner. Each of these rows takes one request.\n\

@@ -122,10 +122,10 @@ pub(super) async fn generate(
     };
 
     if let Some(reference) = &init.api_key {
+        let unfinished = plan.as_ref().and_then(|plan| plan.unfinished_query.clone());
         let source = api::SourceUse {
-            unfinished: plan
-                .as_ref()
-                .and_then(|plan| plan.unfinished_query.as_deref()),
+            unfinished: unfinished.as_deref(),
+            writes_ids: writes_ids(&config),
             writes_only_mirror: !mirror.is_empty(),
             has_handlers: init.app.is_some(),
         };
@@ -289,4 +289,9 @@ pub(super) fn next_steps(
          send to https://YOUR-HOST/hooks/{id}",
         preset.map_or("the provider", |preset| &preset.title)
     )
+}
+
+/// Returns [`api::writes_ids`] for the source of a new file.
+fn writes_ids(text: &str) -> bool {
+    Config::parse(text, DEFAULT_FILE).is_ok_and(|config| api::writes_ids(&config, 0))
 }

@@ -111,6 +111,7 @@ fn the_query_for_unfinished_rows_is_in_the_dialect_of_the_store(store: &TestStor
 
         let import = &source(&start)["import"];
         assert_eq!(import["write"].as_bool(), Some(true));
+        assert_eq!(import["every"].as_str(), Some("1d"));
         let query = import["unfinished"]["query"].as_str().unwrap();
         let ids = store.query(&format!("{query} order by 1"));
         assert_eq!(ids.replace('\n', " "), expected);
