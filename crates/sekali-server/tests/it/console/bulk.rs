@@ -215,7 +215,7 @@ fn a_replay_with_an_unreadable_filter_is_paused() {
     store.wait_applied();
     store.run(
         "insert into webhook_replays (id, started_by, reason, filter, forced, per_second, status, next_seq, end_seq, \
-         started_at, due_at) values ('r', 'ada', 'why', '{\"tenant\":\"x\"}', 1, 10, 'paused', 0, 9, 0, 0)",
+         started_at, due_at) values ('r', 'ada', 'why', '{\"region\":\"x\"}', 1, 10, 'paused', 0, 9, 0, 0)",
     );
     ada.press(&ada.wait_for("/replays/r", "Resume"), "Resume");
     ada.wait_for("/replays/r", ">paused<");
