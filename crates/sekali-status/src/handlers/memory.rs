@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sekali_engine::sources::app::similar_pattern;
 use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_model::pattern::matches_pattern;
 use sekali_model::timings;
 use serde::{Deserialize, Serialize};
 
@@ -81,19 +82,36 @@ pub(super) struct EventTypeRecord {
     /// A handler's pattern that almost matched the last event, and so may be a typo.
     similar: Option<String>,
     pub(super) handlers: BTreeMap<String, HandlerRecord>,
+    /// The events that had no handler, while one may have had a typo.
+    mistyped: Option<MistypedEvents>,
     /// In a node's record, its answers about all handlers, by the handlers that they name. Only the
     /// stored record knows which other handlers they should have named.
     #[serde(skip)]
     answers: BTreeMap<BTreeSet<String>, AnsweredEvents>,
 }
 
+/// Events without a handler, whose answers named a similar type or only other sources.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct MistypedEvents {
+    events: AnsweredEvents,
+    /// Those patterns and sources.
+    names: BTreeSet<String>,
+}
+
 /// The events whose answers named the same handlers.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct AnsweredEvents {
     /// When the oldest arrived. It may have waited in a backlog.
     since: i64,
     /// When the last was answered.
     until: i64,
+}
+
+impl AnsweredEvents {
+    fn add(&mut self, other: Self) {
+        self.since = self.since.min(other.since);
+        self.until = self.until.max(other.until);
+    }
 }
 
 /// What is known about one handler and one type.
@@ -262,8 +280,10 @@ impl ApplicationRecord {
                 .merge(incoming, &self.additions);
         }
         if let Some(listing) = &self.listing {
+            let senders = BTreeSet::from_iter(self.sources.keys().cloned());
             for (id, source) in &mut self.sources {
                 source.apply_listing(id, listing);
+                source.find_corrected(listing, &senders);
             }
         }
     }
@@ -473,6 +493,40 @@ impl SourceRecord {
             .retain(|name, at| *at >= listing.at || !listing.strict && is_listed(name));
     }
 
+    /// Decides whether each type's first handlers have missed the events that had none. `senders`
+    /// are the sources that have sent events to the application.
+    ///
+    /// Example: a handler for the source `strpie` is corrected to `stripe`. So a name leaves the list
+    /// that no event ever had. If a handler is only added, the earlier events were not its job.
+    fn find_corrected(&mut self, listing: &HandlerListing, senders: &BTreeSet<String>) {
+        let arrived = Vec::from_iter(self.types.keys().cloned());
+        let was_typo = |name: &String| {
+            let mut handlers = listing.handlers.iter();
+            !handlers.any(|handler| handler.source == *name || handler.types.contains(name))
+                && !senders.contains(name)
+                && !arrived
+                    .iter()
+                    .any(|event_type| matches_pattern(name, event_type))
+        };
+
+        for of_type in self
+            .types
+            .values_mut()
+            .filter(|own| !own.handlers.is_empty())
+        {
+            if let Some(mistyped) = of_type
+                .mistyped
+                .take_if(|own| listing.at > own.events.until)
+                && mistyped.names.iter().any(was_typo)
+            {
+                of_type
+                    .handlers
+                    .values_mut()
+                    .for_each(|seen| seen.add_bypass(mistyped.events));
+            }
+        }
+    }
+
     /// Forgets types until [`MAX_TYPES`] are left. Types without a handler go first, and the oldest first among equals.
     fn limit_types(&mut self) {
         while self.types.len() > MAX_TYPES {
@@ -530,12 +584,23 @@ impl EventTypeRecord {
             // The event may have arrived at a node whose clock is ahead.
             until: now_ms.max(handled.received_at),
         };
-        let events = self
-            .answers
-            .entry(names.cloned().collect())
-            .or_insert(event);
-        events.since = events.since.min(event.since);
-        events.until = events.until.max(event.until);
+        let names = BTreeSet::from_iter(names.cloned());
+
+        let similar = similar_pattern(&report.types, handled.event_type);
+        let suspects = BTreeSet::from_iter(report.sources.iter().chain(similar).cloned());
+        if names.is_empty() && !suspects.is_empty() {
+            self.add_mistyped(MistypedEvents {
+                events: event,
+                names: suspects,
+            });
+        }
+        self.answers.entry(names).or_insert(event).add(event);
+    }
+
+    fn add_mistyped(&mut self, new: MistypedEvents) {
+        let own = self.mistyped.get_or_insert(new.clone());
+        own.events.add(new.events);
+        own.names.extend(new.names);
     }
 
     /// Merges one observation of a handler into its record.
@@ -566,6 +631,9 @@ impl EventTypeRecord {
         }
         self.checked_at = self.checked_at.max(other.checked_at);
         self.has_matched |= other.has_matched;
+        if let Some(mistyped) = other.mistyped {
+            self.add_mistyped(mistyped);
+        }
         for (handler, seen) in other.handlers {
             self.observe_handler(&handler, seen);
         }

@@ -143,7 +143,7 @@ impl ApplicationGroup<'_> {
             periods
                 .values()
                 .map(|period| (&*period.handler, period.until)),
-            "these handlers are back, but some events ran without them",
+            "these handlers run now, but some events ran without them",
             &Vec::from_iter(steps).join("; "),
         )
     }

@@ -4,11 +4,11 @@
 //!
 //! - If no event has ever done anything, that is a problem with a likely cause, and a note without one.
 //! - If all of the newest events have a likely cause to do nothing, that is a problem even if the source used to work.
-//! - A typo in an effect's `when` is a problem, whatever else the events do.
+//! - A typo in an effect's `when` is a problem, whatever else the events do. After its correction, the ignored events are.
 //!
 //! The same statistics list single events that need an operator. `single_events` and `undone` report those.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::Store;
@@ -16,13 +16,14 @@ use sekali_db::error::Result;
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_model::pattern::matches_pattern;
-use sekali_model::text::{counted, shell_word};
+use sekali_model::text::{counted, shell_word, time};
 
 use super::single_events::{self, SingleEvents};
 use super::undone::{self, UndoneEvents};
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
 use crate::reports::results::ReadResults;
 use crate::reports::{AllExcluded, FindAllExcluded, ResultKind};
+use crate::watch::event_types::typos::is_typo;
 use crate::watch::event_types::{
     AllEventTypeStats, Dismissal, Dismissals, EventTypeStats, IdleCause, TypeCount,
 };
@@ -30,7 +31,7 @@ use crate::watch::traffic::HOUR_MS;
 
 mod causes;
 
-use causes::{WantedTypes, is_typo, snapshot_type};
+use causes::{WantedTypes, snapshot_type};
 
 /// How many events must have done nothing before that is reported.
 const MIN_EVENTS: usize = 20;
@@ -203,6 +204,8 @@ impl EventFacts {
                     .with_dismissal(causes, &advice(id, cause))
                     .into(),
             )
+        } else if let Some(problem) = self.corrected_typos() {
+            Some(problem.into())
         } else if let Some(events) = idle
             && !self.is_dismissed(&IdleCause::Unknown)
         {
@@ -220,6 +223,48 @@ impl EventFacts {
         } else {
             None
         }
+    }
+
+    /// Reports the events that a typo has left out, if it is corrected and they are not replayed.
+    fn corrected_typos(&self) -> Option<HealthProblem> {
+        let id = &*self.source.id;
+        let mut owed = Vec::from_iter(&self.stats.mistyped);
+        owed.retain(|(_, events)| events.is_corrected);
+        let since = owed.iter().map(|(_, events)| events.since).min()?;
+
+        // Senders choose the event types, so the commands name the patterns that now match those.
+        let commands = BTreeSet::from_iter(owed.iter().map(|(event_type, events)| {
+            let mut patterns = self.source.effects.iter().flat_map(Effect::type_patterns);
+            let pattern = patterns.find(|pattern| matches_pattern(pattern, event_type));
+            format!(
+                "`sekali events replay --source {} --type {} --status ignored_unmatched --since {} --force \
+                 --because typo`",
+                shell_word(id),
+                shell_word(pattern.map_or("*", String::as_str)),
+                time(events.since)
+            )
+        }));
+        let typos = BTreeSet::from_iter(owed.iter().map(|(_, events)| events.pattern.clone()));
+        let text = format!(
+            "source {id} has ignored events while an effect named \"{}\"",
+            Vec::from_iter(typos.iter().cloned()).join("\" and \"")
+        );
+        let advice = format!(
+            "unless something else has handled them, run {}",
+            Vec::from_iter(commands).join(" and ")
+        );
+        let causes = typos
+            .into_iter()
+            .map(IdleCause::NearMiss)
+            .map(Dismissal::Idle);
+        let problem = HealthProblem::new(
+            ProblemKind::EventsIgnored,
+            id,
+            owed.len() as i64,
+            since,
+            text,
+        );
+        Some(problem.with_dismissal(causes.collect(), &advice))
     }
 }
 

@@ -12,6 +12,7 @@ mod marks;
 mod report;
 mod shifted;
 mod store;
+pub(crate) mod typos;
 
 pub(crate) use marks::{MAX_MARKED, Mismatch, UndoneEvent};
 pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
@@ -38,6 +39,8 @@ pub(crate) struct EventTypeStats {
     unfinished: Vec<i64>,
     /// The events that lose against an older event, which was stored with another `time_offset`. Oldest first.
     pub(crate) shifted: Vec<i64>,
+    /// The events that a misspelled pattern has left out, by their type.
+    pub(crate) mistyped: BTreeMap<String, typos::MistypedEvents>,
     /// The candidates for `mismatches` and `undone`: events that are marked, or that a worker may still mark.
     suspects: Vec<i64>,
     /// The events among `suspects` that do not match their effects, by `seq`. `find_marked` fills it.

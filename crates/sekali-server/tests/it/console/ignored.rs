@@ -174,20 +174,13 @@ fn a_corrected_pattern_and_a_replay_end_the_problem_and_change_the_results() {
     server.terminate();
     server.wait_ended();
     server = store.receiver(STRIPE, SCHEMA).serve();
+    let owed = status(&server);
     assert_has(
-        &status(&server),
-        "All is well\nnote: source stripe has received 20 events",
+        &owed,
+        "has ignored events while an effect named \"customer.craeted\"",
     );
-    server.start.succeeds(&[
-        "events",
-        "replay",
-        "--source",
-        "stripe",
-        "--force",
-        "--because",
-        "typo",
-        "--wait",
-    ]);
+    let replay = owed.split('`').nth(1).unwrap().replace("sekali ", "") + " --wait";
+    server.start.succeeds(&Vec::from_iter(replay.split(' ')));
     store.wait_applied();
     assert_eq!(status(&server), "All is well\n");
     assert_eq!(account(&server), ["20 customer.created: 20 done"]);

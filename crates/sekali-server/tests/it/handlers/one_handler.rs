@@ -412,3 +412,29 @@ fn replay_what_was_missed(store: &TestStore, route: Route) {
         "for the handler pay, which ran",
     );
 }
+
+#[test]
+#[ignore = "needs Python"]
+fn a_corrected_typo_leaves_its_events_to_be_replayed() {
+    for (before, after, is_owed) in [
+        ("each shpo pay paid", "", true),
+        ("each shop pay payd", "", true),
+        ("each shop log payd", "each shop log payd", false),
+    ] {
+        let store = TestStore::sqlite();
+        let shop = PythonShop::start(&store, Route::Message, SOURCE, before);
+        shop.receive(&["early"]);
+        eventually("the answer is recorded", || {
+            shop.count("webhook_applications") == 1
+        });
+        shop.write("deployed", &format!("each shop pay paid\n{after}"));
+        shop.succeeds("destinations test app");
+
+        if is_owed {
+            assert_has(&shop.fails("status"), "ran without them: pay");
+            shop.succeeds(&shop.remedy("events replay"));
+            assert_eq!(shop.runs("pay"), ["early"]);
+        }
+        shop.succeeds("status");
+    }
+}

@@ -86,7 +86,7 @@ fn a_missing_handler_is_named_until_it_is_back_or_dismissed(store: &TestStore) {
     let problem = &wait_for(&sekali, &["handler_missing"])[0];
     assert_eq!(
         problem["text"],
-        "app: these handlers are back, but some events ran without them: pay"
+        "app: these handlers run now, but some events ran without them: pay"
     );
     assert_has(
         problem["detail"].as_str().unwrap(),

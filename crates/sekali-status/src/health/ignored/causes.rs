@@ -1,17 +1,14 @@
 //! Finds the likely reason why no effect or handler handles an event type. It does no I/O.
 
-use sekali_engine::sources::app::similar_pattern;
 use sekali_model::pattern::matches_pattern;
 
 use crate::watch::event_types::IdleCause;
+use crate::watch::event_types::typos::{is_typo, normalized};
 
 /// The type under which an event without one is stored.
 const NO_TYPE: &str = "unknown";
 /// The types of Stripe's thin events begin with the version of their API.
 const THIN_PREFIXES: [&str; 2] = ["v1.", "v2."];
-const SEPARATORS: [char; 4] = ['.', '_', '-', ' '];
-/// Prefixes that make a different word: `unlocked`, `reopened` and `deactivated` are not typos.
-const WORD_PREFIXES: [&str; 3] = ["un", "re", "de"];
 
 /// The types that a source's user has asked for.
 #[derive(Debug, Default)]
@@ -65,27 +62,6 @@ fn any_matches(patterns: &[String], event_type: &str) -> bool {
     patterns
         .iter()
         .any(|pattern| matches_pattern(pattern, event_type))
-}
-
-fn normalized(text: &str) -> String {
-    text.to_lowercase().replace(['/', ':'], ".")
-}
-
-/// Returns whether a pattern misses a type only by a letter or two, its case or its separators.
-pub(super) fn is_typo(pattern: &str, event_type: &str) -> bool {
-    let [pattern, event_type] = [pattern, event_type].map(normalized);
-    matches_pattern(&pattern, &event_type)
-        || pattern.replace(SEPARATORS, "") == event_type.replace(SEPARATORS, "")
-        || (!are_related(&pattern, &event_type)
-            && similar_pattern(&[pattern], &event_type).is_some())
-}
-
-/// Returns whether two types differ only by a number, or by the prefix of a word.
-fn are_related(one: &str, other: &str) -> bool {
-    let differ_by =
-        |prefix| one.len() != other.len() && one.replace(prefix, "") == other.replace(prefix, "");
-    WORD_PREFIXES.into_iter().any(differ_by)
-        || one.replace(char::is_numeric, "") == other.replace(char::is_numeric, "")
 }
 
 /// Returns whether a pattern has more or fewer parts than a type, at one of its ends.

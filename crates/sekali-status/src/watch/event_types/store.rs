@@ -169,6 +169,21 @@ impl AllEventTypeStats {
             let dismissed = self.dismissed.get(source).cloned().unwrap_or_default();
             stats.find_marked(conn, &dismissed).await?;
 
+            // Comparing a type with the patterns is slow, so its events are noted together.
+            let mut unmatched = BTreeMap::new();
+            for event in of_source.iter().filter(|event| {
+                event.status == Some(Status::IgnoredUnmatched) && !event.is_imported
+            }) {
+                unmatched
+                    .entry(&event.event_type)
+                    .or_insert((event.received_at, 0))
+                    .1 = event.seq;
+            }
+            for (event_type, (since, last_seq)) in unmatched {
+                stats.note_unmatched(built, event_type, last_seq, since);
+            }
+            stats.find_corrected(conn, built, &dismissed).await?;
+
             if !stats.has_acted {
                 stats.has_acted = (follows_gap
                     && acted_before_pruning(conn, source, self.cursor).await?)
