@@ -172,7 +172,8 @@ fn first_page(filter: EventFilter, tenant: Option<String>, before_seq: Option<i6
     }
 }
 
-/// Returns the sequence numbers of all matching events, oldest first. A page has the newest first, so all pages are read.
+/// Returns the sequence numbers of all matching events, oldest first. A page has the newest first,
+/// so all pages are read.
 async fn matching(
     store: &Store,
     mut find: FindEvents,

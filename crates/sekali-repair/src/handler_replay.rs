@@ -3,8 +3,9 @@
 //! The command calls the application itself, with the action `only`, and queues nothing. A queued message might be sent by a node
 //! of 0.1.2, which would run all handlers for it.
 //!
-//! If a deploy lost an event's only handler, the event has no receipt, and `only` does not apply. Within a period that `status`
-//! reports, such an event is sent as usual, so that one command repairs that period.
+//! If a deploy lost an event's only handler, the event has no receipt, and `only` does not apply.
+//! Within a period that `status` reports, such an event is sent as usual, so that one command
+//! repairs that period.
 //!
 //! The only state is in the application's receipts, which say which handlers have had an event. So the command may be interrupted
 //! and repeated.
@@ -288,7 +289,8 @@ impl<'r> HandlerReplay<'r> {
         tally
     }
 
-    /// Ends the problem of the missed periods that a filter covers. Call it once no event of that filter lacks the handler.
+    /// Ends the problem of the missed periods that a filter covers. Call it once no event of that
+    /// filter lacks the handler.
     pub async fn settle(&self, filter: &EventFilter) -> Result<()> {
         for target in &self.targets {
             let mut periods = target.missed.clone();

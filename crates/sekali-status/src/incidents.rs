@@ -1,7 +1,7 @@
 //! Stores what a node has witnessed, and what no other table shows afterwards.
 //!
-//! Each module records one kind of evidence, and `health` reports it. All of it is one JSON value, in
-//! a row of `webhook_reconciliations`. So a check for problems takes one statement for it, and a
+//! Each module records one kind of evidence, and `health` reports it. All of it is one JSON value,
+//! in a row of `webhook_reconciliations`. So a check for problems takes one statement for it, and a
 //! healthy receiver never writes it.
 
 use std::collections::BTreeMap;

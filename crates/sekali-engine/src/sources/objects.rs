@@ -170,8 +170,9 @@ pub struct ObjectState {
     pub types: Vec<String>,
     /// Set if the state proves a payment. The first of these fields that has a value is the time of the payment.
     pub paid_at: Vec<Pointer>,
-    /// Set if the state is never left, as after a cancellation or a refund. The first of these fields
-    /// that has a value is the time at which it began. With `*`, the latest one of an array counts.
+    /// Set if the state is never left, as after a cancellation or a refund. The first of these
+    /// fields that has a value is the time at which it began. With `*`, the latest one of an array
+    /// counts.
     pub since: Vec<Pointer>,
     /// How long before its creation an object in this state is ordered.
     ///

@@ -48,8 +48,9 @@ pub fn origin(
 
 /// The SQL for whether the row `d` of `webhook_deliveries` records a request.
 ///
-/// An imported object or a filled-in event has such a row too, and that table has no column for the origin. A request nearly always
-/// has a signature, which spares the look at its event. An address proves less, since the row that stores a filled-in event has that of the API.
+/// An imported object or a filled-in event has such a row too, and that table has no column for the
+/// origin. A request nearly always has a signature, which spares the look at its event. An address
+/// proves less, since the row that stores a filled-in event has that of the API.
 #[macro_export]
 macro_rules! is_request {
     () => {

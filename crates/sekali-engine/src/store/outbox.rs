@@ -397,7 +397,8 @@ pub(crate) struct ReadMessages {
     /// The sources whose events can contradict their signatures. The relay checks that against the signed body, so it needs the
     /// original body of a transformed message.
     pub(crate) with_claims: Arc<HashSet<Arc<str>>>,
-    /// The sources that are set to the test environment. The relay checks whether their events are live.
+    /// The sources that are set to the test environment. The relay checks whether their events are
+    /// live.
     pub(crate) at_test: Arc<HashSet<Arc<str>>>,
 }
 

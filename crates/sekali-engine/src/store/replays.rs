@@ -124,7 +124,8 @@ impl Transaction for ListReplays {
     }
 }
 
-/// The column `filter` of a replay. Nodes up to 0.1.4 cannot read one with a tenant, and pause that replay.
+/// The column `filter` of a replay. Nodes up to 0.1.4 cannot read one with a tenant, and pause that
+/// replay.
 pub struct StoredFilter {
     /// Selects the events.
     pub filter: EventFilter,

@@ -83,7 +83,8 @@ impl Transaction for NextEvents {
     }
 }
 
-/// Like [`NextEvents`], but only for one tenant if it has one. [`EventFilter`] is released, so it cannot get a field for that.
+/// Like [`NextEvents`], but only for one tenant if it has one. [`EventFilter`] is released, so it
+/// cannot get a field for that.
 #[derive(Clone, Debug)]
 pub struct NextOfTenant(pub NextEvents, pub Option<String>);
 

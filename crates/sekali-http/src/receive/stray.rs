@@ -66,7 +66,8 @@ async fn verify_sample(state: &ReceiverState, request: Request<Body>) {
     }
 }
 
-/// Returns whether a request has the header in which a source with fixed secrets expects a signature.
+/// Returns whether a request has the header in which a source with fixed secrets expects a
+/// signature.
 fn has_signature_header(source: &Source, headers: &HeaderMap) -> bool {
     let is_there = |scheme: &Scheme| match scheme.signature_field() {
         RequestField::Header(name) => headers.contains_key(name),

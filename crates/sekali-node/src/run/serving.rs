@@ -307,8 +307,8 @@ impl RunningServices {
     }
 }
 
-/// Starts the background tasks of one configuration: alerts, pruning, the history, the check of units, and
-/// the schedules that call providers.
+/// Starts the background tasks of one configuration: alerts, pruning, the history, the check of
+/// units, and the schedules that call providers.
 fn spawn_background_tasks(
     process: &ProcessState,
     config: &Config,

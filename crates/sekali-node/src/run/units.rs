@@ -1,4 +1,5 @@
-//! Checks the units of the amounts that this node writes, since a migration can change a column at any time.
+//! Checks the units of the amounts that this node writes, since a migration can change a column at
+//! any time.
 
 use sekali_db::Store;
 use sekali_model::error::chain;

@@ -362,7 +362,8 @@ impl HistoryReader {
         let history = |state: &ObjectState| {
             let types = types_of(state, read);
             let total = total_of(state, read);
-            // Each partial refund enters the same state again. Other providers have a total for that.
+            // Each partial refund enters the same state again. Other providers have a total for
+            // that.
             let entered_ms = read.entered_ms(state).filter(|_| has_only_states(read));
             let shows_it = |object: &FetchedObject| {
                 kind.states(object.item()).any(|own| {

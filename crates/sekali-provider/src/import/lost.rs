@@ -1,9 +1,10 @@
 //! Decides whether an object shows that one of its events was lost. No I/O.
 //!
-//! The provider's log answers that exactly, but there may be none, the key may not read it, or the loss may be older than it. The
-//! object is then compared with the events that ran for it, and never with its row. So a new column, or a row that someone has
-//! edited by hand, is no evidence. Nor is an object from before the source began, unless an event has shown it in another state,
-//! or the object says that it got its state later.
+//! The provider's log answers that exactly, but there may be none, the key may not read it, or the
+//! loss may be older than it. The object is then compared with the events that ran for it, and
+//! never with its row. So a new column, or a row that someone has edited by hand, is no evidence.
+//! Nor is an object from before the source began, unless an event has shown it in another state, or
+//! the object says that it got its state later.
 
 use sekali_status::findings::unhandled::AwaitedEvent;
 
@@ -102,8 +103,8 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
 mod tests {
     use super::*;
 
-    /// Builds a history from words. A state is its type, after `$` if a ledger takes it, before `!` if the newest event lacks it,
-    /// and before `+` if it is new.
+    /// Builds a history from words. A state is its type, after `$` if a ledger takes it, before `!`
+    /// if the newest event lacks it, and before `+` if it is new.
     fn history(facts: &str, event_types: &str, states: &str) -> ObjectHistory {
         let state = |word: &str| StateHistory {
             types: vec![word.trim_matches(['$', '!', '+']).to_owned()],

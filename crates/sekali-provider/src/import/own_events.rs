@@ -91,7 +91,8 @@ impl Run<'_> {
         Ok(shown.map(|event| event.event_id.clone()).collect())
     }
 
-    /// Reports or admits an object's event, which the inbox lacks. Returns its number if it was admitted.
+    /// Reports or admits an object's event, which the inbox lacks. Returns its number if it was
+    /// admitted.
     async fn take_own_event(
         &mut self,
         object: &mut Planned,
@@ -101,10 +102,12 @@ impl Run<'_> {
             .because(format!("no {} was received", event.event_type));
 
         // An old handler takes an order out of `unfinished.query` when it books it. A schedule over
-        // all orders has no such guard, so it leaves those of the switch to that query or to a person.
+        // all orders has no such guard, so it leaves those of the switch to that query or to a
+        // person.
         //
         // Example: `init` runs on Monday, and the shop switches on Wednesday. The daily import then
-        // finds Tuesday's payments, which are after `reconcile.start`, and which Sekali has never seen.
+        // finds Tuesday's payments, which are after `reconcile.start`, and which Sekali has never
+        // seen.
         let is_unguarded = self.turn.is_scheduled
             && self.reads_lists
             && self.importer.settings.unfinished.is_some();

@@ -266,7 +266,8 @@ impl Report {
         }
     }
 
-    /// Notes the entity of a row that still differs, so that one of its events can end that problem.
+    /// Notes the entity of a row that still differs, so that one of its events can end that
+    /// problem.
     pub(super) fn note_row(&mut self, difference: &Difference, event: &NewEvent) {
         let Some(table) = difference.table.as_deref().filter(|_| !difference.written) else {
             return;

@@ -148,8 +148,8 @@ pub struct MissingEvents {
 }
 
 impl MissingEvents {
-    /// Sorts events, which come oldest first. `is_dismissed` gets the time of an event, after its type if
-    /// that is new, and after `None` if the event has expired.
+    /// Sorts events, which come oldest first. `is_dismissed` gets the time of an event, after its
+    /// type if that is new, and after `None` if the event has expired.
     pub(crate) fn new(
         source: Arc<str>,
         events: Vec<UnarrivedEvent>,

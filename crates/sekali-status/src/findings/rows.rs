@@ -1,7 +1,8 @@
 //! Takes the rows that Sekali has written since an import out of that import's findings.
 //!
-//! Example: four webhooks are delayed while the daily import runs, so it finds four rows missing. The
-//! provider's retries then write them. Without this, they would be a problem until the next day.
+//! Example: four webhooks are delayed while the daily import runs, so it finds four rows missing.
+//! The provider's retries then write them. Without this, they would be a problem until the next
+//! day.
 //!
 //! The findings name each row's entity by a digest, which an erasure need not find. A row counts as
 //! right once an event of that entity has run an effect that writes it. If a second event is still
@@ -44,7 +45,8 @@ struct RowsOfCause {
     entities: Vec<u32>,
 }
 
-/// The events that have run, by the digest of their entity. Each has its type, and what it has left out.
+/// The events that have run, by the digest of their entity. Each has its type, and what it has left
+/// out.
 type ProcessedEvents = HashMap<u32, Vec<(String, ImportWriteMask)>>;
 
 fn digest(scope: &str, entity_id: &str) -> u32 {

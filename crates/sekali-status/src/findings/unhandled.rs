@@ -83,8 +83,8 @@ pub struct ShownEvent {
 impl AwaitedEvent {
     /// Returns whether an event of the same entity can be this one.
     ///
-    /// Example: the refund `tx:partial_refund:200` is lost, and `tx:partial_refund:200@80.00` arrives.
-    /// Both have the time of the payment, so only the id tells them apart.
+    /// Example: the refund `tx:partial_refund:200` is lost, and `tx:partial_refund:200@80.00`
+    /// arrives. Both have the time of the payment, so only the id tells them apart.
     fn may_be(&self, event: &SentEvent) -> bool {
         let is_same_state =
             |shown: &ShownEvent| around_code(&shown.event_id) == around_code(&event.event_id);
@@ -163,7 +163,8 @@ impl UnhandledObject {
             let is_given_up = event.was_refused || event.status == Some(Status::Discarded);
             let is_replayed = self.lost.ignored.contains(&event.seq)
                 && event.status != Some(Status::IgnoredUnmatched);
-            // Events do not commit in the order of their numbers, so a new one may have a low number.
+            // Events do not commit in the order of their numbers, so a new one may have a low
+            // number.
             let is_new = match &self.lost.known {
                 Some(known) => !known.contains(&event.seq),
                 None => event.seq > self.after_seq,

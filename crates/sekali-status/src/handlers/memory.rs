@@ -419,7 +419,8 @@ impl ApplicationRecord {
             source.dismissed_beside.insert(name.to_owned());
         }
 
-        // A missing handler is forgotten altogether. One that is back only loses the period that it has missed.
+        // A missing handler is forgotten altogether. One that is back only loses the period that it
+        // has missed.
         for of_type in self
             .sources
             .values_mut()
@@ -496,8 +497,9 @@ impl SourceRecord {
     /// Decides whether each type's first handlers have missed the events that had none. `senders`
     /// are the sources that have sent events to the application.
     ///
-    /// Example: a handler for the source `strpie` is corrected to `stripe`. So a name leaves the list
-    /// that no event ever had. If a handler is only added, the earlier events were not its job.
+    /// Example: a handler for the source `strpie` is corrected to `stripe`. So a name leaves the
+    /// list that no event ever had. If a handler is only added, the earlier events were not its
+    /// job.
     fn find_corrected(&mut self, listing: &HandlerListing, senders: &BTreeSet<String>) {
         let arrived = Vec::from_iter(self.types.keys().cloned());
         let was_typo = |name: &String| {

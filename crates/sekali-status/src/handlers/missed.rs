@@ -1,7 +1,7 @@
 //! The periods in which events ran without a handler. Each is a problem until it has been replayed.
 //!
-//! Nothing is kept for each event. The application's receipts say which events lack the handler, and
-//! a period only says where to look.
+//! Nothing is kept for each event. The application's receipts say which events lack the handler,
+//! and a period only says where to look.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ pub struct MissedPeriod {
     pub event_type: String,
     /// The handler's name.
     pub handler: String,
-    /// When the first of them arrived, in milliseconds UTC. `None` if an earlier release noticed it.
+    /// When the first of them arrived, in milliseconds UTC. `None` if an earlier release noticed
+    /// it.
     pub since: Option<i64>,
     /// When the last of them ran.
     pub until: i64,
@@ -115,7 +116,8 @@ pub async fn missed_periods(
     Ok(periods)
 }
 
-/// Forgets periods whose events no longer lack their handler. One that has grown since it was read stays.
+/// Forgets periods whose events no longer lack their handler. One that has grown since it was read
+/// stays.
 pub struct SettleMissed(pub ApplicationId, pub Vec<MissedPeriod>);
 
 impl Transaction for SettleMissed {

@@ -51,7 +51,8 @@ pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<Dete
     findings
 }
 
-/// Joins the handlers that are missing with those that are back, since a destination has one problem of each kind.
+/// Joins the handlers that are missing with those that are back, since a destination has one
+/// problem of each kind.
 fn joined(missing: Option<HealthProblem>, missed: Option<HealthProblem>) -> Option<HealthProblem> {
     let (Some(one), Some(other)) = (&missing, &missed) else {
         return missing.or(missed);

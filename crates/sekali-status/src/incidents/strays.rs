@@ -84,7 +84,8 @@ impl StrayLog {
             .add(&request);
     }
 
-    /// Writes what was noted. After a failure it is dropped, since the sender retries those requests.
+    /// Writes what was noted. After a failure it is dropped, since the sender retries those
+    /// requests.
     pub async fn record(&self, store: &Store) -> Result<()> {
         let unrecorded = std::mem::take(&mut *self.unrecorded());
         for (source, requests) in unrecorded {

@@ -40,7 +40,8 @@ pub struct UnitWatch {
 }
 
 impl UnitWatch {
-    /// Creates the watch. It leaves out the effects for whose name the user has accepted the warning.
+    /// Creates the watch. It leaves out the effects for whose name the user has accepted the
+    /// warning.
     pub fn new(source: &Source, is_accepted: impl Fn(&str) -> bool) -> Self {
         let checks = source
             .checks_by_effect()
@@ -73,7 +74,8 @@ impl UnitWatch {
         Ok(warnings)
     }
 
-    /// Checks the tables that this process has written since the last call, and records what it finds.
+    /// Checks the tables that this process has written since the last call, and records what it
+    /// finds.
     pub async fn record_written(&mut self, store: &Store) -> Result<()> {
         for (index, (effect, check)) in self.checks.iter().enumerate() {
             // A check stays due until it has succeeded.
@@ -97,7 +99,8 @@ impl UnitWatch {
         Ok(())
     }
 
-    /// Forgets the columns of the tables that were written again as a whole, unless they are still wrong.
+    /// Forgets the columns of the tables that were written again as a whole, unless they are still
+    /// wrong.
     pub async fn settle(&self, store: &Store, is_rewritten: impl Fn(&str) -> bool) -> Result<()> {
         let mut still_wrong = Vec::new();
         for (_, check) in &self.checks {

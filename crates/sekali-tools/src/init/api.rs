@@ -71,8 +71,8 @@ pub(super) fn tables(
     Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(source))
 }
 
-/// Returns whether a source writes the ids of its provider's objects to a table. If the provider has
-/// no lists, an import asks for those.
+/// Returns whether a source writes the ids of its provider's objects to a table. If the provider
+/// has no lists, an import asks for those.
 pub(super) fn writes_ids(config: &Config, index: usize) -> bool {
     let built = config.source.get(index).and_then(|source| {
         let sources = config.sources_without_secrets().ok()?;

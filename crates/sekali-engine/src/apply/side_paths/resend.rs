@@ -147,7 +147,8 @@ impl PrepareResend {
 
     /// Reads [`ResendableEvent::had_no_handler`].
     ///
-    /// Such an event has no receipt. Nor has one whose receipt was pruned, and that must not run again.
+    /// Such an event has no receipt. Nor has one whose receipt was pruned, and that must not run
+    /// again.
     async fn had_no_handler(&self, conn: &mut Conn<'_>) -> Result<bool, DbError> {
         const MESSAGES: &str = "select case when processing_status = 'processed' then error_message end \
             from webhook_outbox where inbox_seq = ? and destination = ?";

@@ -128,7 +128,8 @@ impl FilterArgs {
         Ok(event)
     }
 
-    /// Converts the options to the store's filter, which lacks the tenant. Fails if the time range is empty.
+    /// Converts the options to the store's filter, which lacks the tenant. Fails if the time range
+    /// is empty.
     pub(super) fn to_filter(&self) -> anyhow::Result<EventFilter> {
         if let (Some(since), Some(until)) = (self.since, self.until)
             && since >= until

@@ -368,7 +368,8 @@ fn start_with_refunds<'s>(store: &'s TestStore, more: &str, orders: &[&str]) -> 
     shop
 }
 
-/// Returns an order with a partial refund at each of these times. Their keys are `ORDER-1` and so on.
+/// Returns an order with a partial refund at each of these times. Their keys are `ORDER-1` and so
+/// on.
 fn refunded(order: &str, times: &[&str]) -> Value {
     let refunds = times.iter().zip(1..).map(|(time, number)| {
         json!({

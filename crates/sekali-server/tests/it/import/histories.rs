@@ -1,8 +1,9 @@
 //! Seeded histories that lose a tenth of their webhooks.
 //!
-//! The configuration is what `init --api-key` writes, with a ledger and a handler, and with schedules that run every second. An
-//! import runs during a backlog, and an operator then does what `status` says and nothing else. Before and after that, `status` is green
-//! if and only if the ledger is complete. No entry is there twice. `SEKALI_SEEDS` sets the number of histories.
+//! The configuration is what `init --api-key` writes, with a ledger and a handler, and with
+//! schedules that run every second. An import runs during a backlog, and an operator then does what
+//! `status` says and nothing else. Before and after that, `status` is green if and only if the
+//! ledger is complete. No entry is there twice. `SEKALI_SEEDS` sets the number of histories.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -164,7 +165,8 @@ impl<'s> History<'s> {
         shop.start_workers();
     }
 
-    /// Asserts that `status` is red exactly while the ledger lacks an entry, and returns what it says.
+    /// Asserts that `status` is red exactly while the ledger lacks an entry, and returns what it
+    /// says.
     ///
     /// `is_unsure` says that events of another endpoint are not dismissed yet, which is red too.
     fn assert_status_tells(&self, types: &[&str], is_unsure: bool) -> String {

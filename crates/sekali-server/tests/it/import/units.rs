@@ -1,4 +1,5 @@
-//! An amount that a migration has put into the wrong unit is a problem, until the rows are right or that is accepted.
+//! An amount that a migration has put into the wrong unit is a problem, until the rows are right or
+//! that is accepted.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! A staging node on production's database takes live events, and `status` says so until they are replayed.
+//! A staging node on production's database takes live events, and `status` says so until they are
+//! replayed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Remembers the events that were ignored because an effect misspelled their type.
 //!
-//! Correcting the pattern does not apply them. Afterwards the configuration no longer shows the typo,
-//! and they would look like the events from before any new effect.
+//! Correcting the pattern does not apply them. Afterwards the configuration no longer shows the
+//! typo, and they would look like the events from before any new effect.
 
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
@@ -34,7 +34,8 @@ pub(crate) struct MistypedEvents {
 }
 
 impl EventTypeStats {
-    /// Notes events that no effect has matched, if a pattern that has never matched looks like a typo of their type.
+    /// Notes events that no effect has matched, if a pattern that has never matched looks like a
+    /// typo of their type.
     pub(super) fn note_unmatched(
         &mut self,
         source: &Source,
@@ -64,7 +65,8 @@ impl EventTypeStats {
         }
     }
 
-    /// Finds the typos that were corrected. Forgets those whose events are replayed, dismissed or not wanted after all.
+    /// Finds the typos that were corrected. Forgets those whose events are replayed, dismissed or
+    /// not wanted after all.
     pub(super) async fn find_corrected(
         &mut self,
         conn: &mut Conn<'_>,
