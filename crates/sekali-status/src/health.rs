@@ -4,10 +4,10 @@
 //! from [`FailureCause`], so they cannot disagree. Do not add a condition to one of them directly. The facts come from the database,
 //! so each node gives the same answer.
 //!
-//! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`, `ignored`, `order`, `provider`, `missing`
-//! and `incidents` has a detector for some of them, in two halves. `read` queries whatever
-//! [`HealthFacts`] lacks, and `detect` is a pure function from those facts to problems and notes.
-//! `CONTRIBUTING.md` has the steps to add a problem.
+//! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`,
+//! `ignored`, `order`, `provider`, `missing` and `incidents` has a detector for some of them, in
+//! two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
+//! those facts to problems and notes. `CONTRIBUTING.md` has the steps to add a problem.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
 //!
-//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`], [`incidents`] and
-//!   [`findings`] collect its evidence.
+//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`], [`incidents`]
+//!   and [`findings`] collect its evidence.
 //! - [`idle`] tells a node when it need not look for problems, because nothing has changed.
 //! - [`reports`] and [`customers`] read what is stored, and [`display`] prepares it for people.
 //!

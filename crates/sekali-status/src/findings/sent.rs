@@ -1,8 +1,9 @@
 //! Reads the events that a provider has sent about an entity, including those that are still
 //! queued.
 //!
-//! `webhook_positions` lists an entity's events, but only from when a worker picks them up. An event
-//! in a backlog is stored and will run, so an operator who took it for lost would book it twice.
+//! `webhook_positions` lists an entity's events, but only from when a worker picks them up. An
+//! event in a backlog is stored and will run, so an operator who took it for lost would book it
+//! twice.
 
 use std::collections::HashMap;
 
