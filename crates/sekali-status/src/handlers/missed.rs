@@ -42,7 +42,7 @@ impl MissedPeriod {
                 .is_some_and(|since| (since..=self.until).contains(&received_at))
     }
 
-    /// Returns whether a filter selects all of its events.
+    /// Returns whether a filter selects all of its events. That is unknown if it has no start.
     pub fn is_within(&self, filter: &EventFilter) -> bool {
         let EventFilter {
             source,
@@ -61,7 +61,7 @@ impl MissedPeriod {
             && event_type
                 .as_ref()
                 .is_none_or(|pattern| matches_pattern(pattern, &self.event_type))
-            && *since_ms <= self.since
+            && self.since.is_some_and(|since| *since_ms <= Some(since))
             && until_ms.is_none_or(|until| until >= self.until)
     }
 }

@@ -10,7 +10,8 @@ use crate::watch::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
 const MAX_NAMED_TYPES: usize = 5;
-/// How long a period counts that an earlier release has noticed. A replay did not end those.
+/// How long a period from an earlier release is reported. That release did not record replays, so
+/// the period may be repaired already.
 const OLD_PERIOD_LASTS_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The applications that share a destination's id. Only `forward` can have several.
@@ -157,11 +158,20 @@ impl ApplicationGroup<'_> {
         let since = period.since.map(|at| time(at / 1000 * 1000));
         let until = time(period.until / 1000 * 1000 + 1000);
 
-        let mut command = format!("sekali events replay --source {}", shell_word(source));
-        command.extend(since.iter().map(|since| format!(" --since {since}")));
-        command += &format!(" --until {until} --to {}", shell_word(self.id));
-        let from = since.map_or_else(String::new, |since| format!(" from {since}"));
-        let missed = format!("{handler} missed events of {source}{from} until {until}");
+        let Some(since) = since else {
+            // Without a start, a replay would also select the events from before the handler.
+            return format!(
+                "{handler} missed events of {source} until {until}: replay them with `--since` set \
+                 to the deploy that removed it, and then dismiss this"
+            );
+        };
+
+        let command = format!(
+            "sekali events replay --source {} --since {since} --until {until} --to {}",
+            shell_word(source),
+            shell_word(self.id)
+        );
+        let missed = format!("{handler} missed events of {source} from {since} until {until}");
 
         if is_after_handler {
             // The receipts do not show whether such a handler has run.
@@ -224,5 +234,34 @@ impl ApplicationGroup<'_> {
             words.join(" ")
         );
         Some(HealthProblem::new(kind, self.id, names.len() as i64, at, text).with_detail(detail))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_without_a_start_gets_no_command_and_no_replay_ends_it() {
+        let group = ApplicationGroup {
+            id: "app",
+            applications: Vec::new(),
+        };
+        let period = |since| MissedPeriod {
+            source: "shop".to_owned(),
+            event_type: "paid".to_owned(),
+            handler: "pay".to_owned(),
+            since,
+            until: 9000,
+        };
+        let everything = sekali_engine::store::EventFilter::default();
+
+        let known = period(Some(1000));
+        assert!(group.replay_of(&known, false).contains("--yes"));
+        assert!(known.is_within(&everything));
+
+        let unknown = period(None);
+        assert!(!group.replay_of(&unknown, false).contains("--yes"));
+        assert!(!unknown.is_within(&everything));
     }
 }
