@@ -214,7 +214,7 @@ pub async fn unusable(
     matching(store, first_page(filter, tenant, None), is_wanted).await
 }
 
-/// Lists one tenant's events that have an id.
+/// Lists one tenant's events whose id is the one in `named`.
 pub async fn with_id(store: &Store, named: &ShowEvent, tenant: &str) -> Result<Vec<i64>> {
     let filter = EventFilter {
         source: named.source.clone(),

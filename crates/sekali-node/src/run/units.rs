@@ -7,6 +7,8 @@ use sekali_model::timings;
 use sekali_status::incidents::units::UnitWatch;
 
 /// Checks until the future is dropped. It sends no statement while nothing is written.
+///
+/// A write just before a reload or a stop is not checked. The next write to that table is.
 pub(super) async fn watch(store: Store, mut watches: Vec<UnitWatch>) {
     loop {
         tokio::time::sleep(timings::CHECK_UNITS.get()).await;

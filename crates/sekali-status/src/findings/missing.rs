@@ -148,8 +148,10 @@ pub struct MissingEvents {
 }
 
 impl MissingEvents {
-    /// Sorts events, which come oldest first. `is_dismissed` gets the time of an event, after its
-    /// type if that is new, and after `None` if the event has expired.
+    /// Sorts events, which come oldest first.
+    ///
+    /// `is_dismissed` gets a type and an event's time. It is called with the type for an event of
+    /// a new type, and with `None` for an event that has expired.
     pub(crate) fn new(
         source: Arc<str>,
         events: Vec<UnarrivedEvent>,

@@ -4,8 +4,8 @@
 //!
 //! - If no event has ever done anything, that is a problem with a likely cause, and a note without one.
 //! - If all of the newest events have a likely cause to do nothing, that is a problem even if the source used to work.
-//! - A typo in an effect's `when` is a problem, whatever else the events do. After its correction,
-//!   the events that it has left out are one.
+//! - A typo in an effect's `when` is a problem, whatever else the events do. Once it is
+//!   corrected, the problem stays until the ignored events are replayed.
 //!
 //! The same statistics list single events that need an operator. `single_events` and `undone` report those.
 

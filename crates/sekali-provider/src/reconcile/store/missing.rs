@@ -44,7 +44,7 @@ impl Transaction for SaveMissing {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
-        // Otherwise such an event would be missing again once it is pruned.
+        // Forgets the events that have arrived since. Else a prune would make them missing again.
         const ARRIVED: &str = "delete from webhook_missing where source = ? and listed_at < ? \
             and (select i.seq from webhook_inbox i where i.source = webhook_missing.source \
             and i.scope = webhook_missing.scope and i.event_id = webhook_missing.event_id) is not null";
