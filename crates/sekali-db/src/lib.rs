@@ -164,6 +164,13 @@ impl Database {
             {
                 Self::parse(&format!("{server}:{rest}"))
             }
+            // Rails names its adapter, and may add options to a file's path.
+            "mysql2" | "trilogy" => Self::parse(&format!("mysql:{rest}")),
+            "postgis" => Self::parse(&format!("postgres:{rest}")),
+            "sqlite3" => {
+                let path = rest.split_once('?').map_or(rest, |(path, _)| path);
+                Self::parse(&format!("sqlite:{path}"))
+            }
             "sqlite" => {
                 let path = rest.strip_prefix("//").unwrap_or(rest);
                 match path {
@@ -591,6 +598,10 @@ mod tests {
             ("mysql://me:f@ke@h/name", "mysql://h/name"),
             ("postgres://me:fake?x@h/name", "postgres://…"),
             ("mariadb://h/name", "mariadb://h/name"),
+            ("mysql2://me:fake@h/name", "mysql://h/name"),
+            ("trilogy://h/name", "mysql://h/name"),
+            ("postgis://h/name", "postgres://h/name"),
+            ("sqlite3:db/a.sqlite3?timeout=5000", "sqlite:db/a.sqlite3"),
         ] {
             let database = Database::parse(url).unwrap();
             assert_eq!(database.to_string(), shown);
