@@ -380,11 +380,19 @@ def pack_app_php(stage: Path, out: Path) -> Path:
     return Path(shutil.make_archive(str(out / f"sekali_app-{VERSION}"), "zip", tree))
 
 
+def pack_app_ruby(stage: Path, out: Path) -> Path:
+    tree = stage_library("ruby", "sekali-app.gemspec", stage)
+    package = out / f"sekali_app-{VERSION}.gem"
+    run("gem", "build", "--silent", "--output", package, cwd=tree)
+    return package
+
+
 # These need no binary, and fit every platform.
 LIBRARIES: dict[str, Callable[[Path, Path], Path]] = {
     "app-python": pack_app_python,
     "app-node": pack_app_node,
     "app-php": pack_app_php,
+    "app-ruby": pack_app_ruby,
 }
 KINDS = [*PACKERS, *LIBRARIES]
 
@@ -393,6 +401,8 @@ def obstacle(kind: str, binary: Binary | None) -> str | None:
     """Returns why this kind of package cannot be built here, or None if it can."""
     if kind == "app-node" and not shutil.which("npm"):
         return "it needs npm"
+    if kind == "app-ruby" and not shutil.which("gem"):
+        return "it needs Ruby"
     if binary is None:
         return None
     if kind in ("deb", "image") and not binary.is_linux:

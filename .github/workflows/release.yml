@@ -17,7 +17,7 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {runner: ubuntu-24.04, target: x86_64-unknown-linux-musl, kinds: wheel npm archive deb image app-python app-node app-php}
+          - {runner: ubuntu-24.04, target: x86_64-unknown-linux-musl, kinds: wheel npm archive deb image app-python app-node app-php app-ruby}
           - {runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl, kinds: wheel npm archive deb image}
           - {runner: macos-15, target: aarch64-apple-darwin, kinds: wheel npm archive}
     runs-on: ${{ matrix.runner }}

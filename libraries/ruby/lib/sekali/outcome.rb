@@ -1,0 +1,43 @@
+# frozen_string_literal: true
+
+module Sekali
+  # What the handlers did with an event. The lists have their names.
+  class Outcome
+    # The handlers whose work is committed, and the `latest` handlers that were skipped as late.
+    attr_reader :ran, :late
+
+    # The handlers that were added after the event had been handled.
+    attr_accessor :missed
+
+    # The handlers whose `when:` was false.
+    attr_accessor :skipped
+
+    # The task of each call that has run this time.
+    attr_reader :tasks
+
+    # Whether the event had been handled before.
+    attr_accessor :duplicate
+    alias duplicate? duplicate
+
+    def self.from_receipt(text)
+      stored = JSON.parse(text)
+      new(ran: stored["ran"] || [], late: stored["late"] || [])
+    end
+
+    def initialize(ran: [], late: [], duplicate: false)
+      @ran = ran
+      @late = late
+      @duplicate = duplicate
+      @missed = []
+      @skipped = []
+      @tasks = []
+    end
+
+    def names = ran + late
+
+    # Libraries of 0.1.2 fail if a receipt has any further field.
+    def to_receipt = JSON.generate({ ran:, late:, response: nil }, ascii_only: true)
+
+    def to_h = { ran:, late:, missed:, skipped:, tasks:, duplicate: }
+  end
+end
