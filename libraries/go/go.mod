@@ -1,0 +1,3 @@
+module example.com/sekali
+
+go 1.19

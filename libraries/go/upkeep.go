@@ -1,0 +1,105 @@
+package sekali
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Retention is how long receipts are usually kept.
+const Retention = 400 * 24 * time.Hour
+
+var (
+	//go:embed schema.sql
+	schema string
+
+	//go:embed schema_mysql.sql
+	schemaOfMySQL string
+)
+
+// Migrate creates the library's two tables if they are missing. For a migration tool of your own,
+// the module has the same statements in schema.sql and schema_mysql.sql.
+func (r *Receiver) Migrate(ctx context.Context) error {
+	return r.database.transact(ctx, nil, func(s *store) error {
+		var statements string
+		switch s.dialect {
+		case postgres:
+			// Two processes that start together would both try to create a table, and one would fail.
+			statements = "select pg_advisory_xact_lock(hashtext('sekali_receipts'));" + schema
+		case mysql:
+			statements = schemaOfMySQL
+		case sqlite:
+			statements = schema
+		}
+
+		for _, statement := range strings.Split(strings.Trim(statements, ";\n"), ";") {
+			if _, err := s.tx.ExecContext(ctx, statement); err != nil {
+				return fmt.Errorf("sekali: could not create its tables: %w", err)
+			}
+		}
+		return nil
+	})
+}
+
+// Prune deletes the receipts that are older than keep, such as [Retention], and returns how many.
+// Their events would run again if they came again. Pending calls stay.
+func (r *Receiver) Prune(ctx context.Context, keep time.Duration) (total int64, err error) {
+	if keep < 24*time.Hour {
+		return 0, errors.New("sekali: receipts must be kept for at least one day")
+	}
+
+	before := time.Now().Add(-keep)
+	for {
+		var deleted int64
+		err := r.database.transact(ctx, nil, func(s *store) (err error) {
+			deleted, err = s.pruneSome(ctx, before)
+			return err
+		})
+		if err != nil || deleted == 0 {
+			return total, err
+		}
+		total += deleted
+	}
+}
+
+// PendingCalls returns the calls of tasks that have not run, the oldest first.
+func (r *Receiver) PendingCalls(ctx context.Context) (calls []Call, err error) {
+	err = r.database.transact(ctx, nil, func(s *store) (err error) {
+		calls, err = s.readAllCalls(ctx)
+		return err
+	})
+	return calls, err
+}
+
+// DropCalls gives up the pending call with an id, or all of those of a task, and returns how many.
+// A resend does not make them again.
+func (r *Receiver) DropCalls(ctx context.Context, idOrTask string) (int, error) {
+	var dropped int
+	err := r.database.transact(ctx, nil, func(s *store) error {
+		dropped = 0
+		calls, err := s.readAllCalls(ctx)
+		if err != nil {
+			return err
+		}
+		for _, call := range calls {
+			if call.ID != idOrTask && call.Task != idOrTask {
+				continue
+			}
+			wasPending, err := s.finishCall(ctx, call.ID)
+			if err != nil {
+				return err
+			}
+			if wasPending {
+				dropped++
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return dropped, nil
+}
