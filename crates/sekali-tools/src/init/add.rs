@@ -401,7 +401,7 @@ impl Draft {
         let has_own_tables = written
             .iter()
             .any(|table| !mirror::has_table(&id, preset, table));
-        let application = Application::of(init.preset.as_deref()).filter(|_| !has_own_tables);
+        let application = Application::of(init).filter(|_| !has_own_tables);
         let kind_of_app = application.and_then(|application| application.mirrored_kind);
         let mut summary = String::new();
         if let Some(table) = kind_of_app.map(|kind| mirror::table_name(&id, kind))

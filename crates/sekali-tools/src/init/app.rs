@@ -35,6 +35,9 @@ pub(super) enum Framework {
     Laravel,
     /// With PDO
     Php,
+    Rails,
+    /// With database/sql
+    Go,
 }
 
 struct Starter {
@@ -54,6 +57,10 @@ struct Starter {
 const PIP: &str = "pip install \"$SEKALI/libraries/python\"";
 const NPM: &str = "npm install \"$($SEKALI/packaging/build --out packages app-node)\"";
 const COMPOSER: &str = "$SEKALI/packaging/build --out packages app-php && composer config repositories.sekali artifact packages && composer require sekali/app";
+const BUNDLER: &str = "gem unpack \"$($SEKALI/packaging/build --out tmp app-ruby)\" --target vendor/gems && \
+    echo 'gem \"sekali-app\", path: \"vendor/gems\"' >> Gemfile && bundle install";
+const GO_MODULES: &str =
+    "go mod edit -replace \"example.com/sekali=$SEKALI/libraries/go\" && go mod tidy";
 
 impl Framework {
     fn starter(self, drizzle: Option<Drizzle>) -> Starter {
@@ -127,6 +134,25 @@ impl Framework {
                 steps: "# set DATABASE_DSN, or let database.php return your application's PDO\n\
                     vendor/bin/sekali-app migrate sekali.php",
             },
+            Self::Rails => Starter {
+                folder: "rails",
+                handlers: "app/handlers/webhook_handlers.rb",
+                has_sql: false,
+                url: "http://127.0.0.1:3000/sekali",
+                install: BUNDLER,
+                steps: "# config/routes.rb: mount WebhookHandlers, at: \"/sekali\"\n\
+                    bin/rails generate sekali:install\n\
+                    bin/rails db:migrate",
+            },
+            Self::Go => Starter {
+                folder: "go",
+                handlers: "webhooks/webhooks.go",
+                has_sql: true,
+                url: "http://127.0.0.1:8080/sekali",
+                install: GO_MODULES,
+                steps: "# your server: receiver, err := webhooks.New(db, os.Getenv(\"SEKALI_APP_SECRET\"))\n\
+                    # then receiver.Migrate(ctx), and http.Handle(\"/sekali\", receiver)",
+            },
         }
     }
 
@@ -191,6 +217,18 @@ impl Framework {
                 php tests/{provider}.php{}",
                 with_mirror(" and mirror.sql"),
                 with_mirror(" && php tests/plan.php")
+            ),
+            // Rails would run the tests on the database of that variable, and its fixtures would
+            // empty the tables there.
+            Self::Rails => format!(
+                "bin/rails db:migrate\n\
+                env -u DATABASE_URL bin/rails test test/handlers/{provider}_test.rb{}",
+                with_mirror(" test/models/plan_test.rb")
+            ),
+            Self::Go => format!(
+                "psql \"$DATABASE_URL\" -f {name}.sql{}\n\
+                go test ./webhooks",
+                with_mirror(" -f mirror.sql")
             ),
         };
         format!("{steps}\n# {to_adapt}")

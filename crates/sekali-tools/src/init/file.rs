@@ -57,7 +57,7 @@ pub(super) async fn generate(
     };
 
     let id = init.source_id();
-    let application = init.app.and(Application::of(init.preset.as_deref()));
+    let application = Application::of(init);
     let kind_of_app = application.and_then(|application| application.mirrored_kind);
     let mirror = Mirror::plan(init, id, kind_of_app, &[])?;
 

@@ -14,8 +14,8 @@ use sekali_terminal::output;
 
 use super::Framework;
 use super::drizzle::Drizzle;
-use crate::init::create;
 use crate::init::mirror::table_name;
+use crate::init::{Init, create};
 
 macro_rules! templates {
     ($($path:literal),+ $(,)?) => {
@@ -74,6 +74,11 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "fastapi/stripe/webhooks.py",
     "fastapi/xendit/shop/test_xendit.py",
     "fastapi/xendit/webhooks.py",
+    "go/skeleton/webhooks/webhooks.go",
+    "go/stripe/webhooks/plan.go",
+    "go/stripe/webhooks/plan_test.go",
+    "go/stripe/webhooks/stripe_test.go",
+    "go/stripe/webhooks/webhooks.go",
     "laravel/base/config/sekali.php",
     "laravel/midtrans/routes/sekali.php",
     "laravel/midtrans/tests/Feature/MidtransTest.php",
@@ -120,6 +125,16 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "php/stripe/tests/stripe.php",
     "php/xendit/sekali.php",
     "php/xendit/tests/xendit.php",
+    "rails/skeleton/app/handlers/webhook_handlers.rb",
+    "rails/stripe/app/handlers/webhook_handlers.rb",
+    "rails/stripe/app/models/credit_pack.rb",
+    "rails/stripe/app/models/customer.rb",
+    "rails/stripe/app/models/plan.rb",
+    "rails/stripe/app/models/stripe_subscription.rb",
+    "rails/stripe/db/migrate/20260101000000_create_billing_tables.rb",
+    "rails/stripe/db/migrate/20260101000001_create_mirror_table.rb",
+    "rails/stripe/test/handlers/stripe_test.rb",
+    "rails/stripe/test/models/plan_test.rb",
     "sql/billing/billing.sql",
     "sql/billing/mirror.sql",
     "sql/shop/shop.sql",
@@ -139,11 +154,13 @@ pub(in crate::init) struct Application {
 }
 
 impl Application {
-    pub(in crate::init) fn of(preset: Option<&str>) -> Option<Self> {
+    /// Returns `None` without `--app`, or if the provider gets only a skeleton in that framework.
+    pub(in crate::init) fn of(init: &Init) -> Option<Self> {
         const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe\n\
             # if a webhook handler of yours is live already, go on with docs/use/switch.md, since the two must never get events at the same time";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
-        let (provider, name, test_class, mirrored_kind, to_adapt) = match preset? {
+        let has_shop = !matches!(init.app?, Framework::Rails | Framework::Go);
+        let (provider, name, test_class, mirrored_kind, to_adapt) = match init.preset.as_deref()? {
             "stripe" => (
                 "stripe",
                 "billing",
@@ -151,8 +168,8 @@ impl Application {
                 Some("subscription"),
                 BILLING,
             ),
-            "midtrans" => ("midtrans", "shop", "MidtransTest", None, SHOP),
-            "xendit" => ("xendit", "shop", "XenditTest", None, SHOP),
+            "midtrans" if has_shop => ("midtrans", "shop", "MidtransTest", None, SHOP),
+            "xendit" if has_shop => ("xendit", "shop", "XenditTest", None, SHOP),
             _ => return None,
         };
         Some(Self {
