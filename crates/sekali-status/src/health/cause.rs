@@ -144,7 +144,7 @@ impl FailureCause {
         })
     }
 
-    /// Classifies a library's refusal. All three libraries use the same wording.
+    /// Classifies a library's refusal. All libraries use the same wording.
     fn of_refusal(refusal: &str) -> Self {
         if refusal.starts_with("the signature is wrong") {
             Self::OtherSecret

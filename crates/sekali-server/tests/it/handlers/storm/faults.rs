@@ -317,7 +317,7 @@ fn a_rollback_is_skipped_with_its_reason_or_believes_the_library() {
     reported.expect(1, &["open_account wrote beside", "the check does not show"]);
     assert_has(
         &reported.stdout,
-        "for open_account, set the option `strict`",
+        "for open_account, write only in the event's transaction",
     );
     shop.write("old", "");
     shop.storm(&story, "rollback")
