@@ -31,8 +31,10 @@ has() {
     php-sqlite3) php --ri pdo_sqlite ;;
     php-*) php --ri "pdo_${1#php-}" ;;
     golang-go) command -v go ;;
+    golang-github-go-sql-driver-mysql-dev) [ -d /usr/share/gocode/src/github.com/go-sql-driver/mysql ] ;;
     golang-github-lib-pq-dev) [ -d /usr/share/gocode/src/github.com/lib/pq ] ;;
     golang-github-mattn-go-sqlite3-dev) [ -d /usr/share/gocode/src/github.com/mattn/go-sqlite3 ] ;;
+    ruby-bundler) command -v bundle ;;
     ruby-*) ruby -e "gem '${1#ruby-}'" ;;
     python3-venv) python3 -c 'import ensurepip' ;;
     chromium-driver) command -v chromedriver ;;

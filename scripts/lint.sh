@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# scripts/lint.sh            lints and type-checks JavaScript, Python, PHP and Go, and lints Ruby.
+# scripts/lint.sh            lints and type-checks JavaScript, Python, PHP and Go, and lints Ruby and its signatures.
 # scripts/lint.sh install    only installs the packages of scripts/lint/ and builds libraries/typescript, which tests also use.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -112,18 +112,40 @@ check_applications() {
     done
 }
 
-# The conformance application imports the example's package, so both are vetted in one module.
-check_go() {
-    local module=$copy/go drivers=/usr/share/gocode/src driver
-    gofmt -d examples/go libraries/conformance/go | { ! grep .; } || status=1
-    cp -r examples/go "$module"
-    cp -r libraries/conformance/go "$module/conformance"
+# vet_go NAME FILE_OR_FOLDER…: checks a module of these files, with Debian's drivers.
+vet_go() {
+    local module=$copy/go/$1 drivers=/usr/share/gocode/src driver
+    mkdir -p "$module"
+    cp -r "${@:2}" "$module"
     # The tests use the same cache.
-    local go=(env -C "$module" GOCACHE="$PWD/target/go/cache" GOPATH="$PWD/target/go/path" GOPROXY=off go)
-    for driver in github.com/{lib/pq,mattn/go-sqlite3}; do
-        "${go[@]}" mod edit -replace "$driver=$drivers/$driver" -require "$driver@v0.0.0"
+    local in_module=(env -C "$module" GOCACHE="$PWD/target/go/cache" GOPATH="$PWD/target/go/path" GOPROXY=off GOFLAGS='-mod=mod -buildvcs=false')
+    for driver in github.com/{go-sql-driver/mysql,lib/pq,mattn/go-sqlite3}; do
+        "${in_module[@]}" go mod edit -replace "$driver=$drivers/$driver" -require "$driver@v0.0.0"
     done
-    "${go[@]}" vet ./... || status=1
+    [ "$1" = library ] || "${in_module[@]}" go mod edit -replace "example.com/sekali=$PWD/libraries/go" -require example.com/sekali@v0.0.0
+    "${in_module[@]}" go vet ./... || status=1
+    [ "$1" != library ] || "${in_module[@]}" STATICCHECK_CACHE="$PWD/target/go/staticcheck" go-staticcheck ./... || status=1
+}
+
+check_go() {
+    local layer
+    gofmt -d examples/go libraries/{go,conformance} "$templates/go" "$projects/go" | { ! grep .; } || status=1
+    vet_go library libraries/go/*.*
+    vet_go tests libraries/go/tests/.
+    vet_go example examples/go/.
+    vet_go conformance examples/go/go.mod libraries/conformance/app.go
+    vet_go copied fixtures/released/0.1.4/examples/go/{go.mod,sekali} libraries/conformance/copied/main.go
+    for layer in skeleton stripe; do
+        vet_go "$layer" "$projects/go/." "$templates/go/$layer/."
+    done
+}
+
+# Neither Debian nor conda-forge has a static type checker for Ruby. The library's tests check each
+# of their calls against the signatures.
+check_ruby() {
+    rubocop --config scripts/lint/rubocop.yml --cache false --format quiet \
+        examples/rails libraries/{ruby,conformance} "$templates/rails" "$projects/rails" || status=1
+    ruby -e 'load Gem.bin_path("rbs", "rbs")' -- -I libraries/ruby/sig validate --silent || status=1
 }
 
 list() { find "$@" \( -name node_modules -o -name __pycache__ \) -prune -o -type f -print; }
@@ -133,7 +155,7 @@ build_typescript
 [ "${1:-}" != install ] || exit 0
 need phpcs php-codesniffer
 need phpmd phpmd
-need_packages php-laravel-framework php-nyholm-psr7 phpunit rubocop golang-go golang-github-{lib-pq,mattn-go-sqlite3}-dev
+need_packages php-laravel-framework php-nyholm-psr7 phpunit rubocop golang-go go-staticcheck golang-github-{go-sql-driver-mysql,lib-pq,mattn-go-sqlite3}-dev
 if php_has_changed; then install_mago; fi
 mago=$PWD/target/mago/bin/mago
 
@@ -146,8 +168,7 @@ trap 'rm -rf "$copy"' EXIT
 
 status=0
 check_go
-# Neither Debian nor conda-forge has a type checker for Ruby.
-rubocop --config scripts/lint/rubocop.yml --cache false --format quiet examples/rails libraries/conformance || status=1
+check_ruby
 
 tar -cf - -T - <<<"$all_files" | tar -xf - -C "$copy"
 cp scripts/lint/{ruff.toml,phpmd.xml,mago.toml} "$copy"

@@ -33,23 +33,23 @@ rules=(
 scenarios="util-linux redis-server faketime"
 examples="php-cli python3 nodejs script-tools"
 php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-zip curl openssl"
-go="golang-go golang-github-lib-pq-dev golang-github-mattn-go-sqlite3-dev"
-rails="ruby ruby-railties ruby-activerecord ruby-pg ruby-sqlite3 puma"
+go="golang-go golang-github-go-sql-driver-mysql-dev golang-github-lib-pq-dev golang-github-mattn-go-sqlite3-dev"
+rails="ruby ruby-bundler ruby-railties ruby-activerecord ruby-mysql2 ruby-pg ruby-sqlite3 puma"
 
 # Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part may use no others.
 declare -A packages_by_part=(
     [postgres]="postgresql $scenarios"
     [faults]="postgresql $scenarios"
     [guides]="postgresql util-linux $examples php-sqlite3 php-pgsql nginx curl jq openssl bash"
-    [mariadb]="mariadb-server $scenarios $examples $php_frameworks php-mysql nginx"
+    [mariadb]="mariadb-server $scenarios $examples $php_frameworks php-mysql nginx $go $rails"
     # MariaDB's client also talks to MySQL.
-    [mysql]="mysql-server mariadb-server $scenarios $examples $php_frameworks php-mysql"
+    [mysql]="mysql-server mariadb-server $scenarios $examples $php_frameworks php-mysql $go $rails"
     [libraries]="postgresql util-linux $examples $php_frameworks phpunit php-sqlite3 php-pgsql $go $rails"
     [poolers]="postgresql pgbouncer util-linux php-cli"
     [brokers]="redis-server nats-server rabbitmq-server util-linux python-clients curl jq"
     [browser]="chromium chromium-driver python-clients"
     [packages]="python3-venv npm dpkg-dev"
-    [scripts]="shellcheck script-tools php-codesniffer phpmd phpunit $php_frameworks $go rubocop"
+    [scripts]="shellcheck script-tools php-codesniffer phpmd phpunit $php_frameworks $go go-staticcheck rubocop"
 )
 
 # packages_of PART…: prints the packages of these parts, on one line.

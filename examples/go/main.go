@@ -12,7 +12,7 @@ import (
 
 	_ "github.com/lib/pq"
 
-	"example.com/shop/sekali"
+	"example.com/sekali"
 )
 
 func main() {
@@ -22,11 +22,17 @@ func main() {
 	}
 	db.SetMaxOpenConns(10)
 
-	receiver, err := sekali.NewReceiver(db, os.Getenv("SEKALI_APP_SECRET"),
-		sekali.Handler{Name: "keep_plan", Kind: sekali.Latest, Source: "gateway", Types: []string{"account.*"}, Func: keepPlan},
-		sekali.Handler{Name: "add_credits", Kind: sekali.Each, Source: "gateway", Types: []string{"credits.bought"}, Func: addCredits},
-	)
+	receiver, err := sekali.NewReceiver(db, sekali.Config{
+		Secret: os.Getenv("SEKALI_APP_SECRET"),
+		Handlers: []sekali.Handler{
+			sekali.Latest{Name: "keep_plan", Source: "gateway", Types: []string{"account.*"}, Func: keepPlan},
+			sekali.Each{Name: "add_credits", Source: "gateway", Types: []string{"credits.bought"}, Func: addCredits},
+		},
+	})
 	if err != nil {
+		log.Fatal(err)
+	}
+	if err := receiver.Migrate(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 	http.Handle("/sekali", receiver)

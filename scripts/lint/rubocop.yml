@@ -11,7 +11,7 @@ Style/StringLiterals:
 Naming/BlockForwarding:
   EnforcedStyle: explicit
 
-# Conditions have names, and a file that is copied is not split.
+# Conditions have names.
 Metrics/AbcSize:
   Max: 25
 Metrics/ClassLength:
@@ -20,3 +20,17 @@ Metrics/CyclomaticComplexity:
   Max: 12
 Metrics/MethodLength:
   Max: 15
+
+# A test tells a whole story, and its name says what it is for.
+Metrics/BlockLength:
+  Exclude: &tests ["**/libraries/ruby/tests/*", "**/libraries/conformance/**/*", "**/*_test.rb"]
+Style/Documentation:
+  Exclude: *tests
+
+# These take a handler's `each` for a loop.
+Lint/NonLocalExitFromIterator:
+  Exclude: *tests
+Lint/UnreachableLoop:
+  Exclude: *tests
+Lint/Void:
+  Exclude: *tests

@@ -15,8 +15,9 @@ use crate::support::{
     eventually, now,
 };
 
-mod basic;
 mod commands;
+mod copied;
+mod origins;
 mod tasks;
 mod waits;
 
@@ -49,6 +50,8 @@ stacks! {
     pdo: Php "pdo" on_sqlite on_postgres on_mariadb on_mysql;
     pdo_with_psr7: Php "psr7" on_sqlite;
     laravel: Php "laravel" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
+    rails: Ruby "rails" on_sqlite on_postgres on_mariadb on_mysql;
+    go: Go "database/sql" on_sqlite on_postgres on_mariadb on_mysql;
 }
 
 fn on_sqlite() -> TestStore {
@@ -79,7 +82,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     }
     database.run(SCHEMA);
     let app = App::start(stack, &database.url);
-    let sekali = receiver(&config(app.port)).serve();
+    let sekali = receiver(&stack.config(app.port)).serve();
     let mut setup = Setup {
         stack,
         database,
@@ -89,6 +92,8 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.duplicates();
     setup.twins();
     setup.every_order();
+    setup.an_import();
+    setup.a_fetched_event();
     setup.entities_that_share_a_key();
     setup.a_mistyped_source();
     setup.a_mistyped_type();
@@ -104,7 +109,15 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_forced_replay_that_is_the_first_run();
     setup.a_revised_tie();
     setup.a_stall_past_the_successor(&["prepare", "inside"]);
-    setup.a_lost_answer();
+    if stack.has_all_features() {
+        setup.a_lost_answer();
+    } else {
+        setup.a_lost_answer_to_a_message();
+        setup.a_refused_forward();
+        setup.twins_that_meet();
+        setup.positions_as_bytes();
+        setup.an_escape_from_a_handler();
+    }
     setup.a_switch_from_once();
     setup.a_restore();
     setup.forged_and_altered_requests();
@@ -213,6 +226,16 @@ impl Setup<'_> {
         message(&self.sekali, id, "processed")
     }
 
+    /// Waits until the handlers have finished an event of the source `sync`.
+    fn done_by_sync(&self, sekali: &Server, id: &str) {
+        eventually(&format!("{id} is processed"), || {
+            sekali.status(id) == "processed"
+        });
+        if !self.stack.has_all_features() {
+            message(sekali, id, "processed");
+        }
+    }
+
     /// Returns a balance, and the rows that its event has in the ledger.
     fn money(&self, id: &str) -> String {
         self.database.query(&format!("select amount, (select count(*) from ledger where event_id = '{id}') from balances where id = '{id}'"))
@@ -253,8 +276,10 @@ impl Setup<'_> {
             drop(post(&impatient, "shop", &payment("overlap", "")))
         });
         let timeouts = "select count(*) from webhook_outbox_attempts where status = 'failed'";
-        eventually("it has timed out twice", || {
-            impatient.count(timeouts, &[]) >= 2
+        // Go rolls back when Sekali gives up, so the retry does not have to wait.
+        let expected = if self.stack.0 == Language::Go { 1 } else { 2 };
+        eventually("it has timed out", || {
+            impatient.count(timeouts, &[]) >= expected
         });
         drop((held, impatient));
         self.send(&payment("overlap", ""));
@@ -507,13 +532,20 @@ impl Setup<'_> {
             let held = self
                 .app
                 .hold(point, &format!("{point}-1"), || self.send(&state(point, 1)));
-            self.send(&state(point, 2));
+            let send_successor = || self.send(&state(point, 2));
             if point == "prepare" {
+                send_successor();
                 self.done("prepare-2");
             } else if self.database.kind.is_some() {
+                send_successor();
                 self.database.wait_until_blocked();
+            } else if self.stack.1 == "database/sql" {
+                // The status below may come only with Sekali's timeout, at which Go lets go of the
+                // first event. Its `prepare` shows at once that the successor has arrived.
+                drop(self.app.hold("prepare", "inside-2", send_successor));
             } else {
                 // SQLite does not show who waits. The relay has begun to send the successor, though.
+                send_successor();
                 message(&self.sekali, &format!("{point}-2"), "processing");
             }
             drop(held);
@@ -543,6 +575,14 @@ impl Setup<'_> {
         assert_eq!([self.money("lost"), self.money("lost-sync")], ["10|1"; 2]);
     }
 
+    fn a_refused_forward(&self) {
+        self.open_balance("refused");
+        let answer = self.ask(&payment("refused", ""), &json!({ "wants_response": true }));
+        assert_eq!(answer["result"], "refused", "{answer}");
+        assert_has(&answer["error"].to_string(), "cannot answer a provider");
+        assert_eq!(self.money("refused"), "0|0");
+    }
+
     /// The old handler has committed under its key, and its answer is lost.
     fn a_switch_from_once(&self) {
         let old = Application::answering(0, |_| 500);
@@ -561,11 +601,11 @@ impl Setup<'_> {
         self.database.run(&format!(
             "insert into webhook_once values ('{key}'); insert into ledger values ('switched'); insert into balances values ('switched', 10)"
         ));
-        sekali.reconfigure(&config(self.app.port));
+        sekali.reconfigure(&self.stack.config(self.app.port));
         sekali.terminate();
         sekali.wait_ended();
         sekali.restart();
-        eventually("it is handled", || sekali.status("switched") == "processed");
+        self.done_by_sync(&sekali, "switched");
         assert_eq!(self.money("switched"), "10|1");
 
         // A key that the library has added does not keep the event from another destination.

@@ -1,12 +1,16 @@
-//! Plays the READMEs of `examples/handlers`. Each packs its library, and installs it outside of the checkout.
+//! Plays the READMEs of the examples with handlers. Each installs its library outside of the checkout.
 
 use std::process::Command;
 
 use sekali_testkit::{free_port, require, run};
 
+use super::stack::copy;
+use crate::docs::read;
 use crate::guide::Page;
 use crate::research;
-use crate::support::{Kind, ROOT, TestStore, pdo_dsn};
+use crate::support::{
+    Kind, Language, ROOT, TestStore, assert_has, link_go_drivers, pdo_dsn, require_rails,
+};
 
 fn play(example: &str, env: &[(&'static str, String)]) -> Page {
     let (port, folder) = (free_port(), format!("{ROOT}/examples/handlers/{example}"));
@@ -72,4 +76,52 @@ fn research_sync_in_django() {
         found.unwrap().collect::<Result<_, _>>(),
         Ok(research::expected())
     );
+}
+
+#[test]
+#[ignore = "needs Go and PostgreSQL"]
+fn accounts_in_go() {
+    let page = Page::new("127.0.0.1:8001", free_port());
+    copy("examples/go/.", page.folder.path());
+    link_go_drivers(page.folder.path());
+    page.write("main.go", &read("examples/go/main.go"));
+    passes_a_whole_storm(page, Language::Go, "examples/go");
+}
+
+#[test]
+#[ignore = "needs Rails and PostgreSQL"]
+fn accounts_in_rails() {
+    require_rails();
+    let port = free_port();
+    let mut page = Page::new("127.0.0.1:3000", port);
+    copy(
+        "crates/sekali-server/tests/it/handlers/projects/rails/.",
+        page.folder.path(),
+    );
+    page.env.push(("PORT", port.to_string()));
+    passes_a_whole_storm(page, Language::Ruby, "examples/rails");
+}
+
+fn passes_a_whole_storm(mut page: Page, language: Language, example: &str) {
+    let database = TestStore::on(Kind::Postgres);
+    let cache = page.folder.path().join("cache").display().to_string();
+    page.env.extend(language.variables());
+    page.env.extend([
+        ("SEKALI", ROOT.to_owned()),
+        ("DATABASE_URL", database.url.clone()),
+        ("XDG_CACHE_HOME", cache),
+    ]);
+
+    // The file needs the test's ports, also if the README copies it.
+    let config = read(&format!("{example}/sekali.toml"));
+    let write_config = |block: &str| {
+        if block.contains("export GATEWAY_WEBHOOK_SECRET") {
+            page.write("sekali.toml", &config);
+        }
+    };
+    page.play_with(&read(&format!("{example}/README.md")), write_config);
+
+    let printed = std::fs::read_to_string(page.folder.path().join("said")).unwrap();
+    assert_has(&printed, "ok    handlers");
+    assert_has(&printed, "ok    rollback");
 }

@@ -5,7 +5,9 @@ use std::process::{Command, Stdio};
 use sekali_testkit::{free_port, require, run};
 use tempfile::TempDir;
 
-use crate::support::{Connection, Group, Kind, Language, ROOT, TestStore, eventually};
+use crate::support::{
+    Connection, Group, Kind, Language, ROOT, TestStore, eventually, link_go_drivers, require_rails,
+};
 
 /// Copies a library's tests into a new folder.
 fn copy(library: &str) -> TempDir {
@@ -32,6 +34,39 @@ fn with_pytest() {
         "python",
         &["-m", "pytest", "--quiet", "--ds=settings"],
     );
+}
+
+#[test]
+#[ignore = "needs Rails"]
+fn with_minitest() {
+    require_rails();
+    let script = r#"Dir["./*_test.rb"].each { |file| require file }"#;
+    passes(Language::Ruby, "ruby", &["-e", script]);
+
+    // Debian has no static type checker for Ruby, so the signatures are checked against each call
+    // that the tests make. The checker wraps blocks, which would change those of handlers.
+    run(Language::Ruby
+        .interpreter(copy("ruby").path(), "")
+        .env("RBS_TEST_TARGET", "Sekali::*")
+        .env("RBS_TEST_SKIP", "::Sekali::Handlers")
+        .env("RBS_TEST_OPT", format!("-I {ROOT}/libraries/ruby/sig"))
+        .env("RBS_TEST_LOGLEVEL", "error")
+        .args(["-rrbs/test/setup", "-e", script]));
+}
+
+/// These tests need a driver, so they are a module of their own. The library depends on none.
+#[test]
+#[ignore = "needs Go"]
+fn with_go_test() {
+    let folder = copy("go");
+    let go = || Language::Go.interpreter(folder.path(), "");
+    let library = format!("-replace=example.com/sekali={ROOT}/libraries/go");
+    run(go().args(["mod", "edit", &library]));
+    link_go_drivers(folder.path());
+    run(go().args(["test", "-mod=mod", "-count=1", "."]));
+
+    let inside = format!("{ROOT}/libraries/go");
+    run(go().current_dir(inside).args(["test", "-count=1", "."]));
 }
 
 const VITEST: [&str; 4] = [

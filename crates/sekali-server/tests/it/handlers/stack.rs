@@ -51,6 +51,29 @@ pub(super) fn config(port: u16) -> String {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stack(pub(super) Language, pub(super) &'static str);
 
+/// The name of the stacks that have no library, but the files that users copied from 0.1.4.
+pub(super) const COPIED: &str = "copied";
+
+impl Stack {
+    /// Returns whether its library has forwards and `strict`.
+    pub(super) fn has_all_features(self) -> bool {
+        !matches!(self.0, Language::Go | Language::Ruby)
+    }
+
+    /// Returns [`config`]. For a library without forwards, the source `sync` sends messages.
+    pub(super) fn config(self, port: u16) -> String {
+        let line = |line: &str| match line {
+            _ if self.has_all_features() => format!("{line}\n"),
+            "mode = \"sync\"" => String::new(),
+            _ if line.starts_with("forward = ") => {
+                "effect = [{ kind = \"message\", to = \"app\" }]\n".to_owned()
+            }
+            _ => format!("{line}\n"),
+        };
+        config(port).lines().map(line).collect()
+    }
+}
+
 pub(super) struct App {
     stack: Stack,
     database_url: String,
@@ -83,14 +106,25 @@ impl App {
         app
     }
 
-    /// Does what the first start needs. Go and Ruby get the files of their example.
+    /// Does what the first start needs.
     fn build(&self) {
-        match self.stack.0 {
+        let Stack(language, name) = self.stack;
+        let folder = self.folder.path();
+        match language {
             Language::Go => {
-                copy("examples/go/.", self.folder.path());
-                copy("libraries/conformance/go/main.go", self.folder.path());
-                link_go_drivers(self.folder.path());
-                run(self.command().args(["build", "-mod=mod", "-o", "app"]));
+                let main = if name == COPIED {
+                    copy("fixtures/released/0.1.4/examples/go/.", folder);
+                    "copied/main.go"
+                } else {
+                    copy("examples/go/go.mod", folder);
+                    let library = format!("-replace=example.com/sekali={ROOT}/libraries/go");
+                    run(self.command().args(["mod", "edit", &library]));
+                    "app.go"
+                };
+                link_go_drivers(folder);
+                run(self
+                    .command()
+                    .args(["build", "-mod=mod", "-o", "app", main]));
             }
             Language::Php => {
                 require("php-laravel-framework");
@@ -98,14 +132,12 @@ impl App {
             }
             Language::Ruby => {
                 require_rails();
-                copy(
-                    "examples/rails/create_sekali_tables.rb",
-                    &self.file("rails"),
-                );
-                copy(
-                    "examples/rails/sekali_controller.rb",
-                    &self.file("rails/app/controllers"),
-                );
+                if name == COPIED {
+                    copy(
+                        "fixtures/released/0.1.4/examples/rails/.",
+                        &self.file(COPIED),
+                    );
+                }
             }
             Language::Node | Language::Python => {}
         }
@@ -129,7 +161,8 @@ impl App {
                 .args(["-S", &self.address()])
                 .env("PHP_CLI_SERVER_WORKERS", "4");
         }
-        command.arg(language.script("app"));
+        let folder = if self.stack.1 == COPIED { COPIED } else { "" };
+        command.arg(Path::new(folder).join(language.script("app")));
         command
     }
 

@@ -8,7 +8,7 @@ use sekali_testkit::{free_port, require, run};
 
 use crate::support::{
     Connection, Group, Kind, Language, ROOT, Server, Start, TestStore, assert_has, eventually,
-    installed, pdo_dsn,
+    installed, link_go_drivers, pdo_dsn, require_rails,
 };
 use crate::test_command::Ended;
 
@@ -124,6 +124,8 @@ enum Framework {
     Drizzle,
     Laravel,
     Php,
+    Rails,
+    Go,
 }
 
 impl Framework {
@@ -148,6 +150,12 @@ impl Framework {
             ),
             Self::Laravel => ("laravel", Language::Php, "php -S 127.0.0.1:$PORT artisan"),
             Self::Php => ("php", Language::Php, "php -S 127.0.0.1:$PORT"),
+            Self::Rails => (
+                "rails",
+                Language::Ruby,
+                "bin/rails server --binding 127.0.0.1",
+            ),
+            Self::Go => ("go", Language::Go, "go run ."),
         }
     }
 
@@ -163,7 +171,8 @@ impl Framework {
             Self::Laravel => ["php-laravel-framework", "phpunit"]
                 .into_iter()
                 .for_each(require),
-            Self::Django | Self::Express | Self::Drizzle | Self::Php => {}
+            Self::Rails => require_rails(),
+            Self::Django | Self::Express | Self::Drizzle | Self::Php | Self::Go => {}
         }
         database.url.clone()
     }
@@ -209,6 +218,9 @@ impl Project {
         let (secret, steps) = steps.split_once(' ').unwrap();
 
         language.install(folder);
+        if framework == Framework::Go {
+            link_go_drivers(folder);
+        }
         let database = TestStore::on(Kind::Postgres);
         let project = Self {
             framework,
@@ -242,6 +254,8 @@ impl Project {
             .env("PORT", &self.port)
             .env("PYTHONUNBUFFERED", "1")
             .env("PHP_CLI_SERVER_WORKERS", "4")
+            .env("SEKALI", ROOT)
+            .envs(self.framework.facts().1.variables())
             .envs(OFFLINE);
         shell
     }
@@ -272,7 +286,7 @@ impl Project {
             )
         };
         let config = edit(
-            [3000, 8000]
+            [3000, 8000, 8080]
                 .into_iter()
                 .fold(self.files.read("new.toml"), moved),
         );
@@ -364,12 +378,14 @@ impl Setup {
     }
 }
 
-/// Returns the commands among the steps that follow the secret, up to the application's start. Nothing is installed.
+/// Returns the commands among the steps that follow the secret, up to the application's start. Only the
+/// libraries for Go and Rails are installed, which needs no download.
 fn commands_of(steps: &str) -> String {
     let (steps, _) = steps.split_once("# start your application").unwrap();
     let commands = steps
         .lines()
-        .filter(|line| !line.contains(" install ") && !line.contains("composer "))
+        .filter(|line| !line.contains(" install ") || line.contains("bundle install"))
+        .filter(|line| !line.contains("composer "))
         // `bash -e` would ignore a failure before `&&`.
         .map(|line| line.replace(" && ", "; ") + "\n")
         .collect();
@@ -455,6 +471,31 @@ fn skeleton_runs(framework: Framework) {
     );
 }
 
+fn gets_the_skeleton_for_midtrans(framework: Framework) {
+    let (name, ..) = framework.facts();
+    let files = Start::new("");
+    let printed = files.succeeds(&["init", "new.toml", "--preset", "midtrans", "--app", name]);
+    assert!(!printed.contains("shop"), "{printed}");
+    let handlers = if framework == Framework::Go {
+        "webhooks/webhooks.go"
+    } else {
+        "app/handlers/webhook_handlers.rb"
+    };
+    assert_has(&files.read(handlers), "\"midtrans\"");
+
+    // A second source gets only its handlers, under other names.
+    let printed = files.succeeds(&[
+        "init", "new.toml", "--add", "--preset", "paddle", "--app", name,
+    ]);
+    for handler in ["count_paddle", "keep_state_paddle", "notify_paddle"] {
+        assert_has(&printed, handler);
+    }
+    assert!(
+        !printed.contains("sekali.Config") && !printed.contains("Sekali::Handlers"),
+        "{printed}"
+    );
+}
+
 macro_rules! for_each_framework {
     ($($module:ident: $framework:ident, #[$needs:meta];)+) => {$(
         mod $module {
@@ -508,6 +549,47 @@ macro_rules! for_each_framework {
 #[ignore = "needs Node"]
 fn billing_with_drizzle() {
     passes_a_short_storm(Framework::Drizzle, &STRIPE);
+}
+
+/// These two have no shop, so Midtrans and Xendit get the skeleton too.
+macro_rules! for_each_framework_without_a_shop {
+    ($($module:ident: $framework:ident, #[$needs:meta];)+) => {$(
+        mod $module {
+            use super::*;
+
+            #[test]
+            #[$needs]
+            fn billing() {
+                passes_a_short_storm(Framework::$framework, &STRIPE);
+            }
+
+            #[test]
+            #[$needs]
+            fn skeleton() {
+                skeleton_runs(Framework::$framework);
+            }
+
+            #[test]
+            fn a_payment_gateway_gets_the_skeleton() {
+                gets_the_skeleton_for_midtrans(Framework::$framework);
+            }
+
+            mod soak {
+                use super::*;
+
+                #[test]
+                #[ignore = "long: ./soak runs it"]
+                fn plans_and_credits_pass_a_whole_storm() {
+                    passes_every_storm(Framework::$framework, &STRIPE);
+                }
+            }
+        }
+    )+};
+}
+
+for_each_framework_without_a_shop! {
+    rails: Rails, #[ignore = "needs Rails"];
+    go: Go, #[ignore = "needs Go"];
 }
 
 for_each_framework! {

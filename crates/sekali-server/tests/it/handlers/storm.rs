@@ -9,6 +9,7 @@ use super::stack::{App, SCHEMA, Stack, config};
 use crate::support::{Language, Server, Start, TestStore, assert_has, installed, on_each_store};
 use crate::test_command::Ended;
 
+mod beside;
 mod faults;
 mod ports;
 

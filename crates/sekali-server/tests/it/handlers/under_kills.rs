@@ -25,8 +25,32 @@ fn in_node_on_postgres() {
     stays_right(Stack(Language::Node, "pg"), Kind::Postgres);
 }
 
+#[test]
+#[ignore = "needs Go and MariaDB"]
+fn in_go_on_mariadb() {
+    stays_right(Stack(Language::Go, "database/sql"), Kind::MARIADB);
+}
+
+#[test]
+#[ignore = "needs Rails and PostgreSQL"]
+fn in_rails_on_postgres() {
+    stays_right(Stack(Language::Ruby, "rails"), Kind::Postgres);
+}
+
 mod soak {
     use super::*;
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_go_on_postgres() {
+        stays_right(Stack(Language::Go, "database/sql"), Kind::Postgres);
+    }
+
+    #[test]
+    #[ignore = "long: ./soak runs it"]
+    fn in_rails_on_mariadb() {
+        stays_right(Stack(Language::Ruby, "rails"), Kind::MARIADB);
+    }
 
     #[test]
     #[ignore = "long: ./soak runs it"]

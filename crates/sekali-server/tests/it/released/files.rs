@@ -2,29 +2,10 @@
 
 use std::path::Path;
 
-use super::{FOLDER, RELEASES, released};
-use crate::docs::read;
+use super::{FOLDER, RELEASES};
 use crate::forwarded::APPLICATION_SECRET;
 use crate::payments;
 use crate::support::Start;
-
-/// Users copy these receivers, and never update them.
-const COPIED_RECEIVERS: [&str; 4] = [
-    "examples/go/schema.sql",
-    "examples/go/sekali/sekali.go",
-    "examples/rails/create_sekali_tables.rb",
-    "examples/rails/sekali_controller.rb",
-];
-
-#[test]
-fn the_conformance_suite_runs_the_released_files_for_go_and_rails() {
-    for file in COPIED_RECEIVERS {
-        assert!(
-            read(file) == released("0.1.4", file),
-            "{file} has changed, so let `conformance::basic` run the released file as well"
-        );
-    }
-}
 
 #[test]
 fn released_configurations_pass_the_strict_check() {

@@ -1,9 +1,10 @@
-//! Runs programs in Node, PHP and Python, with the project's libraries and the frameworks of `scripts/lint`.
-//! Go and Ruby have no library, and use Debian's packages.
+//! Runs programs with the project's libraries. Node and Python get the frameworks of `scripts/lint`,
+//! and Go, PHP and Ruby those of Debian.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Once;
 
 use sekali_testkit::{program, require, run};
 
@@ -44,6 +45,7 @@ impl Language {
             .current_dir(folder)
             .envs(self.variables())
             .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
+            .env("RUBYLIB", format!("{ROOT}/libraries/ruby/lib"))
             .env("DATABASE_URL", database_url)
             .env("DATABASE_DSN", pdo_dsn(database_url))
             // Nothing here verifies a certificate. PyMySQL would still parse those of the system for each connection,
@@ -63,8 +65,7 @@ impl Language {
                 ("GOPROXY", "off".to_owned()),
                 ("PGSSLMODE", "disable".to_owned()),
             ],
-            Self::Ruby => vec![("RAILS_ENV", "development".to_owned())],
-            Self::Node | Self::Php | Self::Python => Vec::new(),
+            Self::Node | Self::Php | Self::Python | Self::Ruby => Vec::new(),
         }
     }
 
@@ -85,6 +86,10 @@ impl Language {
 /// Makes the Go module in a folder use Debian's database drivers.
 pub(crate) fn link_go_drivers(folder: &Path) {
     for (module, package) in [
+        (
+            "go-sql-driver/mysql",
+            "golang-github-go-sql-driver-mysql-dev",
+        ),
         ("lib/pq", "golang-github-lib-pq-dev"),
         ("mattn/go-sqlite3", "golang-github-mattn-go-sqlite3-dev"),
     ] {
@@ -99,18 +104,26 @@ pub(crate) fn link_go_drivers(folder: &Path) {
 
 /// Fails with the name of a package unless Rails, its server and its database drivers are installed.
 pub(crate) fn require_rails() {
-    for package in [
+    static CHECKED: Once = Once::new();
+    const PACKAGES: [&str; 6] = [
         "ruby-railties",
         "ruby-activerecord",
+        "ruby-mysql2",
         "ruby-pg",
         "ruby-sqlite3",
         "puma",
-    ] {
-        let script = format!("gem '{}'", package.trim_start_matches("ruby-"));
-        let mut ruby = Command::new(program("ruby", "ruby", &[]));
-        let output = ruby.args(["-e", &script]).output().unwrap();
-        assert_installed(package, output.status.success());
-    }
+    ];
+
+    PACKAGES.into_iter().for_each(require);
+    program("bundle", "ruby-bundler", &[]);
+    CHECKED.call_once_force(|_| {
+        for package in PACKAGES {
+            let script = format!("gem '{}'", package.trim_start_matches("ruby-"));
+            let mut ruby = Command::new(program("ruby", "ruby", &[]));
+            let output = ruby.args(["-e", &script]).output().unwrap();
+            assert_installed(package, output.status.success());
+        }
+    });
 }
 
 fn assert_installed(package: &str, is_installed: bool) {

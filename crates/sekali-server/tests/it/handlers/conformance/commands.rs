@@ -59,7 +59,9 @@ impl Setup<'_> {
     /// A handler writes without its transaction, and then fails.
     pub(super) fn a_write_beside(&self, is_strict: bool) {
         // SQLite has one writer, and the other stacks have nothing that the library could watch.
-        if self.database.kind.is_none() || matches!(self.stack.1, "dbapi" | "pdo" | "psr7") {
+        let can_watch =
+            self.stack.has_all_features() && !matches!(self.stack.1, "dbapi" | "pdo" | "psr7");
+        if self.database.kind.is_none() || !can_watch {
             return;
         }
         let event = |then: &str| {
@@ -100,11 +102,8 @@ impl Setup<'_> {
             &event,
             &json!({ "action": "rollback", "wants_handlers": true }),
         );
-        assert_eq!(
-            (&answer["ran"], &answer["strict"]),
-            (&json!(["save"]), &json!(true)),
-            "{answer}"
-        );
+        assert_eq!(answer["ran"], json!(["save"]), "{answer}");
+        assert_eq!(answer["strict"] == true, self.stack.has_all_features());
         let save = json!({ "name": "save", "kind": "each", "source": "shop", "types": ["save"] });
         assert!(
             answer["handlers"].as_array().unwrap().contains(&save),

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Setup, attempt, payment, state};
 use crate::handlers::post;
-use crate::support::{Connection, assert_has, at_once, eventually};
+use crate::support::{Connection, assert_has, at_once};
 
 /// Returns an event whose handler reads a balance and writes it back, under the balance's lock.
 pub(super) fn purchase(id: &str, balance: &str, mails: &[&str]) -> Value {
@@ -94,9 +94,7 @@ impl Setup<'_> {
             assert!(forward.join().unwrap().status < 300);
         });
         self.done("locked-1");
-        eventually("both are saved", || {
-            self.sekali.status("locked-2") == "processed"
-        });
+        self.done_by_sync(&self.sekali, "locked-2");
         assert_eq!(self.amount("locked"), "20");
     }
 

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Setup, attempt, payment};
 use crate::handlers::post;
-use crate::support::{assert_has, eventually};
+use crate::support::assert_has;
 
 /// Returns an invoice whose handler waits for its balance for this many seconds.
 fn invoice(id: &str, patience: f64) -> Value {
@@ -43,9 +43,7 @@ impl Setup<'_> {
             join webhook_inbox i on i.seq = o.inbox_seq where i.event_id = 'unbilled' and a.reason = 'waiting_for_row'";
         assert_eq!(self.sekali.count(waits, &[]), 1);
 
-        eventually("the forward has stopped waiting", || {
-            self.sekali.status("unbilled-sync") == "processed"
-        });
+        self.done_by_sync(&self.sekali, "unbilled-sync");
         let rows = ["unbilled", "unbilled-sync"].map(|id| self.ledger_rows(id));
         assert_eq!(rows, ["1"; 2]);
     }

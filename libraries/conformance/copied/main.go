@@ -1,5 +1,5 @@
-// The basic part of the conformance application. libraries/conformance/README.md describes it.
-// The test copies this file over main.go of examples/go.
+// The conformance application for the file that users copied from 0.1.4. The test puts it into that
+// release's example. ../README.md describes the handlers.
 package main
 
 import (

@@ -1,16 +1,19 @@
 # frozen_string_literal: true
 
+require_relative "boot"
+
 require "rails"
 require "active_record/railtie"
 require "action_controller/railtie"
+require "rails/test_unit/railtie"
 
-# What `rails new --api` writes, without Bundler and the frameworks that handlers do not need.
+Bundler.require(*Rails.groups)
+
+# What `rails new` writes, without the frameworks that handlers do not need.
 class Application < Rails::Application
   config.load_defaults Rails::VERSION::STRING.to_f
-  config.api_only = true
   config.eager_load = false
-  config.hosts << "test"
   config.secret_key_base = "fake-key"
-  config.logger = ActiveSupport::Logger.new($stderr, level: :warn)
-  config.log_level = :warn
+  config.logger = ActiveSupport::Logger.new($stderr)
+  config.log_level = :info
 end

@@ -1,5 +1,5 @@
 # frozen_string_literal: true
 
 Rails.application.routes.draw do
-  post "/sekali", to: "webhooks#create"
+  mount WebhookHandlers, at: "/sekali"
 end

@@ -1,6 +1,17 @@
 # frozen_string_literal: true
 
-# The basic part of the conformance application. libraries/conformance/README.md describes it.
+# The conformance application for the files that users copied from 0.1.4. The test puts them beside it.
+
+require_relative "../boot"
+require_relative "create_sekali_tables"
+require_relative "sekali_controller"
+
+# The base of all models.
+class ApplicationRecord < ActiveRecord::Base
+  self.abstract_class = true
+end
+
+# ../README.md describes the handlers.
 class WebhooksController < SekaliController
   each :credit, source: "shop", types: ["pay"]
   each :notify, source: "shop", types: ["pay"]
@@ -66,3 +77,9 @@ class WebhooksController < SekaliController
 
   def sql(*statement) = ApplicationRecord.connection.update(ApplicationRecord.sanitize_sql_array(statement))
 end
+
+CreateSekaliTables.migrate(:up) unless ApplicationRecord.connection.table_exists?(:sekali_receipts)
+# Rails would take only the lines below app/ for the application's own.
+Rails.backtrace_cleaner.remove_silencers!
+Rails.application.routes.draw { post "/sekali", to: "webhooks#create" }
+serve

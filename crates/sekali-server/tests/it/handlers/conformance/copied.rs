@@ -1,25 +1,21 @@
-//! The basic part of the suite, for a receiver that has only `each`, `latest`, `Wait` and `Reject`.
-//!
-//! It runs against the files of `examples/go` and `examples/rails`. Their READMEs are played too, and end with a storm.
+//! The files for Go and Rails that users copied from 0.1.4 keep working, and their tables serve the
+//! libraries. They have only `each`, `latest`, `Wait` and `Reject`.
 
-use sekali_testkit::free_port;
 use sekali_testkit::proxy::{Fault, Proxy};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::commands::key_of;
+use super::tasks::purchase;
 use super::{Setup, attempt, message, payment, receiver, state};
-use crate::docs::read;
-use crate::guide::Page;
 use crate::handlers::order::{AT, STRIPE, change, send_as_stripe};
 use crate::handlers::post;
-use crate::handlers::stack::{App, SCHEMA, Stack, config, copy};
-use crate::support::{
-    Connection, Kind, Language, TestStore, assert_has, eventually, link_go_drivers, require_rails,
-};
+use crate::handlers::stack::{App, COPIED, SCHEMA, Stack, config};
+use crate::released::released;
+use crate::support::{Connection, Kind, Language, TestStore, assert_has, eventually};
 
-const GO: Stack = Stack(Language::Go, "database/sql");
-const RAILS: Stack = Stack(Language::Ruby, "rails");
+const GO: Stack = Stack(Language::Go, COPIED);
+const RAILS: Stack = Stack(Language::Ruby, COPIED);
 
 #[test]
 #[ignore = "needs Go"]
@@ -45,68 +41,11 @@ fn rails_on_postgres() {
     conforms(RAILS, &TestStore::on(Kind::Postgres));
 }
 
-#[test]
-#[ignore = "needs Go"]
-fn the_readme_for_go_passes_a_storm() {
-    let page = Page::new("127.0.0.1:8001", free_port());
-    copy("examples/go/.", page.folder.path());
-    link_go_drivers(page.folder.path());
-    for name in ["main.go", "sekali.toml"] {
-        page.write(name, &read(&format!("examples/go/{name}")));
-    }
-    play(page, Language::Go, &read("examples/go/README.md"));
-}
-
-#[test]
-#[ignore = "needs Rails"]
-fn the_readme_for_rails_passes_a_storm() {
-    require_rails();
-    let port = free_port();
-    let mut page = Page::new("127.0.0.1:3000", port);
-    copy("libraries/conformance/rails/.", page.folder.path());
-
-    // The README copies from the clone. This copy of it has the test's ports.
-    let example = "clone/examples/rails";
-    page.write(
-        &format!("{example}/sekali.toml"),
-        &read("examples/rails/sekali.toml"),
-    );
-    for name in [
-        "create_sekali_tables.rb",
-        "events.jsonl",
-        "sekali_controller.rb",
-    ] {
-        copy(
-            &format!("examples/rails/{name}"),
-            &page.folder.path().join(example),
-        );
-    }
-    page.env
-        .extend([("SEKALI", "clone".to_owned()), ("PORT", port.to_string())]);
-    play(page, Language::Ruby, &read("examples/rails/README.md"));
-}
-
-fn play(mut page: Page, language: Language, readme: &str) {
-    let database = TestStore::on(Kind::Postgres);
-    let cache = page.folder.path().join("cache").display().to_string();
-    page.env.extend(language.variables());
-    page.env.extend([
-        ("DATABASE_URL", database.url.clone()),
-        ("XDG_CACHE_HOME", cache),
-    ]);
-    page.play(readme);
-
-    let printed = std::fs::read_to_string(page.folder.path().join("said")).unwrap();
-    assert_has(&printed, "ok    handlers");
-    assert_has(&printed, "skip  rollback");
-    assert_has(&printed, "does not implement the action rollback");
-}
-
 fn conforms(stack: Stack, database: &TestStore) {
     database.run(SCHEMA);
     // Rails runs its migration.
     if stack.0 == Language::Go {
-        database.run(&read("examples/go/schema.sql"));
+        database.run(&released("0.1.4", "examples/go/schema.sql"));
     }
     let app = App::start(stack, &database.url);
     let sekali = receiver(&config(app.port)).serve();
@@ -161,17 +100,16 @@ fn answer_of(connection: Connection) -> Value {
 
 impl Setup<'_> {
     /// Go rolls back when Sekali gives up on a request. So this case sends both requests itself.
-    fn twins_that_meet(&self) {
-        self.open_balance("overlap");
-        let event = payment("overlap", "");
+    pub(super) fn twins_that_meet(&self) {
+        self.open_balance("meeting");
+        let event = payment("meeting", "");
         let mut first = None;
-        let held = self.app.hold("inside", "overlap", || {
+        let held = self.app.hold("inside", "meeting", || {
             first = Some(self.begin_asking(&event, &json!({})));
         });
         let second = self.begin_asking(&event, &json!({}));
         if self.database.kind.is_some() {
-            let waiting = "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'";
-            eventually("the twin waits", || self.database.query(waiting) == "1");
+            self.database.wait_until_blocked();
         }
         drop(held);
 
@@ -179,11 +117,11 @@ impl Setup<'_> {
         assert_eq!(first["ran"], json!(["credit", "notify"]), "{first}");
         assert_eq!(second["duplicate"], true, "{second}");
         assert_eq!(second["ran"], first["ran"]);
-        assert_eq!(self.money("overlap"), "10|1");
+        assert_eq!(self.money("meeting"), "10|1");
     }
 
     /// As numbers, 10 would follow 9. In a dictionary, B would follow a.
-    fn positions_as_bytes(&self) {
+    pub(super) fn positions_as_bytes(&self) {
         self.open_state("bytes");
         let steps = [
             ("9", "ran"),
@@ -262,7 +200,7 @@ impl Setup<'_> {
     }
 
     /// Rails would swallow `ActiveRecord::Rollback`, and Go would answer a panic by closing the connection.
-    fn an_escape_from_a_handler(&self) {
+    pub(super) fn an_escape_from_a_handler(&self) {
         self.pay("escaped", "escape");
         attempt(&self.sekali, "escaped", "credit failed: ");
         self.done("escaped");
@@ -278,7 +216,7 @@ impl Setup<'_> {
         eventually("it has run again", || self.money("again") == "20|2");
     }
 
-    fn a_lost_answer_to_a_message(&self) {
+    pub(super) fn a_lost_answer_to_a_message(&self) {
         let proxy = Proxy::start(self.app.port);
         let sekali = receiver(&config(proxy.port())).serve();
         self.open_balance("lost");
@@ -358,7 +296,15 @@ impl Setup<'_> {
 
     /// Sekali's own database is new, so only the two tables know what has run.
     fn a_move_to_a_library(&self) {
-        let library = App::start(Stack(Language::Python, "dbapi"), &self.database.url);
+        let receipts = || {
+            self.database
+                .query("select id, outcome from sekali_receipts order by id")
+        };
+        let before = receipts();
+        // The library's migration runs on the tables of the copied file.
+        let library = App::start(Stack(self.stack.0, "library"), &self.database.url);
+        assert_eq!(receipts(), before);
+
         let sekali = receiver(&config(library.port)).serve();
         post(&sekali, "shop", &payment("twins", ""));
         assert_has(
@@ -376,5 +322,13 @@ impl Setup<'_> {
             "select entity from sekali_positions where id = '{id}' and entity_order <> '' and time_order <> ''"
         );
         assert_eq!(self.database.query(&stored), entity);
+
+        // Locks and tasks need nothing that the old tables lack.
+        post(&sekali, "shop", &purchase("moved", "twins", &["receipt"]));
+        assert_has(
+            &message(&sekali, "moved", "processed"),
+            "finished tasks: mail",
+        );
+        assert_eq!(self.amount("twins"), "20");
     }
 }

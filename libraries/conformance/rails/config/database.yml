@@ -1,4 +1,0 @@
-development:
-  url: <%= ENV.fetch("DATABASE_URL").sub(/\Asqlite:/, "sqlite3:") %>
-  pool: 5
-  timeout: 5000
