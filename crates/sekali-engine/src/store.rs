@@ -94,9 +94,10 @@ pub use past::{
     AppliedEffects, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent, find_entity,
     find_event, find_event_seq,
 };
+pub use positions::{PositionRow, record_positions};
 pub(crate) use positions::{
-    PositionRow, conflicting, is_any_waiting, is_other_held, missing_versions, record_positions,
-    waiting_since, wake_followers, wake_transition_and_row_waits,
+    conflicting, is_any_waiting, is_other_held, missing_versions, waiting_since, wake_followers,
+    wake_transition_and_row_waits,
 };
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};

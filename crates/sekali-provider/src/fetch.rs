@@ -7,6 +7,9 @@
 //! | `thin`    | an event without its object        | that event, with the object's current state                   |
 //! | `bare`    | only an id                         | an event for each fact about the object that is not stored    |
 //! | `confirm` | an event that is not wholly signed | itself if the API agrees, and an event for a newer state      |
+//!
+//! If the object of a bare notice has no new fact, `changed_back` decides whether `latest` handlers
+//! need it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -37,9 +40,12 @@ use crate::import::outcome::{RowFinding, RunFacts, classify};
 use crate::reconcile::store::AdmitListed;
 
 mod bare;
+mod changed_back;
 mod confirm;
 mod thin;
 pub(crate) mod twins;
+
+use changed_back::AdmitToHistory;
 
 /// How long a fetch may take. After that the notices go back to the database to wait, where `status` can say why.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,6 +68,13 @@ struct ObjectFetch<'f> {
     source: &'f Source,
     kind: Arc<SourceObjectKind>,
     reader: ObjectReader<'f>,
+}
+
+/// An object that was compared with its rows.
+struct ComparedObject {
+    /// The object as an imported one. Its context says which rows it has to leave alone.
+    event: NewEvent,
+    has_changes: bool,
 }
 
 type ClaimedNotices<'n> = [&'n (ClaimedEvent, Notice)];
@@ -187,7 +200,12 @@ impl ObjectFetch<'_> {
             return Ok(Vec::new());
         }
         let deliveries = to_store(self.source, events, self.store);
-        let receipts = self.store.write(AdmitListed(deliveries.clone())).await?;
+        let admit = AdmitListed(deliveries.clone());
+        let receipts = if self.follows_changes_back() {
+            self.store.write(AdmitToHistory(admit)).await?
+        } else {
+            self.store.write(admit).await?
+        };
         let new = deliveries
             .iter()
             .zip(receipts)
@@ -212,18 +230,43 @@ impl ObjectFetch<'_> {
         Ok(erased[0].is_some() && since_ms <= erased[0])
     }
 
-    /// Admits an object as an imported one, if that changes a row.
-    async fn write_rows(&self, read: &FetchedObject) -> Result<FetchResult> {
-        let unchanged = FetchResult::Done("the API has nothing new".to_owned());
+    /// Returns the type under which an object writes rows, if an effect takes it.
+    fn type_for_rows(&self, read: &FetchedObject) -> Option<String> {
         let has_rows = |event_type: &String| {
             self.source
                 .importing_effects()
                 .any(|effect| effect.matches(event_type))
         };
-        let Some(event_type) = self.kind.types(read.item()).into_iter().find(has_rows) else {
+        self.kind.types(read.item()).into_iter().find(has_rows)
+    }
+
+    /// Admits an object as an imported one, if that changes a row.
+    async fn write_rows(&self, read: &FetchedObject) -> Result<FetchResult> {
+        let unchanged = FetchResult::Done("the API has nothing new".to_owned());
+        let Some(event_type) = self.type_for_rows(read) else {
             return Ok(unchanged);
         };
+        let compared = match self.compare_rows(read, event_type).await? {
+            Ok(compared) => compared,
+            Err(problem) => return Ok(FetchResult::Refused(problem)),
+        };
+        if !compared.has_changes || self.is_erased(&compared.event, read.created_ms()).await? {
+            return Ok(unchanged);
+        }
 
+        self.admit(vec![compared.event]).await?;
+        Ok(FetchResult::Done(
+            "fetched its object, which only writes rows and runs no other effects".to_owned(),
+        ))
+    }
+
+    /// Compares an object with its rows, as an import does. The inner error says why the effects
+    /// cannot use the object.
+    async fn compare_rows(
+        &self,
+        read: &FetchedObject,
+        event_type: String,
+    ) -> Result<Result<ComparedObject, String>> {
         let sources = self.fetcher.sources.clone();
         let object = read.clone();
         let plan = move || {
@@ -248,7 +291,7 @@ impl ObjectFetch<'_> {
             .map_err(|_| Error::Closed)?
         {
             Ok(planned) => planned,
-            Err(problem) => return Ok(FetchResult::Refused(problem)),
+            Err(problem) => return Ok(Err(problem)),
         };
 
         let mut narrowing = ImportWriteMask::default();
@@ -272,15 +315,8 @@ impl ObjectFetch<'_> {
             classified.push((row, outcome.needs_all_columns));
         }
         narrowing.keep_incidental(&classified);
-        if !has_changes || self.is_erased(&event, read.created_ms()).await? {
-            return Ok(unchanged);
-        }
-
         event.context = narrowing.to_context();
-        self.admit(vec![event]).await?;
-        Ok(FetchResult::Done(
-            "fetched its object, which only writes rows and runs no other effects".to_owned(),
-        ))
+        Ok(Ok(ComparedObject { event, has_changes }))
     }
 }
 

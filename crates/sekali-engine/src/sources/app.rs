@@ -57,7 +57,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::forward::{Call, Forwarder, scoped_key};
 use super::outbox::Message;
-use super::source::{CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source};
+use super::source::{
+    CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source,
+};
 
 mod answer;
 mod summary;
@@ -122,6 +124,28 @@ impl AppEvent {
             occurred_at: None,
             first_wait_ms: None,
         }
+    }
+
+    /// Returns whether the event is the object of a bare notice, whose state has changed back.
+    fn has_changed_back(&self) -> bool {
+        let headers = &self.message.headers;
+        let is_stored_as_import = headers
+            .get(ORIGIN_HEADER)
+            .is_some_and(|origin| origin == IMPORTED);
+        is_stored_as_import && headers.contains_key(CHANGED_BACK_HEADER)
+    }
+
+    /// Returns the stored headers as the application gets them.
+    fn shown_headers(&self) -> BTreeMap<&str, Cow<'_, str>> {
+        let stored = self.message.headers.iter();
+        let mut headers: BTreeMap<_, _> = stored
+            .map(|(name, value)| (name.as_str(), String::from_utf8_lossy(value.as_bytes())))
+            .collect();
+        if self.has_changed_back() {
+            headers.remove(CHANGED_BACK_HEADER);
+            headers.insert(ORIGIN_HEADER, FETCHED.into());
+        }
+        headers
     }
 }
 
@@ -205,6 +229,11 @@ impl AppRequest<'_> {
 
     /// Returns the action that restricts an imported or fetched object to the `latest` handlers, or `None` if all handlers may get it.
     fn restricting_action(&self) -> Option<&'static str> {
+        // The other handlers have had this state, so `accept_fetched` does not apply to it.
+        if self.event.has_changed_back() {
+            return Some("latest");
+        }
+
         let origin = self.event.message.headers.get(ORIGIN_HEADER)?;
         let is_accepted = self
             .event
@@ -356,11 +385,7 @@ impl AppRequest<'_> {
             received_at: rfc3339(message.received_at.saturating_mul(1000)),
             attempt: message.attempt,
             waited_ms: first_wait_ms.map(|since_ms| now_ms.saturating_sub(since_ms).max(0)),
-            headers: message
-                .headers
-                .iter()
-                .map(|(name, value)| (name.as_str(), String::from_utf8_lossy(value.as_bytes())))
-                .collect(),
+            headers: self.event.shown_headers(),
             order,
             document: document.as_deref(),
         };
@@ -436,7 +461,10 @@ impl AppProtocol {
             &request.event.message.event_type,
             clock.now_ms(),
         );
-        if request.event.placed.is_latest_only {
+        if request.event.has_changed_back() {
+            // The handlers in `withheld` have had this state already, so they miss nothing.
+            reply.done_if_unsupported()
+        } else if request.event.placed.is_latest_only {
             reply
         } else {
             reply.unless_withheld()

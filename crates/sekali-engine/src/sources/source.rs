@@ -58,7 +58,7 @@ pub use body_secrets::hide_body_secret;
 use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use environment::EnvironmentSetting;
-pub(crate) use fetch::{CREATED_HEADER, FETCHED, IMPORTED, NoticeKind};
+pub(crate) use fetch::{CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, NoticeKind};
 pub use fetch::{NOTICE_TYPE, Notice, ORIGIN_HEADER};
 pub use payment::{Payment, PaymentReader};
 pub use secrets_query::{MAX_SECRET_ROWS, SecretsQuery};

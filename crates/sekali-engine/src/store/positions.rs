@@ -29,10 +29,10 @@ static INSERT: Insert = Insert::new(
 );
 
 /// An index entry: `(entity, version, event seq)`.
-pub(crate) type PositionRow<'k> = (&'k EntityKey, Option<i64>, i64);
+pub type PositionRow<'k> = (&'k EntityKey, Option<i64>, i64);
 
 /// Adds events to the position index.
-pub(crate) async fn record_positions<'k>(
+pub async fn record_positions<'k>(
     conn: &mut Conn<'_>,
     events: impl Iterator<Item = PositionRow<'k>>,
 ) -> Result<()> {

@@ -86,6 +86,7 @@ impl ObjectFetch<'_> {
     }
 
     /// Admits the object's facts that are new, oldest first. If none of them writes rows, the object itself is imported.
+    /// If there are none, the object may have changed back.
     async fn admit_facts(&self, read: &FetchedObject) -> Result<FetchResult> {
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let may_be_pruned = read.earliest_ms() < pruned_ms;
@@ -144,11 +145,19 @@ impl ObjectFetch<'_> {
             return Ok(admitted(&types));
         }
 
-        let outcome = self.write_rows(read).await?;
+        let changed_back = if types.is_empty() {
+            self.admit_changed_back(read, pruned_ms).await?
+        } else {
+            None
+        };
+        let outcome = match changed_back {
+            Some(outcome) => outcome,
+            None => self.write_rows(read).await?,
+        };
         if may_skip_reversal {
             let problem = "its payment is older than retention.keys, so Sekali cannot tell whether \
-                           this refund or chargeback was applied before; only rows were written, \
-                           so check the other effects by hand";
+                           this refund or chargeback was applied before; it has reached only rows \
+                           and `latest` handlers, so check the other effects by hand";
             return Ok(FetchResult::Refused(problem.to_owned()));
         }
         Ok(match outcome {

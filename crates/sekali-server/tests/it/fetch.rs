@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::support::{CA, Connection, Reply, Shop, Start, TestStore, TlsServer, eventually};
 
 mod bare;
+mod changed_back;
 mod endpoint;
 mod handlers;
 pub(crate) mod midtrans;

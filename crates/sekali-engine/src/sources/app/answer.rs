@@ -9,7 +9,7 @@ use sekali_model::request_error::{RequestError, with_committed};
 use serde::Deserialize;
 
 use super::PROTOCOL;
-use super::summary::summarize;
+use super::summary::{summarize, unsupported_latest};
 use crate::sources::forward::{clock_offset, header, retry_after};
 use crate::sources::objects::ObjectApi;
 
@@ -17,6 +17,8 @@ use crate::sources::objects::ObjectApi;
 const NEWER_FORM: &str = "it has a newer form";
 /// The message with which a library of 0.1.2 refuses an expired signature. Later libraries also say how far off the clock is.
 const EXPIRED: &str = "the signature has expired; compare the clocks of Sekali and the application";
+/// How the only `reject` starts that a library gives for a handler's fault without naming it.
+const ROLLED_BACK: &str = "a handler has rolled back";
 
 /// The result of a request to an application.
 #[derive(Clone, Debug)]
@@ -25,6 +27,8 @@ pub struct AppReply {
     pub report: HandlerReport,
     pub(crate) result: Result<AppAnswer, Failure>,
     pub(crate) is_too_old: bool,
+    /// Whether the application itself has turned the request down because of its form.
+    is_unsupported: bool,
 }
 
 /// The library has refused an action.
@@ -107,6 +111,21 @@ impl AppReply {
         self
     }
 
+    /// Counts the request as done if the application does not support its action.
+    ///
+    /// Only its answer shows what an application supports. An operator could do nothing about a
+    /// dead letter here, and retries of a refused request would pause the destination.
+    pub(super) fn done_if_unsupported(mut self) -> Self {
+        if self.is_unsupported {
+            self.result = Ok(AppAnswer {
+                reason: Some(Reason::NoEffect),
+                summary: unsupported_latest(),
+                response: None,
+            });
+        }
+        self
+    }
+
     /// Reads the answer to the request with the receipt `key`. Anything but a library's answer to that request is a failure.
     pub(crate) fn read(
         answer: Result<StoredAnswer, String>,
@@ -117,6 +136,7 @@ impl AppReply {
         match AnswerJson::parse(answer, key, now_ms) {
             Ok(mut json) => Self {
                 is_too_old: json.is_too_old(),
+                is_unsupported: json.is_unsupported(),
                 result: json.take_result(event_type),
                 report: json.report,
             },
@@ -124,6 +144,7 @@ impl AppReply {
                 report: HandlerReport::default(),
                 result: Err(failure),
                 is_too_old: false,
+                is_unsupported: false,
             },
         }
     }
@@ -211,6 +232,27 @@ impl AnswerJson {
     fn is_too_old(&self) -> bool {
         let is_newer = |error: &ErrorJson| error.message.starts_with(NEWER_FORM);
         self.result == ResultJson::Refused && self.error.as_ref().is_some_and(is_newer)
+    }
+
+    /// Returns whether this is how an application turns down an action that it does not know.
+    ///
+    /// The smallest receivers answer `reject` before any handler runs. Others answer `refused` in
+    /// words of their own, which is told from the protocol's other refusals by what those name.
+    fn is_unsupported(&self) -> bool {
+        let handler = self.error.as_ref().and_then(|error| error.handler.as_ref());
+        let message = self.error.as_ref().map_or("", |error| &error.message);
+        let message = message.to_ascii_lowercase();
+        match self.result {
+            ResultJson::Reject => handler.is_none() && !message.starts_with(ROLLED_BACK),
+            ResultJson::Refused => {
+                let names_other_cause =
+                    message.contains("signature") || message.contains("destination");
+                !message.is_empty() && !names_other_cause
+            }
+            ResultJson::Done | ResultJson::Wait | ResultJson::Failed | ResultJson::Unavailable => {
+                false
+            }
+        }
     }
 
     fn take_result(&mut self, event_type: &str) -> Result<AppAnswer, Failure> {

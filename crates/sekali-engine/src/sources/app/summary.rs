@@ -42,6 +42,14 @@ pub fn summarize(report: &HandlerReport, event_type: &str) -> (Option<Reason>, S
     (reason_of(&parts), storable(&parts.join("; ")))
 }
 
+/// Returns the summary of an event that an application has turned down for its action `latest`.
+pub(super) fn unsupported_latest() -> String {
+    format!(
+        "{NO_HANDLER}; the object has changed back, and the application does not support the \
+         action `latest`"
+    )
+}
+
 /// Returns why no handler ran, from the parts of a summary.
 fn reason_of(parts: &[impl AsRef<str>]) -> Option<Reason> {
     let has = |words| parts.iter().any(|part| begins(part.as_ref(), words));

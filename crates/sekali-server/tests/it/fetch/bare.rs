@@ -7,7 +7,7 @@ use sha2::Sha256;
 use super::{ApiShop, FETCH, SECRETS, START, ledger, upsert};
 use crate::support::{ORDERS_SECRET, TestStore, assert_has, now, on_each_store};
 
-const FORM: &[(&str, &str)] = &[("Content-Type", "application/x-www-form-urlencoded")];
+pub(super) const FORM: &[(&str, &str)] = &[("Content-Type", "application/x-www-form-urlencoded")];
 
 on_each_store! {
     refunds_and_a_chargeback_pay_nothing_again;
@@ -20,7 +20,7 @@ fn start<'s>(store: &'s TestStore, more: &str) -> ApiShop<'s> {
     ApiShop::start(store, "mollie", &format!("{FETCH}{START}{more}{effects}"))
 }
 
-fn payment(id: &str, description: &str, refunded: &str, charged_back: &str) -> Value {
+pub(super) fn payment(id: &str, description: &str, refunded: &str, charged_back: &str) -> Value {
     json!({
         "resource": "payment", "id": id, "mode": "live", "status": "paid", "description": description, "customerId": "cst_1",
         "createdAt": "2025-03-04T05:06:07+00:00", "paidAt": "2025-03-04T05:07:07+00:00", "amount": { "value": "10.00" },
@@ -38,7 +38,7 @@ fn notify(shop: &ApiShop<'_>, id: &str) {
 }
 
 /// Changes a payment, sends its notice twice, and waits for the workers.
-fn announce(shop: &ApiShop<'_>, payment: &Value) {
+pub(super) fn announce(shop: &ApiShop<'_>, payment: &Value) {
     let id = payment["id"].as_str().unwrap();
     shop.api.set(&format!("/v2/payments/{id}"), payment.clone());
     notify(shop, id);
@@ -211,6 +211,26 @@ fn a_pruned_payment_does_not_pay_again() {
     assert_eq!(shop.ledger(), "tr_a");
 }
 
+/// Changes the payment 7, and sends its notice.
+pub(super) fn notify_of_mercado_pago(shop: &ApiShop<'_>, status: &str, refunded: u32) {
+    let time = now();
+    let mut mac = Hmac::<Sha256>::new_from_slice(ORDERS_SECRET.as_bytes()).unwrap();
+    mac.update(format!("id:7;request-id:r;ts:{time};").as_bytes());
+    let signature = format!("ts={time},v1={}", hex::encode(mac.finalize().into_bytes()));
+    let headers = [("x-signature", &*signature), ("x-request-id", "r")];
+    // The body is not signed.
+    let body = json!({ "id": 1, "action": "payment.updated", "type": "payment", "live_mode": true, "data": { "id": "8" } });
+    let payment = json!({
+        "id": 7, "status": status, "transaction_amount_refunded": refunded, "live_mode": true, "date_created": "2025-03-04T05:06:07.000-04:00",
+    });
+    shop.api.set("/v1/payments/7", payment);
+    assert_eq!(
+        shop.post("?data.id=7&type=payment", &headers, &body.to_string())
+            .status,
+        200
+    );
+}
+
 #[test]
 fn mercado_pago_pays_once_for_the_signed_id() {
     let store = TestStore::sqlite();
@@ -221,28 +241,13 @@ fn mercado_pago_pays_once_for_the_signed_id() {
         "mercado-pago",
         &format!("{SECRETS}{FETCH}{START}{effects}"),
     );
-    let time = now();
-    let mut mac = Hmac::<Sha256>::new_from_slice(ORDERS_SECRET.as_bytes()).unwrap();
-    mac.update(format!("id:7;request-id:r;ts:{time};").as_bytes());
-    let signature = format!("ts={time},v1={}", hex::encode(mac.finalize().into_bytes()));
-    let headers = [("x-signature", &*signature), ("x-request-id", "r")];
-    // The body is not signed.
-    let body = json!({ "id": 1, "action": "payment.updated", "type": "payment", "live_mode": true, "data": { "id": "8" } });
     for (status, refunded) in [
         ("pending", 0),
         ("approved", 0),
         ("approved", 0),
         ("refunded", 10),
     ] {
-        let payment = json!({
-            "id": 7, "status": status, "transaction_amount_refunded": refunded, "live_mode": true, "date_created": "2025-03-04T05:06:07.000-04:00",
-        });
-        shop.api.set("/v1/payments/7", payment);
-        assert_eq!(
-            shop.post("?data.id=7&type=payment", &headers, &body.to_string())
-                .status,
-            200
-        );
+        notify_of_mercado_pago(&shop, status, refunded);
         assert_eq!(shop.rows(), format!("7|{status}"));
     }
     assert_eq!(shop.events(), "7:approved 7:pending 7:refunded:10");

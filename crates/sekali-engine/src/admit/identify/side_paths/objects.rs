@@ -9,7 +9,9 @@ use sekali_model::facts::{AllowedEffects, EventOrigin};
 
 use crate::admit::identify::{Arrival, EventBytes, map_event};
 use crate::sources::mapping::MappedFields;
-use crate::sources::source::{CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source};
+use crate::sources::source::{
+    CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source,
+};
 
 /// Why an object becomes an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +22,9 @@ pub enum ObjectPurpose {
     Thin,
     /// To report something that has happened, like a webhook. The event runs all effects.
     Fact,
+    /// To show a state that has no new fact, as after a refund that failed. The event runs what an
+    /// imported object runs, and `latest` handlers.
+    ChangedBack,
 }
 
 /// What the caller knows about the event that an object becomes. The source's mapping finds the rest.
@@ -76,6 +81,7 @@ impl ObjectEvent {
         self.add_headers(&mut event.headers);
         let allowed_effects = match self.purpose {
             ObjectPurpose::Import => AllowedEffects::Rows,
+            ObjectPurpose::ChangedBack => AllowedEffects::RowsAndLatest,
             ObjectPurpose::Thin | ObjectPurpose::Fact => AllowedEffects::All,
         };
         Ok(NewEvent {
@@ -90,7 +96,7 @@ impl ObjectEvent {
     /// Adds the headers that tell an application how the event got its object. `headers` is the text of a JSON object.
     fn add_headers(&self, headers: &mut String) {
         let how = match self.purpose {
-            ObjectPurpose::Import => IMPORTED,
+            ObjectPurpose::Import | ObjectPurpose::ChangedBack => IMPORTED,
             ObjectPurpose::Thin => FETCHED,
             ObjectPurpose::Fact => return,
         };
@@ -102,6 +108,9 @@ impl ObjectEvent {
             && let Some(created_at_ns) = self.created_at_ns
         {
             headers.insert_str(1, &format!(r#""{CREATED_HEADER}":"{created_at_ns}","#));
+        }
+        if self.purpose == ObjectPurpose::ChangedBack {
+            headers.insert_str(1, &format!(r#""{CHANGED_BACK_HEADER}":"true","#));
         }
     }
 
