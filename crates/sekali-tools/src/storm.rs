@@ -37,6 +37,7 @@ mod handlers;
 mod html;
 mod late;
 mod load;
+mod lost;
 mod probe;
 mod remedy;
 mod renew;
@@ -287,6 +288,7 @@ impl Storm {
             Ok(Some(baseline)) if !findings.is_fault() => baseline,
             unusable => {
                 findings.add_to(&mut report.trial);
+                report.trial.has_stopped_early = true;
                 return unusable.map(drop);
             }
         };
@@ -385,6 +387,7 @@ impl Storm {
             }
             Calm::Unchanged(round) => (verdict::unchanged(&round, &self.within), round),
             Calm::Late(round, names) => (verdict::late(&round, names), round),
+            Calm::Lost(round, losses) => (verdict::lost(&round, &losses, &player.names), round),
         };
 
         let repeat = Some(repeat::command(self, &player.probe, None));

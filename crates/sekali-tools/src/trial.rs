@@ -26,6 +26,17 @@ pub(crate) mod orders;
 /// The exit code of a run that could not be completed.
 pub const COULD_NOT_RUN: u8 = 2;
 
+/// What happened to an event that the replay guard dropped, and the remedy.
+pub(crate) const DROPPED_AS_REPLAY: (&str, &str) = (
+    "is dropped as a replay, because an event with another id has the same body",
+    "if the provider really sends both, write replay_guard = false",
+);
+/// What happened to an event that became a variant, and the remedy.
+pub(crate) const DROPPED_AS_VARIANT: (&str, &str) = (
+    "is dropped, because an event with other content has the same id",
+    "give each event its own id, or add a field that tells them apart to map.event_id",
+);
+
 /// The options that choose the forms of the report.
 #[derive(Debug, Args)]
 pub(crate) struct ReportArgs {
@@ -48,6 +59,9 @@ pub(crate) struct TrialReport {
     /// The lines that show the resulting rows. The JSON has the result in `facts` instead.
     #[serde(skip)]
     pub(crate) result: Vec<String>,
+    /// Whether a fault has ended the run before its other cases, which have no line.
+    #[serde(skip)]
+    pub(crate) has_stopped_early: bool,
     /// What was run, for the report's last line.
     pub(crate) summary: String,
     /// Further members of the JSON.
@@ -152,10 +166,27 @@ impl TrialReport {
             len => format!(", with {} to read", counted(len, "NOTE")),
         };
         output::line(&format!(
-            "{result}: {} in {:.1} s{advice}",
+            "{result}: {} in {:.1} s{advice}{}",
             self.summary,
-            took.as_secs_f64()
+            took.as_secs_f64(),
+            self.skipped()
         ));
+    }
+
+    /// Returns the end of the last line, which names what the run did not check.
+    fn skipped(&self) -> String {
+        let cases = self.cases.iter();
+        let mut names: Vec<&str> = cases
+            .filter(|case| case.result == CaseResult::Skipped)
+            .map(|case| &*case.name)
+            .collect();
+        if self.has_stopped_early {
+            names.push("all further cases");
+        }
+        if names.is_empty() {
+            return String::new();
+        }
+        format!("; skipped: {}", names.join(", "))
     }
 }
 

@@ -11,6 +11,7 @@ use crate::test_command::Ended;
 
 mod guards;
 mod itself;
+mod losses;
 mod resets;
 
 const SECRET: &str = "whsec_fake_for_a_storm";

@@ -4,7 +4,7 @@
 //! later. The second must end alike. That shows that the reset works, and what differs anyway, such as a time of creation.
 //!
 //! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it have run, and none may be
-//! [skipped as late](super::late).
+//! [skipped as late](super::late) or [lost](super::lost).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::endpoint::{Answer, gist};
 use super::late::{self, Stored};
+use super::lost::{self, Loss};
 use super::round::{Baseline, MIN_QUIET, Player, Round, RoundResult, Route};
 use super::state::{State, Varying};
 use crate::trial::shortened;
@@ -33,6 +34,8 @@ pub(super) enum Calm {
     Unchanged(RoundResult),
     /// The events with these names lost to newer ones from before their round.
     Late(RoundResult, Vec<String>),
+    /// Sekali has accepted some events, and has not applied them. The list is not empty.
+    Lost(RoundResult, Vec<Loss>),
 }
 
 /// One calm round.
@@ -43,6 +46,8 @@ struct Observed {
     played: RoundResult,
     /// Empty if the endpoint is not Sekali.
     stored: Vec<Stored>,
+    /// Empty if the endpoint is not Sekali.
+    losses: Vec<Loss>,
     /// Whether an event was sent before the one before it was handled.
     has_given_up: bool,
 }
@@ -62,7 +67,7 @@ pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> an
     }
 
     let calm = play_both(player, notes).await?;
-    if matches!(calm, Calm::Applied(_)) || !player.renewer.move_to_present() {
+    if matches!(calm, Calm::Applied(_) | Calm::Lost(..)) || !player.renewer.move_to_present() {
         return Ok(calm);
     }
     if let Calm::Late(_, names) = calm {
@@ -111,6 +116,9 @@ async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::
     if !late.is_empty() {
         return Ok(Calm::Late(first.played, late));
     }
+    if !first.losses.is_empty() {
+        return Ok(Calm::Lost(first.played, first.losses));
+    }
     if !first.has_changed(&Varying::new()) {
         return Ok(Calm::Unchanged(first.played));
     }
@@ -119,6 +127,9 @@ async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::
     let late = late_events(player, &second);
     if !late.is_empty() {
         return Ok(Calm::Late(second.played, late));
+    }
+    if !second.losses.is_empty() {
+        return Ok(Calm::Lost(second.played, second.losses));
     }
 
     let mut effects = player.renewer.source().effects.iter();
@@ -262,6 +273,9 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     }
     round.await_retries().await?;
     let has_given_up = round.has_given_up;
+    let source = round.player.renewer.source();
+    let requests = round.samples().iter().map(|sample| sample.events(source));
+    let requests = requests.collect::<anyhow::Result<Vec<_>>>()?;
     let played = round.end(found.clone(), found);
 
     let mut stored = Vec::new();
@@ -275,9 +289,25 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
             });
         }
     }
+
+    // The store may belong to another server than the endpoint, or the endpoint to the application.
+    let is_own = |event: &Stored| {
+        let has_own_path = player
+            .sekali
+            .as_ref()
+            .is_some_and(|sekali| sekali.has_own_path);
+        has_own_path || player.sent_ids.contains_key(&event.fate.event.event_id)
+    };
+    let earlier = first.iter().flat_map(|first| &first.stored);
+    let losses = if stored.iter().chain(earlier).any(is_own) {
+        lost::find(&requests, &stored)
+    } else {
+        Vec::new()
+    };
     Ok(Observed {
         played,
         stored,
+        losses,
         has_given_up,
         before,
         steps,

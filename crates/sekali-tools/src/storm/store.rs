@@ -1,7 +1,7 @@
 //! Reads Sekali's store, if the endpoint is Sekali itself. The store shows when an event is finished, and what became of it.
 //!
-//! [`late`](super::late) and [`handlers`](super::handlers) judge what this module finds. It writes only to make `follow_states` forget
-//! the payments of an earlier round.
+//! [`late`](super::late), [`lost`](super::lost) and [`handlers`](super::handlers) judge what this
+//! module finds. It writes only to make `follow_states` forget the payments of an earlier round.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::forward::ForwardFormat;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::EventFilter;
-use sekali_model::reason::{Detail, Reason, Status};
+use sekali_model::reason::{self, Detail, Reason, Status};
 use sekali_node::config::Config;
 use sekali_node::run;
 use sekali_repair::corrections::ResetEntity;
@@ -73,6 +73,12 @@ pub(super) struct Fate {
     pub(super) handlers: Outcome,
     /// The applications that got it, and have a handler for it.
     pub(super) apps: Vec<App>,
+    /// Whether it is forwarded to handlers, which have failed, rejected it or made it wait.
+    pub(super) is_held_by_handlers: bool,
+    /// The outcome of each request that Sekali took for this event, or for a copy of it.
+    pub(super) deliveries: Vec<reason::Outcome>,
+    /// The destination and the error of each message that could not be built.
+    pub(super) unbuilt_messages: Vec<(String, String)>,
 }
 
 /// What an event's effects did with it, or its handlers.
@@ -253,7 +259,14 @@ impl SekaliStore {
             apps.push(App::Forward);
             summaries.extend(event.error_message.clone());
         }
+        let mut unbuilt_messages = Vec::new();
         for message in history.messages {
+            let is_unbuilt = message.reason.as_deref() == Some(Reason::TransformFailed.code());
+            if is_unbuilt && !self.config.is_app(&message.destination) {
+                unbuilt_messages.push((message.destination, message.message.unwrap_or_default()));
+                continue;
+            }
+
             let has_handler = message.reason.as_deref() != Some(Reason::NoEffect.code());
             if has_handler && self.config.is_app(&message.destination) {
                 apps.push(App::Destination(message.destination));
@@ -263,7 +276,13 @@ impl SekaliStore {
         apps.sort_unstable();
         apps.dedup();
 
+        let deliveries = history.deliveries.iter();
         Ok(Fate {
+            is_held_by_handlers: self.has_app_forward && has_answer_of_handlers(&event),
+            deliveries: deliveries
+                .filter_map(|delivery| reason::Outcome::from_code(&delivery.outcome))
+                .collect(),
+            unbuilt_messages,
             is_stale: decisions.iter().any(|effect| effect.stale),
             effects: Outcome::of_effects(&decisions),
             handlers: Outcome::of_handlers(&summaries),
@@ -340,6 +359,16 @@ impl Work {
             .map(|event| event.seq)
             .chain(messages.map(|message| message.event_seq))
             .collect()
+    }
+}
+
+/// Returns whether the reason of a forwarded event comes from the application, not from an effect.
+fn has_answer_of_handlers(event: &EventRow) -> bool {
+    let error = event.error_message.as_deref().unwrap_or_default();
+    match event.reason.as_deref().and_then(Reason::from_code) {
+        Some(Reason::HandlerFailed | Reason::ForwardFailed) => true,
+        Some(Reason::WaitingForRow) => error.contains(" waits: "),
+        _ => false,
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::cases::{DeliveryPattern, Kind, StormCase};
 use super::endpoint::{Answer, Cut};
+use super::lost::Loss;
 use super::remedy;
 use super::round::{AttackFault, Baseline, Player, Role, RoundResult};
 use super::state::State;
@@ -71,6 +72,27 @@ pub(super) fn late(played: &RoundResult, names: Vec<String>) -> TrialCase {
              both"
                 .to_owned(),
         ),
+        facts: facts("calm", played),
+        ..TrialCase::new("calm", CaseResult::Fault, verdict)
+    }
+}
+
+/// Formats a calm round in which Sekali did not apply some events. `names` are those of all
+/// requests.
+pub(super) fn lost(played: &RoundResult, losses: &[Loss], names: &[String]) -> TrialCase {
+    let mut lines = Vec::new();
+    let mut remedies = Vec::new();
+    for loss in losses {
+        lines.push(loss.describe(&names[loss.request]));
+        if !remedies.contains(&loss.remedy) {
+            remedies.push(loss.remedy);
+        }
+    }
+
+    let verdict = lines.remove(0);
+    TrialCase {
+        details: shortened(lines),
+        remedy: Some(remedies.join("; ")),
         facts: facts("calm", played),
         ..TrialCase::new("calm", CaseResult::Fault, verdict)
     }

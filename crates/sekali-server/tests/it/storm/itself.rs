@@ -8,7 +8,7 @@ on_each_store! {
     versions_and_ids_are_new_in_every_round: rule;
 }
 
-fn storm(
+pub(super) fn storm(
     server: &Server,
     store: &TestStore,
     source: &str,
