@@ -59,7 +59,7 @@ use store::SekaliStore;
 use verdict::Verdict;
 
 /// Every case sends every event, so more would take long and show nothing new.
-const MAX_EVENTS: usize = 100;
+pub(crate) const MAX_EVENTS: usize = 100;
 
 #[derive(Debug, Args)]
 #[command(
@@ -436,6 +436,15 @@ impl Storm {
         let identity = SigningIdentity::of_source(&source);
         Ok((source, identity))
     }
+}
+
+/// Returns whether a storm can sign all of these requests for a source that has its own secrets.
+pub(crate) fn can_sign(source: &Source, samples: &[Sample]) -> bool {
+    let url = source.public_url.as_deref().unwrap_or("http://localhost/");
+    samples.iter().all(|sample| {
+        let identity = SigningIdentity::of_source(source);
+        attacks::Signer::new(source, identity, url.to_owned(), sample).is_ok()
+    })
 }
 
 /// Lists the pairs of requests whose events have the same entity, time and version.

@@ -179,7 +179,8 @@ pub struct Source {
     null_words: &'static [String],
     max_body: Option<usize>,
     methods: Vec<Method>,
-    is_signed: bool,
+    /// Empty if the source is unsigned. Unlike the verifier's, they are known without secrets.
+    schemes: Vec<Scheme>,
     verifier: Verifier,
     secrets_query: Option<SecretsQuery>,
     custom: Option<Arc<dyn Verify>>,
@@ -310,7 +311,7 @@ impl Source {
             null_words: preset.map_or(&[], |preset| &preset.rules().null_words),
             max_body: None,
             methods: config.methods(preset)?,
-            is_signed: !schemes.is_empty(),
+            schemes,
             verifier,
             secrets_query,
             custom: None,
@@ -489,7 +490,13 @@ impl Source {
 
     /// Returns the verifier of the configured schemes, if there are any.
     pub fn verifier(&self) -> Option<&Verifier> {
-        self.is_signed.then_some(&self.verifier)
+        (!self.schemes.is_empty()).then_some(&self.verifier)
+    }
+
+    /// Returns whether only the sender can sign its requests, whichever secrets the source has.
+    #[doc(hidden)]
+    pub fn is_asymmetric(&self) -> bool {
+        !self.schemes.is_empty() && self.schemes.iter().all(Scheme::is_asymmetric)
     }
 
     /// Returns the verifier that answers handshakes. Unsigned sources have one too.

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::support::{Kind, Start, TestStore, assert_has};
 
+mod advice;
 mod comparing;
 mod database;
 mod faults;

@@ -17,7 +17,9 @@ use super::search::{DifferingOrders, LossKind, LossOccurrence, SearchResult};
 use super::subject::TestSubject;
 use crate::samples::edit::names_an_id;
 use crate::trial::noise::MaskUnit;
-use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
+use crate::trial::{
+    CaseResult, DROPPED_AS_REPLAY, DROPPED_AS_VARIANT, TrialCase, TrialReport, shortened,
+};
 
 /// The most lost events that the report explains.
 const MAX_LOSSES: usize = 10;
@@ -113,6 +115,21 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
 }
 
 fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
+    // The server would run no effect for a notice, so what the effects did with it means nothing.
+    let mut events = subject.events.iter();
+    if let Some(notice) = events.find(|tested| subject.is_bare_notice(&tested.event)) {
+        let verdict = format!(
+            "{} is a bare notice, and the test does not fetch its object",
+            notice.name
+        );
+        let remedy = "give the test events that contain their objects; `sekali events export` \
+                      writes those that a server has fetched";
+        return vec![TrialCase {
+            remedy: Some(remedy.to_owned()),
+            ..TrialCase::new("events", CaseResult::Fault, verdict)
+        }];
+    }
+
     let losses = found.losses.iter().take(MAX_LOSSES);
     let mut faults: Vec<TrialCase> = losses
         .map(|((_, loss), seen)| explain_loss(subject, *loss, seen, found.orders.0))
@@ -181,16 +198,8 @@ fn explain_loss(
             Some("add the events that come before it, or the transition that it needs"),
         ),
         (LossKind::DeadLetter, _) => ("becomes a dead letter", None),
-        (LossKind::Refused, Outcome::Replay) => (
-            "is dropped as a replay, because an event with another id has the same body",
-            Some("if the provider really sends both, write replay_guard = false"),
-        ),
-        (LossKind::Refused, _) => (
-            "is dropped, because an event with other content has the same id",
-            Some(
-                "give each event its own id, or add a field that tells them apart to map.event_id",
-            ),
-        ),
+        (LossKind::Refused, Outcome::Replay) => (DROPPED_AS_REPLAY.0, Some(DROPPED_AS_REPLAY.1)),
+        (LossKind::Refused, _) => (DROPPED_AS_VARIANT.0, Some(DROPPED_AS_VARIANT.1)),
     };
 
     let name = name(subject, delivery);

@@ -6,11 +6,13 @@ use std::time::Duration;
 use sekali_engine::engine::EngineOptions;
 use sekali_engine::sources::effect::{EffectDefinition, EffectValues};
 use sekali_engine::sources::forward::{Call, Calling, Forwarder};
+use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::Clock;
 use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
+use sekali_model::pattern::matches_pattern;
 use sekali_node::config::Config;
 
 use super::{TestArgs, read_text};
@@ -28,6 +30,8 @@ const LEASE: Duration = Duration::from_secs(3600);
 pub(super) struct TestSubject {
     pub(super) config: Config,
     pub(super) source: Arc<Source>,
+    /// The requests, as a storm would send them.
+    pub(super) samples: Vec<Sample>,
     pub(super) events: Vec<TestEvent>,
     pub(super) setup: Option<String>,
     /// The name and the text of the `--before` file.
@@ -124,7 +128,9 @@ impl TestSubject {
 
         // Each sample is read a second time. An id that differs between the two readings is a generated one.
         let mut events = Vec::new();
+        let mut samples = Vec::new();
         for (sample, parts) in load(&source)? {
+            samples.push(sample.clone());
             let is_batch = parts.len() > 1;
             for (index, (event, again)) in
                 parts.into_iter().zip(sample.events(&source)?).enumerate()
@@ -149,6 +155,7 @@ impl TestSubject {
         }
 
         Ok(Self {
+            samples,
             events,
             setup: None,
             before: None,
@@ -171,6 +178,21 @@ impl TestSubject {
             .collect();
         config.source = vec![source];
         config.sources_without_secrets()
+    }
+
+    /// Returns whether the server would fetch an event's object, and the event lacks it.
+    pub(super) fn is_bare_notice(&self, event: &NewEvent) -> bool {
+        if !matches!(self.source.fetch(), Some(FetchRules::Bare(_))) {
+            return false;
+        }
+        let body: serde_json::Value = serde_json::from_slice(&event.body).unwrap_or_default();
+        self.source.objects.objects.iter().any(|object| {
+            let mut types = object.notice_types.iter();
+            let is_fetched = types.any(|pattern| matches_pattern(pattern, &event.event_type));
+            // Mercado Pago sends the id in the place of the object.
+            let members = body.pointer(object.at()).and_then(|at| at.as_object());
+            is_fetched && members.is_none_or(|members| members.len() <= 1)
+        })
     }
 
     /// Names an effect with its line, such as `upsert orders (sekali.toml:12)`.
