@@ -111,12 +111,19 @@ pub(super) fn summary(preset: Option<&'static Preset>, reference: Option<&str>) 
         return String::new();
     };
     let what = checks.description();
-    match reference {
-        Some(_) => format!("to find lost webhooks, the server {what}\n\n"),
-        None => {
-            format!("lost webhooks are not noticed; with --api-key env:NAME, the server {what}\n\n")
-        }
+    if reference.is_some() {
+        return format!("to find lost webhooks, the server {what}\n\n");
     }
+
+    let mut text = String::new();
+    if matches!(checks.objects.fetch, Some(FetchRules::Bare(_))) {
+        text = format!(
+            "bare notices need --api-key env:NAME: {} sends only a payment's id, and without an \
+             API key the server cannot read that payment\n\n",
+            checks.preset.title
+        );
+    }
+    text + &format!("lost webhooks are not noticed; with --api-key env:NAME, the server {what}\n\n")
 }
 
 /// Returns whether `--api-key` has the API confirm what the provider does not sign.

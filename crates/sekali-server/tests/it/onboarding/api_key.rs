@@ -149,3 +149,14 @@ fn a_mock_on_loopback_needs_no_tls() {
     assert_has(&run(&start, "reconcile stripe"), "the log is empty");
     assert_has(&mock.join().unwrap()[0], "GET /v1/events?");
 }
+
+#[test]
+fn init_says_that_bare_notices_need_the_key() {
+    const NEED: &str = "bare notices need --api-key";
+    let printed = |more: &[&str]| Start::new("").succeeds(&[&["init", "own.toml"], more].concat());
+    for preset in ["mollie", "mercado-pago"] {
+        assert_has(&printed(&["--preset", preset]), NEED);
+        assert!(!printed(&["--preset", preset, "--api-key", "env:KEY"]).contains(NEED));
+    }
+    assert!(!printed(&["--preset", "stripe"]).contains(NEED));
+}
