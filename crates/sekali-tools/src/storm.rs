@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use clap::{ArgGroup, Args};
 use sekali_engine::sources::source::{Source, SourceDefinition};
+use sekali_model::clock::Clock;
 use sekali_model::event::NewEvent;
 use sekali_model::text::counted;
 use sekali_node::config::args::ConfigArgs;
@@ -443,7 +444,15 @@ pub(crate) fn can_sign(source: &Source, samples: &[Sample]) -> bool {
     let url = source.public_url.as_deref().unwrap_or("http://localhost/");
     samples.iter().all(|sample| {
         let identity = SigningIdentity::of_source(source);
-        attacks::Signer::new(source, identity, url.to_owned(), sample).is_ok()
+        let signed = attacks::Signer::new(source, identity, url.to_owned(), sample)
+            .and_then(|signer| signer.genuine(sample, Clock::System.now_ms()));
+        // Midtrans' classic scheme can sign a notification of BI-SNAP, which then looks forged.
+        signed.is_ok_and(|signed| {
+            let mapping = &source.mapping;
+            mapping
+                .stored_contradiction(&signed.headers, &signed.body)
+                .is_none()
+        })
     })
 }
 

@@ -2,11 +2,16 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use sekali_engine::sources::source::Source;
+
 use super::TestArgs;
 use super::subject::TestSubject;
 use crate::storm::{MAX_EVENTS, can_sign};
 use crate::trial::command::CommandLine;
 use crate::trial::{CaseResult, TrialCase};
+
+/// Takes the place of a secret that is not set. It is valid as text, as hex and as Base64.
+const PLACEHOLDER_SECRET: &[u8] = b"0123456789abcdef0123456789abcdef";
 
 /// Returns the line for a source whose events go to an application's handlers, with the storm that would run them.
 /// If that storm would be refused, the line says what to change instead.
@@ -81,8 +86,8 @@ fn obstacles(subject: &TestSubject) -> Vec<String> {
 
 /// Returns whether a storm could sign the events. If that cannot be known here, it returns `true`.
 ///
-/// A source may have schemes of both kinds, and then its secret decides. So this tries to sign if
-/// the secret is set.
+/// A source may have schemes of both kinds, and then its secret and the event decide. So this tries
+/// to sign.
 fn is_signable(subject: &TestSubject) -> bool {
     let TestSubject { config, source, .. } = subject;
     if source.is_asymmetric() {
@@ -93,7 +98,15 @@ fn is_signable(subject: &TestSubject) -> bool {
         return true;
     }
 
-    let sender = config.sender(Some(&source.id)).ok();
+    let id = Some(&*source.id);
+    let with_placeholder = || {
+        let mut definition = config.source_or_only(id).ok()?.clone();
+        definition.forward = None;
+        definition.api = None;
+        definition.fetch = None;
+        Source::from_definition(definition, &|_| Ok(PLACEHOLDER_SECRET.to_vec())).ok()
+    };
+    let sender = config.sender(id).ok().or_else(with_placeholder);
     sender.is_none_or(|sender| can_sign(&sender, &subject.samples))
 }
 

@@ -23,7 +23,8 @@ impl Mapping {
     }
 
     /// Like [`Self::contradiction`], for a stored event. It parses the body only if the source has claims.
-    pub(crate) fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
+    #[doc(hidden)]
+    pub fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
         if !self.has_claims() {
             return None;
         }

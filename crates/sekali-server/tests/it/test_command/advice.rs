@@ -83,6 +83,10 @@ fn events_that_only_the_provider_can_sign_get_no_storm() {
     let own_scheme = format!("{SECRETS}scheme = 'body-hmac'\n");
     test("sendgrid", &own_scheme, event).expect(0, &[STORM]);
 
+    let ended = test("midtrans", SECRETS, "--scenario=snap");
+    assert_no_storm(&ended, 0, "cannot sign");
+    test("midtrans", &own_scheme, "--scenario=snap").expect(0, &[STORM]);
+
     // Standard Webhooks has schemes of both kinds, so the secret decides.
     let event = r#"{"type":"user.created","timestamp":"2026-01-01T00:00:00Z","data":{"id":"u"}}"#;
     let ended = test("standard-webhooks", "secrets = ['env:PUBLIC_KEY']\n", event);
