@@ -58,6 +58,7 @@ type answer struct {
 type problem struct {
 	Handler string `json:"handler,omitempty"`
 	Message string `json:"message"`
+	Place   string `json:"place,omitempty"`
 }
 
 type listing struct {
@@ -91,7 +92,7 @@ func (r *run) answer(err error) answer {
 	}
 	if err != nil {
 		reply.Outcome = Outcome{Ran: r.outcome.Ran, Skipped: r.outcome.Skipped, Tasks: r.outcome.Tasks}
-		reply.Error = &problem{Handler: r.running, Message: fmt.Sprintf("%.1000s", err.Error())}
+		reply.Error = describe(err, r.running)
 		return reply
 	}
 
@@ -111,6 +112,15 @@ func (r *run) answer(err error) answer {
 		}
 	}
 	return reply
+}
+
+func describe(err error, handler string) *problem {
+	message := err.Error()
+	var panicked panicError
+	if errors.As(err, &panicked) {
+		message = panicked.message
+	}
+	return &problem{Handler: handler, Message: fmt.Sprintf("%.1000s", message), Place: panicked.place}
 }
 
 func (r *run) resultOf(err error) result {

@@ -227,7 +227,7 @@ func (a *attempt) runHandler(ctx context.Context, name string) (err error) {
 // handler has ignored a database error, PostgreSQL would turn the commit into a rollback.
 func (a *attempt) closeReceipt(ctx context.Context, key string, outcome Outcome) error {
 	const problem = "the transaction ended before the commit. " +
-		"A handler may have ignored a database error, or called Commit or Rollback"
+		"A handler may have ignored a database error, left rows open, or called Commit or Rollback"
 
 	isStored, err := a.store.closeReceipt(ctx, key, receipt{}.with(outcome))
 	switch {

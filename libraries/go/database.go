@@ -57,11 +57,18 @@ func (d *database) transact(ctx context.Context, outer *sql.Tx, work func(*store
 
 	deadline := time.Now().Add(lockPatience)
 	for failures, pause := 0, 10*time.Millisecond; ; {
-		err := d.inTransaction(ctx, work)
+		hasBegun := false
+		err := d.inTransaction(ctx, func(s *store) error {
+			hasBegun = true
+			return work(s)
+		})
 		if !errors.As(err, new(lockError)) || time.Now().After(deadline) {
 			failures++
 		}
-		if failures == maxFailures || !isConflict(err) {
+
+		// An idle connection may have been closed. Only *sql.DB itself would try another one.
+		wasStale := !hasBegun && errors.Is(err, driver.ErrBadConn)
+		if failures == maxFailures || !(wasStale || isConflict(err)) {
 			return err
 		}
 
@@ -197,27 +204,31 @@ func restoreAutocommit(conn *sql.Conn) {
 
 // isConflict returns whether the database asks for the transaction to be run again.
 func isConflict(err error) bool {
-	return hasCode(err, "40001", "40P01", "Error 1020", "Error 1213", "database is locked", "database table is locked")
+	return hasState(err, "40001", "40P01") ||
+		hasStart(err, "Error 1020", "Error 1213", "database is locked", "database table is locked")
 }
 
 // isContention returns whether a statement has conflicted with another transaction, or timed out.
 func isContention(err error) bool {
-	return isConflict(err) || hasCode(err, "55P03", "57014", "Error 1205")
+	return isConflict(err) || hasState(err, "55P03", "57014") || hasStart(err, "Error 1205")
 }
 
-// hasCode looks for a SQLSTATE, or for the first words of an error. The drivers for MySQL and SQLite
+// hasState looks for a SQLSTATE of PostgreSQL.
+func hasState(err error, states ...string) bool {
+	var current interface{ SQLState() string }    // pgx, and lib/pq since 1.10.6
+	var older interface{ Get(field byte) string } // earlier versions of lib/pq
+	if errors.As(err, &current) {
+		return contains(states, current.SQLState())
+	}
+	return errors.As(err, &older) && contains(states, older.Get('C'))
+}
+
+// hasStart looks at the first words of an error and of its causes. The drivers for MySQL and SQLite
 // have no method for their codes, and this module imports no driver.
-func hasCode(err error, codes ...string) bool {
+func hasStart(err error, starts ...string) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
-		text := err.Error()
-		switch e := err.(type) {
-		case interface{ SQLState() string }: // pgx, and lib/pq since 1.10.6
-			text = e.SQLState()
-		case interface{ Get(field byte) string }: // earlier versions of lib/pq
-			text = e.Get('C')
-		}
-		for _, code := range codes {
-			if strings.HasPrefix(text, code) {
+		for _, start := range starts {
+			if strings.HasPrefix(err.Error(), start) {
 				return true
 			}
 		}

@@ -37,6 +37,14 @@ type TestEvent struct {
 // Deliver is for your tests. It runs handlers and tasks as for a real request, without a server,
 // and returns their error. For a duplicate, the outcome's Ran and Late are empty.
 func (r *Receiver) Deliver(ctx context.Context, event TestEvent) (Outcome, error) {
+	isKnown := false
+	for _, h := range r.handlers {
+		isKnown = isKnown || h.Source == event.Source
+	}
+	if !isKnown {
+		return Outcome{}, fmt.Errorf("sekali: no handler has the source %q", event.Source)
+	}
+
 	body, err := event.body()
 	if err != nil {
 		return Outcome{}, fmt.Errorf("sekali: the Payload is not JSON: %w", err)

@@ -92,6 +92,9 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	err = run.finish(request.Context())
 	reply := run.answer(err)
 	if reply.Result == resultFailed || reply.Result == resultUnavailable {
+		if run.running != "" {
+			err = fmt.Errorf("%s: %w", run.running, err)
+		}
 		r.config.OnError(request.Context(), run.event, err)
 	}
 	reply.write(w, http.StatusOK)

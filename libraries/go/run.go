@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"sort"
 )
 
@@ -248,20 +247,13 @@ func (r *run) transact(ctx context.Context, work func(*store) error) error {
 }
 
 // call runs code of the application, on behalf of the handler or task with this name.
-func (r *run) call(name string, code func() error) (err error) {
-	// net/http would drop the connection, and Sekali would take the whole application for down.
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
-		}
-	}()
-
+func (r *run) call(name string, code func() error) error {
 	r.running = name
-	if err := code(); err != nil {
-		return err
+	err := recovering(code)
+	if err == nil {
+		r.running = ""
 	}
-	r.running = ""
-	return nil
+	return err
 }
 
 // Go 1.19 lacks the packages slices and maps.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"sort"
 	"strconv"
 	"strings"
@@ -34,8 +35,8 @@ type AnyTask interface {
 	run(ctx context.Context, event Event, argument json.RawMessage) error
 }
 
-// Schedule stores a call of the task in the transaction of an [Each] or [Latest] handler, whose
-// event it needs. If that fails, the event fails, even if the handler ignores the error.
+// Schedule stores a call of the task in the transaction of an [Each] or [Latest] handler. It needs
+// the event that the handler's [Func] has got, and not that of its Prepare.
 func (t Task[T]) Schedule(ctx context.Context, event Event, argument T) error {
 	if event.scope == nil {
 		return errors.New("only an Each or Latest handler can schedule a task, with the event that its Func has got")
@@ -44,6 +45,10 @@ func (t Task[T]) Schedule(ctx context.Context, event Event, argument T) error {
 		text, err := json.Marshal(argument)
 		if err != nil {
 			return nil, err
+		}
+		value := reflect.Indirect(reflect.ValueOf(argument))
+		if string(text) == "{}" && value.Kind() == reflect.Struct && !value.IsZero() {
+			return nil, errors.New("it has no exported field")
 		}
 		// A call that cannot run would fail only after the commit, and then on every retry.
 		return text, json.Unmarshal(text, new(T))
@@ -144,7 +149,8 @@ func (s *scope) addCall(ctx context.Context, task string, encode func() ([]byte,
 	return a.store.addCall(ctx, callPrefix(a.baseKey())+suffix, call)
 }
 
-// close returns the error of the first call that could not be stored.
+// close returns the error of the first call that could not be stored. That fails the event even if
+// the handler has ignored it, since the event would otherwise commit without a part of its work.
 func (s *scope) close() error {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()

@@ -27,6 +27,11 @@ func (r *Receiver) Migrate(ctx context.Context) error {
 		var statements string
 		switch s.dialect {
 		case postgres:
+			// Even with "if not exists", creating the index would wait for all running events.
+			const query = "select 1 from pg_class where oid = to_regclass('sekali_positions')"
+			if _, exists, err := s.read(ctx, query); err != nil || exists {
+				return err
+			}
 			// Two processes that start together would both try to create a table, and one would fail.
 			statements = "select pg_advisory_xact_lock(hashtext('sekali_receipts'));" + schema
 		case mysql:
@@ -46,7 +51,7 @@ func (r *Receiver) Migrate(ctx context.Context) error {
 
 // Prune deletes the receipts that are older than keep, such as [Retention], and returns how many.
 // Their events would run again if they came again. Pending calls stay.
-func (r *Receiver) Prune(ctx context.Context, keep time.Duration) (total int64, err error) {
+func (r *Receiver) Prune(ctx context.Context, keep time.Duration) (total int, err error) {
 	if keep < 24*time.Hour {
 		return 0, errors.New("sekali: receipts must be kept for at least one day")
 	}
@@ -61,7 +66,7 @@ func (r *Receiver) Prune(ctx context.Context, keep time.Duration) (total int64, 
 		if err != nil || deleted == 0 {
 			return total, err
 		}
-		total += deleted
+		total += int(deleted)
 	}
 }
 

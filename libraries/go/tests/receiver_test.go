@@ -92,7 +92,14 @@ func (s shop) deliver(event sekali.TestEvent) sekali.Outcome {
 }
 
 // ask sends a signed request for one event, and returns the answer's result.
-func (s shop) ask(ctx context.Context) string {
+func (s shop) ask(ctx context.Context) string { return s.answer(ctx).Result }
+
+type answer struct {
+	Result string
+	Error  struct{ Message, Place string }
+}
+
+func (s shop) answer(ctx context.Context) (reply answer) {
 	body := `{"sekali":1,"key":"` + strings.Repeat("a", 64) + `","source":"shop","id":"evt_1","type":"paid"}` + "\n{}"
 	mac, now := hmac.New(sha256.New, []byte(secret)), time.Now().Unix()
 	fmt.Fprintf(mac, "sekali-app-v1\n%d\n%s", now, body)
@@ -101,9 +108,8 @@ func (s shop) ask(ctx context.Context) string {
 
 	response := httptest.NewRecorder()
 	s.ServeHTTP(response, request)
-	var answer struct{ Result string }
-	s.check(json.Unmarshal(response.Body.Bytes(), &answer))
-	return answer.Result
+	s.check(json.Unmarshal(response.Body.Bytes(), &reply))
+	return reply
 }
 
 // adding returns a handler that adds the event's id to the entries, and then calls the function.
@@ -134,6 +140,8 @@ func TestDeliverKnowsDuplicatesLateEventsAndSkippedHandlers(t *testing.T) {
 	s.equal(s.deliver(newer), sekali.Outcome{Duplicate: true, Skipped: skipped})
 	s.equal(s.deliver(sekali.TestEvent{Source: "shop", Type: "paid", ID: "old", Version: 1}).Late, []string{"keep"})
 	s.equal(s.entries(), "new old")
+	_, err := s.Deliver(ctx, sekali.TestEvent{Source: "shoq"})
+	s.fails(err, "no handler has the source")
 }
 
 func TestDeliverWorksWithinTheTransactionOfATest(t *testing.T) {
@@ -186,8 +194,46 @@ func TestOnlyFailuresReachOnError(t *testing.T) {
 	}
 	s.exec("drop table sekali_receipts")
 	s.equal(s.ask(ctx), "unavailable")
-	s.equal(reported, []string{"broken", "no such table: sekali_receipts"})
+	s.equal(reported, []string{"add: broken", "no such table: sekali_receipts"})
 	s.equal(s.entries(), "")
+}
+
+func TestEveryPanicFailsTheEvent(t *testing.T) {
+	for _, escape := range []func() error{
+		func() error { panic(nil) },
+		func() error { return (*json.SyntaxError)(nil) },
+	} {
+		s := open(t, sekali.Config{
+			Handlers: adding(func(context.Context, *sql.Tx, sekali.Event) error { return escape() }),
+			OnError:  func(context.Context, sekali.Event, error) {},
+		})
+		s.equal([]string{s.ask(ctx), s.entries()}, []string{"failed", ""})
+	}
+}
+
+func TestSekaliGetsThePlaceOfAPanicAndTheApplicationItsStack(t *testing.T) {
+	var reported error
+	s := open(t, sekali.Config{
+		Handlers: adding(func(context.Context, *sql.Tx, sekali.Event) error { return errors.New(strings.Repeat("a", -1)) }),
+		OnError:  func(_ context.Context, _ sekali.Event, err error) { reported = err },
+	})
+	problem := s.answer(ctx).Error
+	s.equal(problem.Message, "panic: strings: negative Repeat count")
+	s.equal(strings.Contains(problem.Place, "/receiver_test.go:"), true)
+	s.fails(reported, "goroutine ")
+}
+
+func TestAnArgumentWithoutExportedFieldsIsRefused(t *testing.T) {
+	type private struct{ to string }
+	mail := sekali.Task[private]{Name: "mail", Func: func(context.Context, sekali.Event, private) error { return nil }}
+	s := open(t, sekali.Config{
+		Tasks: []sekali.AnyTask{mail},
+		Handlers: adding(func(ctx context.Context, _ *sql.Tx, event sekali.Event) error {
+			return mail.Schedule(ctx, event, private{to: "ann"})
+		}),
+	})
+	_, err := s.Deliver(ctx, anyEvent)
+	s.fails(err, "no exported field")
 }
 
 func TestADeferredRollbackFailsTheEvent(t *testing.T) {
@@ -271,7 +317,7 @@ func TestPendingCallsAreListedSurviveAPruneAndCanBeDropped(t *testing.T) {
 	s.exec("update sekali_receipts set created_at = created_at - 2 * 86400")
 	_, err = s.Prune(ctx, time.Hour)
 	s.fails(err, "at least one day")
-	for keep, want := range []int64{0, 1} {
+	for keep, want := range []int{0, 1} {
 		deleted, err := s.Prune(ctx, []time.Duration{sekali.Retention, 24 * time.Hour}[keep])
 		s.equal([]any{deleted, err}, []any{want, nil})
 	}
