@@ -6,6 +6,14 @@ require "logger"
 require "sekali/app"
 require_relative "boot"
 
+# Its callback writes, and then fails.
+class Balance < ActiveRecord::Base
+  after_commit do
+    update_column(:amount, 12)
+    raise "the callback has failed"
+  end
+end
+
 # Blocks, lambdas and names of methods are mixed on purpose.
 class Webhooks < Sekali::Handlers
   self.once_table = "webhook_once"
@@ -107,7 +115,8 @@ class Webhooks < Sekali::Handlers
   def misbehave(event)
     case event.payload[:then]
     when "catch" then suppress(StandardError) { sql("delete from no_such_table") } if event.attempt == 1
-    when "cross", "cross and catch" then cross(event)
+    when /^cross/ then cross(event)
+    when "callback" then Balance.find(event.entity).update!(amount: 11)
     when "commit", "rollback" then end_transaction(event)
     when "escape" then raise ActiveRecord::Rollback if event.attempt == 1
     when "fail", "reject" then break_down(event)
@@ -115,11 +124,14 @@ class Webhooks < Sekali::Handlers
   end
 
   def cross(event)
-    add_to_balance(event.payload[:other], 1)
+    has_savepoint = event.payload[:then] == "cross and catch in a savepoint"
+    ActiveRecord::Base.transaction(requires_new: has_savepoint) { add_to_balance(event.payload[:other], 1) }
   rescue StandardError
     raise if event.payload[:then] == "cross"
 
     suppress(StandardError) { record(event) }
+    # With a savepoint, Rails 7 and PostgreSQL could go on. No version may keep that write alone.
+    raise "it has met a deadlock" if has_savepoint
   end
 
   def end_transaction(event)

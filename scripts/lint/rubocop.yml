@@ -14,16 +14,19 @@ Naming/BlockForwarding:
 # Conditions have names.
 Metrics/AbcSize:
   Max: 25
-Metrics/ClassLength:
-  Max: 140
 Metrics/CyclomaticComplexity:
   Max: 12
 Metrics/MethodLength:
   Max: 15
+Metrics/ParameterLists:
+  CountKeywordArgs: false
 
 # A test tells a whole story, and its name says what it is for.
 Metrics/BlockLength:
   Exclude: &tests ["**/libraries/ruby/tests/*", "**/libraries/conformance/**/*", "**/*_test.rb"]
+Metrics/ClassLength:
+  Max: 140
+  Exclude: *tests
 Style/Documentation:
   Exclude: *tests
 

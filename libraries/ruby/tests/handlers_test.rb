@@ -15,6 +15,7 @@ class HandlersTest < TestCase
     assert_equal [true, []], [again.duplicate?, again.ran]
     assert_equal %w[keep], deliver(webhooks, "shop", "paid", { text: "old" }, version: 1).late
     assert_equal %w[new old], entries
+    assert_raises(ArgumentError) { deliver(webhooks, "shoq", "paid", {}) }
   end
 
   test "deliver works within a test's transaction, and raises what a handler raises" do
@@ -61,6 +62,24 @@ class HandlersTest < TestCase
     end
   end
 
+  test "a callback that rolls back or fails is never called done" do
+    webhooks = handlers { each(:add, source: "shop", types: "*") { |event| Entry.create!(text: event.payload[:text]) } }
+    assert_match "before_commit", ask(webhooks, { text: "refused" })["error"]["message"]
+    assert_equal "ActiveRecord::Deadlocked", ask(webhooks, { text: "deadlock" })["error"]["type"]
+    assert_equal %w[deadlock], entries
+  end
+
+  test "prepare sees nothing that was read before its lock was watched" do
+    webhooks = handlers do
+      lock = -> { Entry.count.tap { Entry.connection.raw_connection.execute("insert into entries default values") } }
+      each(:add, source: "shop", types: "*", lock:, prepare: -> { Entry.count }) do |_event, count|
+        Entry.create!(text: "after #{count}")
+      end
+    end
+    Entry.cache { ask(webhooks) }
+    assert_equal [nil, "after 1"], entries
+  end
+
   test "a handler sees nothing that was read before its lock" do
     webhooks = handlers do
       define_method(:count) { @count ||= Entry.count }
@@ -76,10 +95,15 @@ class HandlersTest < TestCase
     webhooks = handlers { each(:add, source: "shop", types: "*") { raise KeyError, "no \xFF".b } }
     reports = with_reporter { assert_equal error_at(__LINE__ - 1), ask(webhooks, id: "evt_1")["error"] }
     assert_equal [[KeyError, { source: "shop", event: "evt_1", type: "paid", handler: "add" }]], reports
-    assert_includes LOG.string, "could not handle the event evt_1 of shop"
+    assert_includes LOG.string, "could not handle the event \"evt_1\" of shop: KeyError"
 
     waiting = handlers { each(:add, source: "shop", types: "*") { raise Sekali::Wait } }
     assert_empty(with_reporter { ask(waiting) })
+  end
+
+  test "a database error has its place too" do
+    webhooks = handlers { each(:add, source: "shop", types: "*") { Entry.connection.execute("wrong") } }
+    assert_equal "handlers_test.rb:#{__LINE__ - 1}", ask(webhooks)["error"]["place"]
   end
 
   test "missing tables are not the event's fault" do

@@ -29,7 +29,8 @@ ActiveRecord::Base.connection.create_table(:entries) { |t| t.string :text }
 
 class Entry < ActiveRecord::Base
   cattr_accessor :committed, default: []
-  after_commit { committed << text }
+  before_commit { raise ActiveRecord::Rollback if text == "refused" }
+  after_commit { text == "deadlock" ? raise(ActiveRecord::Deadlocked) : committed << text }
 end
 
 class TestCase < ActiveSupport::TestCase

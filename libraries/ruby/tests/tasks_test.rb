@@ -18,6 +18,19 @@ class TasksTest < TestCase
     assert_equal [arguments, arguments.map(&:class)], [got, got.map(&:class)]
   end
 
+  test "a task takes keyword arguments" do
+    got = nil
+    webhooks = handlers do
+      each(:add, source: "shop", types: "*") { |event| event.after(:mail, 1, **event.payload) }
+      task(:mail) { |_event, number, to:, copies: []| got = [number, to[:name], copies] }
+    end
+    deliver(webhooks, "shop", "paid", { to: { name: "ann" } })
+    assert_equal [1, "ann", []], got
+    [{ copies: [] }, { to: {}, from: "bob" }].each do |keywords|
+      assert_match "cannot take", assert_raises(ArgumentError) { deliver(webhooks, "shop", "paid", keywords) }.message
+    end
+  end
+
   test "a call that cannot be stored fails the event, even if the handler rescues the error" do
     {
       [:mail, Entry.new] => "has no Entry", [:mail] => "cannot take", [:mail, 1, 2] => "cannot take",

@@ -26,6 +26,7 @@ module Sekali
 end
 
 require_relative "attempt"
+require_relative "autocommit"
 require_relative "calls"
 require_relative "endpoint"
 require_relative "event"
@@ -39,6 +40,7 @@ require_relative "protocol"
 require_relative "railtie"
 require_relative "request"
 require_relative "run"
+require_relative "server_tables"
 require_relative "store"
 require_relative "transaction"
 require_relative "tries"

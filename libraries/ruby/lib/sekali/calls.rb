@@ -84,10 +84,9 @@ module Sekali
       function = @request.handlers.tasks[task]
       raise ArgumentError, "event.after needs the name of a task, and #{task} is not one" unless function
 
-      arity = function.arity(@request.handlers)
-      return if arity.cover?(arguments.size + 1)
+      return if function.takes?(@request.handlers, @request.event, *arguments)
 
-      raise ArgumentError, "the task #{task} cannot take the event and #{arguments.size} further arguments"
+      raise ArgumentError, "the task #{task} cannot take these arguments. Its first parameter is the event"
     end
 
     def write_json(value)

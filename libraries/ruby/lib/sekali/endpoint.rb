@@ -12,7 +12,9 @@ module Sekali
 
     def call(env)
       head, body = verify(env)
-      answer = { key: head["key"], **handle(Request.new(@handlers, head, body)) }
+      request = Request.new(@handlers, head, body)
+      answer = { key: head["key"], **handle(request) }
+      log(request.event, answer)
       answer[:handlers] = @handlers.handlers.map(&:to_h) if head["wants_handlers"]
       respond(200, answer)
     rescue Protocol::Refused => e
@@ -69,10 +71,16 @@ module Sekali
       concerns_event ? "failed" : "unavailable"
     end
 
+    def log(event, answer)
+      details = answer.slice(:ran, :late, :skipped, :tasks, :duplicate).compact_blank.to_json
+      Rails.logger&.info("Sekali event #{event.id.inspect} of #{event.source}: #{answer[:result]} #{details}")
+    end
+
     def report(error, request)
       event = request.event
-      details = text_of(error.full_message(highlight: false))
-      Rails.logger&.error("could not handle the event #{event.id} of #{event.source}: #{details}")
+      frames = Array(error.backtrace)
+      lines = ["#{error.class}: #{text_of(error.message)}", *(Rails.backtrace_cleaner.clean(frames).presence || frames)]
+      Rails.logger&.error("could not handle the event #{event.id.inspect} of #{event.source}: #{lines.join("\n")}")
 
       # Rails has an error reporter since 7.0.
       context = { sekali: { source: event.source, event: event.id, type: event.type, handler: request.running } }
@@ -88,7 +96,9 @@ module Sekali
     def place_of(error)
       root = "#{Rails.root}/"
       libraries = [File.dirname(__dir__), "#{root}vendor/", *Gem.path]
-      places = Array(error.backtrace_locations).map { |frame| "#{frame.absolute_path}:#{frame.lineno}" }
+      # Active Record's errors have a backtrace only as text.
+      places = Array(error.backtrace).map { |frame| File.absolute_path(frame.sub(/:in .*/m, "")) }
+      places = places.select { |place| File.file?(place.sub(/:\d+\z/, "")) }
       places.find { |place| place.start_with?(root) && !place.start_with?(*libraries) }&.delete_prefix(root)
     end
 

@@ -13,18 +13,32 @@ module Sekali
     # The code need not declare the last arguments, such as the result of `prepare`.
     def call(handlers, *arguments)
       method = bind(handlers.new)
-      has_fixed_arity = method.parameters.all? { |kind, _| kind == :req }
-      method.call(*(has_fixed_arity ? arguments.take(method.arity) : arguments))
+      positional, keywords = split(method, arguments)
+      has_fixed_arity = names(method, :opt, :rest).empty?
+      method.call(*(has_fixed_arity ? positional.take(names(method, :req).size) : positional), **keywords)
     end
 
-    # Returns how many arguments the code takes.
-    def arity(handlers)
-      kinds = bind(handlers.new).parameters.map(&:first)
-      required = kinds.count(:req)
-      kinds.include?(:rest) ? (required..) : (required..required + kinds.count(:opt))
+    # Returns whether the code takes exactly these arguments.
+    def takes?(handlers, *arguments)
+      method = bind(handlers.new)
+      positional, keywords = split(method, arguments)
+      has_too_few = positional.size < names(method, :req).size || (names(method, :keyreq) - keywords.keys).any?
+      has_too_many = names(method, :rest).empty? && positional.size > names(method, :req, :opt).size
+      has_unknown_key = names(method, :keyrest).empty? && (keywords.keys - names(method, :key, :keyreq)).any?
+      !(has_too_few || has_too_many || has_unknown_key)
     end
 
     private
+
+    # JSON has no keyword arguments, so a task gets them from its last hash.
+    def split(method, arguments)
+      has_keywords = arguments.last.is_a?(Hash) && names(method, :key, :keyreq, :keyrest).any?
+      return [arguments, {}] unless has_keywords
+
+      [arguments[...-1], arguments.last.to_a.to_h.transform_keys { |key| key.to_s.to_sym }]
+    end
+
+    def names(method, *kinds) = method.parameters.select { |kind, _| kinds.include?(kind) }.map(&:last)
 
     # Unlike with `instance_exec`, `return` works in a block that has become a method.
     def bind(instance)

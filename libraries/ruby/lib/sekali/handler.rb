@@ -5,14 +5,14 @@ module Sekali
   class Handler
     DEFAULT_GROUP = "default"
     OPTIONS = {
-      each: %i[block when lock prepare],
-      latest: %i[block when lock prepare by group],
-      after: %i[block when]
+      each: %i[when lock prepare],
+      latest: %i[when lock prepare by group],
+      after: %i[when]
     }.freeze
 
     attr_reader :kind, :name, :source, :types, :group, :function, :condition, :lock, :prepare, :by
 
-    def initialize(kind, name, source:, types:, **options)
+    def initialize(kind, name, block, source:, types:, **options)
       options.assert_valid_keys(*OPTIONS.fetch(kind))
       @kind = kind
       @name = name.to_s
@@ -21,7 +21,7 @@ module Sekali
       raise ArgumentError, "#{name} needs a source and a type, such as \"*\"" if source.blank? || types.blank?
 
       @group = options[:group].presence&.to_s
-      @function = Function.new(options[:block] || name.to_sym)
+      @function = Function.new(block || name.to_sym)
       @condition, @lock, @prepare, @by = %i[when lock prepare by].map { |option| function_of(option, options[option]) }
     end
 

@@ -42,7 +42,7 @@ module Sekali
       # after another. `prepare:` runs before the transaction, and its result is the block's second
       # argument. If another event with the same lock commits meanwhile, `prepare:` runs again.
       def each(name, source:, types:, **options, &block)
-        register(Handler.new(:each, name, source:, types:, block:, **options))
+        register(Handler.new(:each, name, block, source:, types:, **options))
       end
 
       # Runs the block unless its `group:` has handled a newer event of the entity, or of the key
@@ -50,12 +50,12 @@ module Sekali
       #
       # An event for which `when:` is false leaves the order as it is, unlike an early `return`.
       def latest(name, source:, types:, **options, &block)
-        register(Handler.new(:latest, name, source:, types:, block:, **options))
+        register(Handler.new(:latest, name, block, source:, types:, **options))
       end
 
       # Runs the block after the commit, at least once. Its only option is `when:`.
       def after(name, source:, types:, **options, &block)
-        register(Handler.new(:after, name, source:, types:, block:, **options))
+        register(Handler.new(:after, name, block, source:, types:, **options))
       end
 
       # Lets handlers ask for the block with `event.after(name, *arguments)`. Its pending calls are

@@ -90,6 +90,8 @@ module Sekali
     end
 
     def prepare
+      # What `lock:` has read may be older than the tokens, so `prepare:` must not get it again.
+      ActiveRecord::Base.clear_query_caches_for_current_thread
       @plan.inside.select(&:prepare).to_h do |handler|
         [handler.name, @request.call(handler.name, handler.prepare, @request.event)]
       end

@@ -11,6 +11,9 @@ module Sekali
     # test's transaction. The payload is a hash, or the raw body as a string.
     def deliver(handlers, source, type, payload, **options)
       options.assert_valid_keys(*DEFAULTS.keys)
+      is_known = handlers.handlers.any? { |handler| handler.source == source.to_s }
+      raise ArgumentError, "#{handlers} has no handler for the source #{source}" unless is_known
+
       body = payload.is_a?(String) ? payload : JSON.generate(payload)
       head = TestHelper.head(source.to_s, type, body, DEFAULTS.merge(options))
       outcome = Run.new(Request.new(handlers, head, body, is_test: true)).finish

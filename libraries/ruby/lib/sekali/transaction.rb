@@ -7,6 +7,26 @@ module Sekali
     # that is writing.
     SQLITE_WRITER = Monitor.new
 
+    # Marks the error of an `after_commit` callback. Running the transaction again would find the
+    # receipt, and hide that error.
+    module AfterCommit; end
+
+    # Keeps a connection with its thread. After a deadlock within a savepoint, Rails 6.1 throws the
+    # connection away. If the handler rescued that error, its later writes would get a new
+    # connection and be committed there, and the retry would repeat them.
+    module Pinning
+      def while_pinned_by_sekali
+        @is_pinned_by_sekali = true
+        yield
+      ensure
+        @is_pinned_by_sekali = false
+      end
+
+      def throw_away!
+        super unless @is_pinned_by_sekali
+      end
+    end
+
     class << self
       # Yields the Store within a transaction. Only a test may do so inside another one.
       def open(record_class, is_test: false, &block)
@@ -21,7 +41,7 @@ module Sekali
 
       # Returns whether the database asks for the transaction to be run again.
       def conflict?(error)
-        return false if error.nil?
+        return false if error.nil? || error.is_a?(AfterCommit)
         return true if error.is_a?(ActiveRecord::TransactionRollbackError)
 
         # Rails has no class for these errors of SQLite and MariaDB.
@@ -42,23 +62,32 @@ module Sekali
 
     def run(&block)
       return SQLITE_WRITER.synchronize { commit(&block) } if @store.sqlite?
-      return without_autocommit { commit(&block) } if @store.mysql? && !@connection.transaction_open?
+      return commit(&block) if !@store.mysql? || @connection.transaction_open?
 
-      commit(&block)
+      @autocommit = Autocommit.new(@connection)
+      @autocommit.off { commit(&block) }
     end
 
     private
 
     def commit(&block)
-      @connection.transaction(requires_new: true) { work(&block) }
-    rescue ActiveRecord::ActiveRecordError => e
+      value = @connection.transaction(requires_new: true) { work(&block) }
+      # Rails swallows the ActiveRecord::Rollback of a callback too.
+      raise "a before_commit callback has rolled the transaction back" unless @state.committed?
+
+      value
+    rescue StandardError => e
+      raise e.extend(AfterCommit) if @state&.committed?
+
       # If a handler has ended the transaction, Rails' own rollback fails too. That must not hide
       # the cause.
       raise @error || e
     end
 
     def work
-      value = yield @store
+      @state = @connection.current_transaction.state
+      @connection.add_transaction_record(@autocommit) if @autocommit
+      value = @connection.extend(Pinning).while_pinned_by_sekali { yield @store }
       is_finished = true
       value
     rescue ActiveRecord::Rollback
@@ -69,26 +98,6 @@ module Sekali
     ensure
       # Rails would commit the work so far.
       raise "a throw or a timeout has ended the handler" unless is_finished || @error
-    end
-
-    # A deadlock ends MySQL's whole transaction. If a handler rescued it, each later statement would
-    # be committed by itself, and repeated by the retry.
-    def without_autocommit
-      @connection.execute("set autocommit = 0", "Sekali")
-      value = yield
-      is_committed = true
-      value
-    ensure
-      restore_autocommit(is_committed)
-    end
-
-    # Turning it on commits whatever is open.
-    def restore_autocommit(is_committed)
-      @connection.execute("rollback", "Sekali") unless is_committed
-      @connection.execute("set autocommit = 1", "Sekali")
-    rescue StandardError
-      # The application's next request must not get a connection that never commits.
-      @connection.disconnect!
     end
   end
 end

@@ -132,6 +132,10 @@ fn conforms(stack: Stack, database: &TestStore) {
     if database.kind.is_some() {
         setup.a_deadlock("cross");
         setup.a_deadlock("cross and catch");
+        if stack.0 == Language::Ruby {
+            setup.a_deadlock("cross and catch in a savepoint");
+            setup.a_write_after_the_commit();
+        }
         setup.two_nodes();
         setup.a_lock_across_sources();
     }
@@ -381,6 +385,14 @@ impl Setup<'_> {
                 "the library runs it again: {said:?}"
             );
         }
+    }
+
+    /// On MySQL, the library turns autocommit off. It must be on again for `after_commit`.
+    fn a_write_after_the_commit(&self) {
+        self.pay("callback", "callback");
+        attempt(&self.sekali, "callback", "the callback has failed");
+        self.done("callback");
+        assert_eq!(self.money("callback"), "12|1");
     }
 
     fn nested_transactions(&self) {
