@@ -307,8 +307,7 @@ impl<'s> Player<'s> {
 
         round.retry().await?;
 
-        // If a handler has `prepare` and `lock`, a burst makes some events wait. They belong to this round's result, and must not
-        // commit during the next round.
+        // If a handler has `prepare` and `lock`, a burst makes some events wait. They belong to this round's result.
         if case.kind == Kind::Burst && baseline.has_handlers {
             round.await_handled(None).await?;
             round.await_overtaken_prepares().await?;
@@ -316,13 +315,14 @@ impl<'s> Player<'s> {
         let is_right = |state: &State| *state == baseline.after;
         let quiet = MIN_QUIET + baseline.lag;
         let (mut found, _) = round.settle(is_right, quiet).await?;
-        if !is_right(&found) && round.await_overtaken_prepares().await? {
-            (found, _) = round.settle(is_right, quiet).await?;
-        }
 
-        // A handler that changes nothing in the check may still be running, and would race the next round's reset.
+        // A handler that changes nothing in the check may still be running, or may have been
+        // overtaken in any case. After the next reset, its write would be blamed on that round.
         if baseline.has_handlers {
             round.await_handled(None).await?;
+        }
+        if round.await_overtaken_prepares().await? {
+            (found, _) = round.settle(is_right, quiet).await?;
         }
 
         let has_late_handler =

@@ -148,6 +148,19 @@ def slow_prepare():
         cursor.execute("update users set plan = plan || '+'")
 
 
+def overtaken_without_a_change():
+    @webhooks.each("stripe", "customer.subscription.created")
+    def subscribe(_event, cursor):
+        set_plan(cursor, "pro")
+
+    # This changes nothing in its own round, but would after the next reset.
+    @webhooks.each("stripe", "customer.subscription.deleted")
+    def extend(event, cursor):
+        if not event.waited:
+            raise Wait("other events with the same lock kept committing while prepare of extend ran")
+        cursor.execute("update users set plan = 'late' where plan <> 'pro'")
+
+
 def payment_status():
     def keep(event, cursor):
         set_plan(cursor, event.type)

@@ -287,6 +287,14 @@ fn a_burst_that_overtakes_a_prepare_is_awaited() {
     ended.expect(0, &[r#"plan = "free++++++""#, "ok    burst", "none failed"]);
 }
 
+#[test]
+#[ignore = "needs Python"]
+fn an_overtaken_prepare_of_any_case_is_not_blamed_on_a_later_attack() {
+    let story = "stripe subscription --only unsigned --times 4";
+    let ended = storm("overtaken_without_a_change", PLAN, story);
+    ended.expect(0, &["ok    unsigned", "none failed"]);
+}
+
 fn rounds_with_payment_states_do_not_see_each_other(store: &TestStore) {
     let port = Port::start("payment_status", store);
 
