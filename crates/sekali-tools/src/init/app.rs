@@ -19,6 +19,7 @@ use super::{folder_of, quoted};
 
 mod drizzle;
 mod files;
+mod migration;
 
 /// The id of the destination that `init` writes.
 pub(super) const DESTINATION: &str = "app";
@@ -226,8 +227,8 @@ impl Framework {
                 with_mirror(" test/models/plan_test.rb")
             ),
             Self::Go => format!(
-                "psql \"$DATABASE_URL\" -f {name}.sql{}\n\
-                go test ./webhooks",
+                "psql \"$DATABASE_URL\" -f {name}.sql{}     # or your database's client\n\
+                go test ./webhooks     # it opens DATABASE_URL with lib/pq, which needs ?sslmode=disable without TLS",
                 with_mirror(" -f mirror.sql")
             ),
         };
@@ -245,9 +246,14 @@ impl Framework {
         } else {
             format!("url = \"{url}\"")
         };
+        let concurrency = if let Self::Rails = self {
+            "concurrency = 2     # each event takes one of Puma's threads, so keep this below their number\n"
+        } else {
+            ""
+        };
         format!(
             "\n[[destination]]\nid = \"{DESTINATION}\"     # never change it: the application's receipts depend on it\nkind = \"app\"\n\
-             {address}\nsecret = \"env:SEKALI_APP_SECRET\"\n"
+             {address}\nsecret = \"env:SEKALI_APP_SECRET\"\n{concurrency}"
         )
     }
 
@@ -343,6 +349,18 @@ impl Project {
         }
         format!("left to you:\n{left}\n")
     }
+}
+
+/// Returns the step that names the application's database, in spellings that its framework reads too.
+pub(super) fn database_step(framework: Option<Framework>) -> String {
+    let others = if let Some(Framework::Rails) = framework {
+        "mysql2://… or sqlite3:PATH"
+    } else {
+        "mysql://… or sqlite:PATH"
+    };
+    format!(
+        "  export DATABASE_URL=…            # your application's database: postgres://…, {others}\n"
+    )
 }
 
 fn start_steps(in_container: bool) -> String {

@@ -142,7 +142,7 @@ pub(super) async fn generate(
         .transpose()?;
     let mut steps = project.as_ref().map(Project::steps).unwrap_or_default();
     if init.store.is_none() && database.store.url.is_some() {
-        steps.insert_str(0, APP_DATABASE_STEP);
+        steps.insert_str(0, &app::database_step(init.app));
     }
     steps += &api::next_step(preset, init.api_key.as_deref());
     let has_key = init.api_key.is_some();
@@ -162,7 +162,6 @@ pub(super) async fn generate(
 }
 
 const APP_DATABASE: &str = "env:DATABASE_URL";
-const APP_DATABASE_STEP: &str = "  export DATABASE_URL=…            # your application's database: postgres://…, mysql://… or sqlite:PATH\n";
 
 /// Returns the line of `[store]` that names the file with the new tables.
 pub(super) fn setup_line(file: &str) -> String {

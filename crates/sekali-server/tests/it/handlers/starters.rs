@@ -404,6 +404,13 @@ fn passes_a_short_storm(framework: Framework, provider: &Provider) {
         provider.scenarios[0],
         &Vec::from_iter(cases.split(' ')),
     );
+    if framework == Framework::Rails {
+        // Sekali could not start on a database that was loaded from a schema with its tables.
+        run(&mut setup.project.shell("bin/rails db:schema:dump"));
+        let schema = setup.project.files.read("db/schema.rb");
+        assert_has(&schema, "sekali_receipts");
+        assert!(!schema.contains("\"webhook_"), "{schema}");
+    }
     if provider.name == "stripe" {
         eventually("the receipt is sent", || {
             setup

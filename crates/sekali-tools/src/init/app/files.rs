@@ -10,10 +10,11 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use sekali_model::clock::Clock;
 use sekali_terminal::output;
 
-use super::Framework;
 use super::drizzle::Drizzle;
+use super::{Framework, migration};
 use crate::init::mirror::table_name;
 use crate::init::{Init, create};
 
@@ -131,6 +132,7 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "rails/stripe/app/models/customer.rb",
     "rails/stripe/app/models/plan.rb",
     "rails/stripe/app/models/stripe_subscription.rb",
+    "rails/stripe/config/initializers/sekali.rb",
     "rails/stripe/db/migrate/20260101000000_create_billing_tables.rb",
     "rails/stripe/db/migrate/20260101000001_create_mirror_table.rb",
     "rails/stripe/test/handlers/stripe_test.rb",
@@ -314,6 +316,12 @@ impl AppFile {
 
 /// Returns where a template's path is in a project.
 pub(super) fn place(framework: Framework, project: &Path, path: &str) -> PathBuf {
+    if let Framework::Rails = framework
+        && let Some(name) = path.strip_prefix("db/migrate/")
+    {
+        return migration::place(&project.join("db/migrate"), name, Clock::System.now_ms());
+    }
+
     // Next.js would ignore all pages below `src` if there were a folder `app` beside it.
     let is_in_src = matches!(framework, Framework::Nextjs)
         && !path.starts_with("prisma/")
