@@ -601,7 +601,7 @@ mod tests {
             ("mysql2://me:fake@h/name", "mysql://h/name"),
             ("trilogy://h/name", "mysql://h/name"),
             ("postgis://h/name", "postgres://h/name"),
-            ("sqlite3:db/a.sqlite3?timeout=5000", "sqlite:db/a.sqlite3"),
+            ("sqlite3:db/a.sqlite3?timeout=5000", "db/a.sqlite3"),
         ] {
             let database = Database::parse(url).unwrap();
             assert_eq!(database.to_string(), shown);
