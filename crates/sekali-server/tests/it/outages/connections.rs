@@ -6,6 +6,9 @@ use std::net::TcpStream;
 use super::harness::{Harness, USER};
 use crate::support::{Kind, PATIENCE, eventually};
 
+/// The `max_connections` with which the test starts its server.
+const MAX_CONNECTIONS: usize = 16;
+
 /// Connections that are held until this is dropped.
 pub(super) struct HeldConnections {
     _held: Vec<TcpStream>,
@@ -14,18 +17,22 @@ pub(super) struct HeldConnections {
 impl HeldConnections {
     /// Takes all free connections, then ends the node's connections and takes those too.
     pub(super) fn take_all(harness: &Harness) -> Self {
-        let mut held = Vec::new();
-        let mut take = |kind| {
-            while let Some(stream) = take_one(harness, kind) {
-                held.push(stream);
-            }
+        // PostgreSQL keeps three for superusers. MySQL greets one more client than its limit.
+        let kind = harness.database.kind();
+        let slots = match kind {
+            Kind::Postgres => MAX_CONNECTIONS - 3,
+            Kind::MySql(_) => MAX_CONNECTIONS + 1,
         };
-        take(harness.database.kind());
-        // The node sometimes reconnects before its slot is taken.
-        eventually("the node has no connection left", || {
-            let had = harness.proxy.cut();
-            take(harness.database.kind());
-            had == 0
+        // This ends the test's own session, which would hold one.
+        harness.database.sql("select 1");
+
+        // The node sometimes reconnects before its slot is taken. And the server frees a slot only
+        // when it notices the cut, so a refusal does not show that all slots are ours.
+        let mut held = Vec::new();
+        eventually("all connections are held", || {
+            held.extend(std::iter::from_fn(|| take_one(harness, kind)));
+            harness.proxy.cut();
+            held.len() == slots
         });
         Self { _held: held }
     }
