@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{History, Setup, Story, for_each_seed, next_second};
 use crate::import::Stripe;
 use crate::import::stripe::{send, thin};
-use crate::support::{TestStore, now};
+use crate::support::{TestStore, eventually, now};
 
 const TYPES: [&str; 3] = ["charge.succeeded", "charge.refunded", MOVED_LATER];
 const MOVED_LATER: &str = "invoice.paid";
@@ -69,6 +69,25 @@ impl Business<'_> {
         assert!(send(webhook, self.history.shop.server.address()));
     }
 
+    /// Plays what comes before the history, up to the first webhook.
+    fn begin(&mut self, story: Story) {
+        let has_earlier_handler = story == Story::EarlierHandler;
+        let (first, _) = self.happen(TYPES[0], if has_earlier_handler { 600 } else { 0 });
+        if has_earlier_handler {
+            for event_type in TYPES.iter().chain(&TYPES) {
+                let (_, id) = self.happen(event_type, 300);
+                self.history.pay_elsewhere(event_type, &id);
+            }
+        }
+        self.deliver(&first);
+
+        // The daily import begins at once. If the history overtook it, the machine's speed would
+        // decide which objects appear after it has read the log, and so become `payment_unhandled`.
+        eventually("the first daily import has ended", || {
+            self.history.shop.server.log().contains("import.finished")
+        });
+    }
+
     fn import_during_backlog(&mut self) {
         let queued = [TYPES[0], MOVED_LATER, TYPES[0]].map(|event_type| self.happen(event_type, 0));
         History::import_during_backlog(&self.history.shop, || {
@@ -123,21 +142,7 @@ fn play(story: Story, mut random: fastrand::Rng, is_thin: bool) {
         entries: Vec::new(),
     };
 
-    let (first, _) = business.happen(
-        TYPES[0],
-        if story == Story::EarlierHandler {
-            600
-        } else {
-            0
-        },
-    );
-    if story == Story::EarlierHandler {
-        for event_type in TYPES.iter().chain(&TYPES) {
-            let (_, id) = business.happen(event_type, 300);
-            business.history.pay_elsewhere(event_type, &id);
-        }
-    }
-    business.deliver(&first);
+    business.begin(story);
 
     let mut moved_at = None;
     let mut has_lost_refund = false;
