@@ -94,7 +94,8 @@ pub(super) fn report(
     } else if let Some(event) = find_unhandled_ending(&endings, baseline, player) {
         report.prominent_notes.push(format!(
             "ending: {}, but no handler handles {}, although an earlier event of the same entity \
-             was handled",
+             was handled. If both report the same payment, as Stripe's invoice.payment_succeeded \
+             and invoice.paid do, handle only one of them",
             story.outcome, player.names[event]
         ));
     }
