@@ -75,6 +75,8 @@ impl Framework {
                 steps: "# exempt /api/sekali from any login middleware",
                 ..self.starter(None)
             },
+
+            // Python
             Self::Django => Starter {
                 folder: "django",
                 handlers: "webhooks.py",
@@ -95,6 +97,8 @@ impl Framework {
                     # main.py: from webhooks import webhooks, and app.add_route(\"/sekali\", webhooks.asgi, methods=[\"POST\"])\n\
                     sekali-app migrate webhooks:webhooks     # with Alembic: sekali_app.sqlalchemy.add_tables(metadata)",
             },
+
+            // JavaScript, without Drizzle
             Self::Express => Starter {
                 folder: "express",
                 handlers: "webhooks.mjs",
@@ -117,6 +121,8 @@ impl Framework {
                     npx sekali-app schema postgresql --prisma >> prisma/schema.prisma     # or mysql, or sqlite\n\
                     npx prisma migrate dev --name sekali && npx prisma generate",
             },
+
+            // PHP
             Self::Laravel => Starter {
                 folder: "laravel",
                 handlers: "routes/sekali.php",
@@ -135,6 +141,8 @@ impl Framework {
                 steps: "# set DATABASE_DSN, or let database.php return your application's PDO\n\
                     vendor/bin/sekali-app migrate sekali.php",
             },
+
+            // Ruby and Go
             Self::Rails => Starter {
                 folder: "rails",
                 handlers: "app/handlers/webhook_handlers.rb",
@@ -172,6 +180,7 @@ impl Framework {
             to_adapt,
         } = application;
         let with_mirror = |text: &'static str| if mirrored_kind.is_some() { text } else { "" };
+
         let steps = match self {
             _ if let Some(drizzle) = drizzle => format!(
                 "# {lib}/webhooks.ts and {lib}/{provider}.test.ts: import your Drizzle client as `db`\n\
@@ -219,7 +228,8 @@ impl Framework {
                 with_mirror(" and mirror.sql"),
                 with_mirror(" && php tests/plan.php")
             ),
-            // Rails would run the tests on the database of that variable, and its fixtures would
+
+            // With DATABASE_URL set, Rails would test in that database, and its fixtures would
             // empty the tables there.
             Self::Rails => format!(
                 "bin/rails db:migrate\n\
@@ -351,16 +361,18 @@ impl Project {
     }
 }
 
-/// Returns the step that names the application's database, in spellings that its framework reads too.
-pub(super) fn database_step(framework: Option<Framework>) -> String {
-    let others = if let Some(Framework::Rails) = framework {
-        "mysql2://… or sqlite3:PATH"
-    } else {
-        "mysql://… or sqlite:PATH"
-    };
-    format!(
-        "  export DATABASE_URL=…            # your application's database: postgres://…, {others}\n"
-    )
+/// Returns the steps that let Sekali share the application's database.
+pub(super) fn database_steps(framework: Option<Framework>) -> String {
+    const EXPORT: &str =
+        "  export DATABASE_URL=…            # your application's database: postgres://…";
+    if let Some(Framework::Rails) = framework {
+        return format!(
+            "{EXPORT}, mysql2://… or sqlite3:PATH\n  \
+             # keep Sekali's tables out of db/schema.rb, unless config/initializers/sekali.rb does: \
+             ActiveRecord::SchemaDumper.ignore_tables += Sekali::SERVER_TABLES\n"
+        );
+    }
+    format!("{EXPORT}, mysql://… or sqlite:PATH\n")
 }
 
 fn start_steps(in_container: bool) -> String {

@@ -142,7 +142,7 @@ pub(super) async fn generate(
         .transpose()?;
     let mut steps = project.as_ref().map(Project::steps).unwrap_or_default();
     if init.store.is_none() && database.store.url.is_some() {
-        steps.insert_str(0, &app::database_step(init.app));
+        steps.insert_str(0, &app::database_steps(init.app));
     }
     steps += &api::next_step(preset, init.api_key.as_deref());
     let has_key = init.api_key.is_some();

@@ -8,11 +8,10 @@ use super::round::{AttackFault, Baseline, Player, RoundResult};
 const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events with one key run one after another";
 const OVERLAP: &str = "raise `Wait` while a row that another event creates is missing, or give the handlers `lock`, with a key such as the \
      customer's id";
-pub(super) const STRICT: &str = "write only in the event's transaction, or in a task. \
-    Look for a second client or \
-    database, another thread, a commit, or a table without transactions. In Go, use `tx`, and \
-    never the `*sql.DB`. In Python, TypeScript and PHP, set the option `strict` of Handlers, and \
-    wrap a write that is meant to survive a rollback in `outside`";
+pub(super) const STRICT: &str = "write only in the event's transaction, or in a task. Look for a \
+    second client or database, another thread, a commit, or a table without transactions. In Go, \
+    use `tx`, and never the `*sql.DB`. In Python, TypeScript and PHP, set the option `strict` of \
+    Handlers, and wrap a write that is meant to survive a rollback in `outside`";
 
 /// The rule that a `latest` handler must follow.
 pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one event, because that event may be the only one \

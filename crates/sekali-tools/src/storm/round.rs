@@ -316,8 +316,8 @@ impl<'s> Player<'s> {
         let quiet = MIN_QUIET + baseline.lag;
         let (mut found, _) = round.settle(is_right, quiet).await?;
 
-        // A handler that changes nothing in the check may still be running, or may have been
-        // overtaken in any case. After the next reset, its write would be blamed on that round.
+        // A handler that changes nothing in the check may still be running, or may wait to run its
+        // `prepare` again. If it wrote after the next reset, the next round would get the blame.
         if baseline.has_handlers {
             round.await_handled(None).await?;
         }

@@ -503,8 +503,25 @@ fn gets_the_skeleton_for_midtrans(framework: Framework) {
     );
 }
 
+#[test]
+fn a_payment_gateway_gets_the_skeleton_in_rails_and_go() {
+    gets_the_skeleton_for_midtrans(Framework::Rails);
+    gets_the_skeleton_for_midtrans(Framework::Go);
+}
+
+#[test]
+fn rails_with_any_mirror_is_told_to_keep_its_schema_clean() {
+    let line = "init new.toml --preset paddle --mirror --app rails";
+    let files = Start::new("").env("DATABASE_URL", "sqlite3:app.db");
+    std::fs::write(files.folder.path().join("app.db"), "").unwrap();
+    let printed = files.succeeds(&Vec::from_iter(line.split(' ')));
+    assert_has(&printed, "sqlite3:PATH");
+    assert_has(&printed, "ignore_tables += Sekali::SERVER_TABLES");
+}
+
+/// Declares the tests of each framework. One that has a shop also names the module for its tests.
 macro_rules! for_each_framework {
-    ($($module:ident: $framework:ident, #[$needs:meta];)+) => {$(
+    ($($module:ident: $framework:ident, #[$needs:meta] $(, $shop:ident)?;)+) => {$(
         mod $module {
             use super::*;
 
@@ -512,18 +529,6 @@ macro_rules! for_each_framework {
             #[$needs]
             fn billing() {
                 passes_a_short_storm(Framework::$framework, &STRIPE);
-            }
-
-            #[test]
-            #[$needs]
-            fn shop_on_midtrans() {
-                passes_a_short_storm(Framework::$framework, &MIDTRANS);
-            }
-
-            #[test]
-            #[$needs]
-            fn shop_on_xendit() {
-                passes_a_short_storm(Framework::$framework, &XENDIT);
             }
 
             #[test]
@@ -540,14 +545,34 @@ macro_rules! for_each_framework {
                 fn plans_and_credits_pass_a_whole_storm() {
                     passes_every_storm(Framework::$framework, &STRIPE);
                 }
+            }
+
+            $(mod $shop {
+                use super::*;
 
                 #[test]
-                #[ignore = "long: ./soak runs it"]
-                fn both_shops_pass_a_whole_storm() {
-                    passes_every_storm(Framework::$framework, &MIDTRANS);
-                    passes_every_storm(Framework::$framework, &XENDIT);
+                #[$needs]
+                fn on_midtrans() {
+                    passes_a_short_storm(Framework::$framework, &MIDTRANS);
                 }
-            }
+
+                #[test]
+                #[$needs]
+                fn on_xendit() {
+                    passes_a_short_storm(Framework::$framework, &XENDIT);
+                }
+
+                mod soak {
+                    use super::*;
+
+                    #[test]
+                    #[ignore = "long: ./soak runs it"]
+                    fn both_shops_pass_a_whole_storm() {
+                        passes_every_storm(Framework::$framework, &MIDTRANS);
+                        passes_every_storm(Framework::$framework, &XENDIT);
+                    }
+                }
+            })?
         }
     )+};
 }
@@ -558,52 +583,13 @@ fn billing_with_drizzle() {
     passes_a_short_storm(Framework::Drizzle, &STRIPE);
 }
 
-/// These two have no shop, so Midtrans and Xendit get the skeleton too.
-macro_rules! for_each_framework_without_a_shop {
-    ($($module:ident: $framework:ident, #[$needs:meta];)+) => {$(
-        mod $module {
-            use super::*;
-
-            #[test]
-            #[$needs]
-            fn billing() {
-                passes_a_short_storm(Framework::$framework, &STRIPE);
-            }
-
-            #[test]
-            #[$needs]
-            fn skeleton() {
-                skeleton_runs(Framework::$framework);
-            }
-
-            #[test]
-            fn a_payment_gateway_gets_the_skeleton() {
-                gets_the_skeleton_for_midtrans(Framework::$framework);
-            }
-
-            mod soak {
-                use super::*;
-
-                #[test]
-                #[ignore = "long: ./soak runs it"]
-                fn plans_and_credits_pass_a_whole_storm() {
-                    passes_every_storm(Framework::$framework, &STRIPE);
-                }
-            }
-        }
-    )+};
-}
-
-for_each_framework_without_a_shop! {
+for_each_framework! {
+    django: Django, #[ignore = "needs Python"], shop;
+    fastapi: Fastapi, #[ignore = "needs Python"], shop;
+    express: Express, #[ignore = "needs Node"], shop;
+    nextjs: Nextjs, #[ignore = "needs Node"], shop;
+    laravel: Laravel, #[ignore = "needs PHP"], shop;
+    php: Php, #[ignore = "needs PHP"], shop;
     rails: Rails, #[ignore = "needs Rails"];
     go: Go, #[ignore = "needs Go"];
-}
-
-for_each_framework! {
-    django: Django, #[ignore = "needs Python"];
-    fastapi: Fastapi, #[ignore = "needs Python"];
-    express: Express, #[ignore = "needs Node"];
-    nextjs: Nextjs, #[ignore = "needs Node"];
-    laravel: Laravel, #[ignore = "needs PHP"];
-    php: Php, #[ignore = "needs PHP"];
 }
