@@ -62,7 +62,7 @@ enum Command {
         #[arg(long, value_enum, default_value_t)]
         role: Role,
     },
-    /// Watch Sekali handle duplicates, late events and forgeries
+    /// Watch Sekali handle duplicate, late, lost and forged webhooks
     Demo(demo::DemoArgs),
     /// Create a config file, or add a table or handlers to it
     ///

@@ -1,52 +1,58 @@
-//! `sekali demo`: runs the server against a simulated unreliable provider.
+//! `sekali demo`: runs the real server against simulated senders, and checks what it made of them.
 //!
-//! The real server starts on loopback in a new folder. It receives real events about public research datasets and simulated
-//! payments, in random order, mixed with duplicates and invalid requests. At the end, its tables must have exactly the correct
-//! balance and documents. A model of a plain handler gets the same requests, for comparison.
+//! The demo has three parts, which share one server on loopback:
+//!
+//! 1. A subscription [`business`] gets Stripe's webhooks, of which one never arrives.
+//! 2. Real events about [`research`] documents keep a table current.
+//! 3. One request is sent several times, and always gets the application's first answer.
+//!
+//! [`requests`] plans the duplicates, delays and forgeries, and a [`plain_handler`] gets the same
+//! requests for comparison. [`stand_in`] plays every system that Sekali calls. With `--keep`, the
+//! [`playground`] takes over afterwards.
+//!
+//! The demo only reads the store. Every event in it has come through a request or through Sekali's
+//! own schedule, at the time that the store shows.
 
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "the overview is for those who work on this crate"
+)]
 
-use anyhow::{Context as _, bail};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
 use clap::Args;
-use sekali_access::tokens::new_token;
-use sekali_db::Store;
-use sekali_model::reason;
-use sekali_node::config::Config;
-use sekali_node::role::Role;
-use sekali_node::run;
-use sekali_status::reports::ReadDepth;
+use sekali_model::clock::Clock;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
-use tokio::sync::oneshot;
 
+mod business;
 mod check;
-mod events;
 mod patience;
 mod plain_handler;
-mod provider;
+mod playground;
+mod report;
 mod requests;
+mod research;
+mod sender;
+mod server;
+mod stand_in;
 
-use patience::Patience;
-use requests::{DemoTraffic, SECRET};
-
-/// The example `research-sync`, with a second source for the payments.
-const CONFIG: &str = concat!(
-    include_str!("../demo/sekali.toml"),
-    include_str!("../demo/payments.toml")
-);
-const SCHEMA: &str = concat!(
-    include_str!("../demo/schema.sql"),
-    include_str!("../demo/payments.sql")
-);
+use business::Business;
+use check::DemoOutcome;
+use requests::DemoTraffic;
+use sender::DemoSender;
+use server::DemoServer;
+use stand_in::StandIn;
 
 /// The arguments of `sekali demo`.
 #[derive(Debug, Args)]
 pub struct DemoArgs {
-    /// Keep the server running afterwards, and print commands to explore the result
+    /// Keep running afterwards, with a console, new events, and a failed event to retry
     #[arg(long)]
     keep: bool,
-    /// Seed for the random order of requests
+    /// Seed for the order of requests, and for which of them are repeated or late
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Folder for the demo's files [default: a new temporary folder]
@@ -54,47 +60,38 @@ pub struct DemoArgs {
     folder: Option<PathBuf>,
 }
 
-/// The server, running as a background task.
-struct DemoServer {
-    store: Store,
-    url: String,
-    /// The console's URL.
-    console: String,
-    stop: oneshot::Sender<()>,
-    task: tokio::task::JoinHandle<anyhow::Result<()>>,
+/// The running server, and the simulated world around it.
+struct DemoWorld {
+    server: DemoServer,
+    stand_in: StandIn,
+    sender: DemoSender,
+    business: Business,
+    rng: fastrand::Rng,
 }
 
 impl DemoArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let folder = self.folder()?;
-        let server = start(&folder).await?;
-        let research = events::research()?;
+        let stand_in = StandIn::start().await?;
+        let server = DemoServer::start(&folder, &stand_in.url).await?;
         output::line(&format!(
             "Sekali is running, with its data in {}.",
             folder.display()
         ));
-        output::lines(&format!(
-            "It gets {} real events about research documents, and {} simulated payments\n\
-             with {} refunds. The duplicates, the order and the attacks are simulated too.\n",
-            research.len(),
-            events::PAYMENTS,
-            events::REFUNDS
-        ));
+        let mut world = DemoWorld {
+            sender: DemoSender::new(&server.url)?,
+            server,
+            stand_in,
+            business: Business::default(),
+            rng: fastrand::Rng::with_seed(self.seed),
+        };
 
-        let traffic = DemoTraffic::plan([research, events::payments()].concat(), self.seed);
-        let answers = provider::send(&server.url, &traffic).await?;
-        wait_until_applied(&server.store).await?;
-        let passed = check::report(&server.store, &traffic, &answers).await?;
+        let passed = report::print(&world.play().await?);
         if self.keep {
-            print_next_steps(&folder, &server, &traffic).await?;
-            output::check()?;
-            run::shutdown_signal()?.await;
+            playground::run(&mut world).await?;
         }
-
-        let _ = server.stop.send(());
-        drop(server.store);
-        server.task.await.context("the server's task failed")??;
+        world.server.stop().await?;
 
         // Remove only a temporary folder, and only after a success.
         if !self.keep && self.folder.is_none() && passed {
@@ -113,106 +110,55 @@ impl DemoArgs {
         };
         std::fs::create_dir_all(folder)
             .with_context(|| format!("could not create {}", folder.display()))?;
-        if folder.join("research.db").exists() {
-            bail!(
-                "{} already contains a demo; choose a new folder",
-                folder.display()
-            );
-        }
         Ok(folder.clone())
     }
 }
 
-/// Writes the example's files into the folder and starts the server that they describe.
-async fn start(folder: &Path) -> anyhow::Result<DemoServer> {
-    // Let the system choose free ports, and write them into the example's config file.
-    let listen = async || {
-        tokio::net::TcpListener::bind("127.0.0.1:0")
-            .await
-            .context("could not listen on 127.0.0.1")
-    };
-    let (public, internal, admin) = (listen().await?, listen().await?, listen().await?);
-    let [address, internal_address] = [public.local_addr()?, internal.local_addr()?];
-    let console = admin.local_addr()?;
-    let listeners = run::Listeners {
-        public: Some(public),
-        admin: Some(admin),
-        internal: Some(internal),
-    };
+impl DemoWorld {
+    /// Sends the requests of all three parts, and reads what became of them.
+    ///
+    /// The business goes last, so that the console's lists begin with its events.
+    async fn play(&mut self) -> anyhow::Result<DemoOutcome> {
+        let research = DemoTraffic::of_research(research::events()?, &mut self.rng);
+        let mut answers = self.sender.send(&research).await?;
 
-    let server = format!("listen = \"{address}\"\ninternal_listen = \"{internal_address}\"");
-    let text = CONFIG
-        .replace("listen = \"127.0.0.1:8686\"", &server)
-        .replace("env:RESEARCH_WEBHOOK_SECRET", "file:secret");
-    let text = format!("{text}\n[admin]\nlisten = \"{console}\"\n");
+        let ticket = DemoTraffic::of_ticket();
+        let ticket_answers = self.sender.send(&ticket).await?;
 
-    let path = folder.join("sekali.toml");
-    for (name, text) in [
-        ("sekali.toml", text.as_str()),
-        ("schema.sql", SCHEMA),
-        ("secret", SECRET),
-    ] {
-        std::fs::write(folder.join(name), text)
-            .with_context(|| format!("could not write {name}"))?;
-    }
+        let mut log = self.stand_in.lock_log().await;
+        let sign_ups = self.business.begin_story(&mut self.rng);
+        next_second().await;
+        let story = self.business.end_story(sign_ups);
+        let stripe = DemoTraffic::of_story(&story, &mut self.rng);
+        answers.extend(self.sender.send(&stripe).await?);
+        log.append(story.all_events());
+        drop(log);
 
-    let config = Config::load(Some(&path))?;
-    let (stop, stopped) = oneshot::channel();
-    let store = run::migrate_store(&config, true).await?;
-    let served = store.clone();
-    let task = tokio::spawn(async move {
-        let stop = async {
-            // A dropped sender also means stop.
-            let _ = stopped.await;
-        };
-        let signals = run::Signals { stop, reload: None };
-        run::run(config, Role::All, served, listeners, signals).await
-    });
-    Ok(DemoServer {
-        store,
-        url: format!("http://{address}"),
-        console: format!("http://{console}"),
-        stop,
-        task,
-    })
-}
+        let store = &self.server.store;
+        let lost = check::wait_for_event(store, &story.lost.id, |_| true).await?;
+        check::wait_until_idle(store).await?;
 
-/// Waits until all accepted events are applied.
-async fn wait_until_applied(store: &Store) -> anyhow::Result<()> {
-    let mut patience = Patience::new(0, Instant::now());
-    loop {
-        let pending = store.read(ReadDepth).await?.pending().unsigned_abs();
-        if pending == 0 {
-            return Ok(());
-        }
-        patience
-            .check(pending, Instant::now())
-            .with_context(|| format!("{pending} events were not applied"))?;
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        Ok(DemoOutcome {
+            expected: check::DemoData {
+                customers: self.business.rows(),
+                documents: research::final_documents()?,
+            },
+            found: store.read(check::ReadDemoData).await?,
+            plain: plain_handler::run(research.requests().chain(stripe.requests())),
+            results: check::read_results(store).await?,
+            lost_event_origin: lost.origin,
+            stripe,
+            research,
+            answers,
+            ticket_answers,
+            tickets_opened: self.stand_in.tickets_opened(),
+        })
     }
 }
 
-async fn print_next_steps(
-    folder: &Path,
-    server: &DemoServer,
-    traffic: &DemoTraffic,
-) -> anyhow::Result<()> {
-    let config = folder.join("sekali.toml");
-    let config = config.display();
-    let known = traffic.an_event_with_variants();
-    let (add, token) = new_token("demo", reason::Role::Operator, None)?;
-    server.store.write(add).await?;
-    output::lines(&format!(
-        "\nTo explore the result in the console, open {} and log in with\n\
-         \x20 {token}\n\n\
-         The server is still running at {}. Press Ctrl-C to stop it. In another terminal:\n\
-         \x20 sekali events list --config {config}\n\
-         \x20 sekali events show {known} --config {config}\n\
-         \x20 sekali events list --result late --config {config}\n\
-         \x20 sqlite3 {} 'select * from balances'",
-        server.console,
-        server.url,
-        folder.join("research.db").display(),
-    ));
-    Ok(())
+/// Waits until the next second begins. Stripe's times have whole seconds, and "an older event" is
+/// easier to understand in the console than Sekali's rules for events with the same time.
+async fn next_second() {
+    let elapsed_ms = Clock::System.now_ms().unsigned_abs() % 1000;
+    tokio::time::sleep(Duration::from_millis(1000 - elapsed_ms)).await;
 }

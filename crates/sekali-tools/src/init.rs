@@ -29,6 +29,7 @@ use sekali_terminal::output;
 use sekali_verify::Preset;
 
 use self::app::Framework;
+pub(crate) use self::mirror::mirror_files;
 use self::sample::SamplePayload;
 
 mod account;

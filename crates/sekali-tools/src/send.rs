@@ -374,7 +374,7 @@ impl SendArgs {
 }
 
 /// A placeholder: `Verifier` requires a window, but signing does not use it.
-const WINDOW: Window = Window {
+pub(crate) const WINDOW: Window = Window {
     past_ms: 300_000,
     future_ms: 300_000,
 };

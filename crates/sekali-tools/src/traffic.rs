@@ -109,6 +109,8 @@ pub struct SendReply {
     pub status: Option<u16>,
     /// The `outcome` field of the answer, `-` if it has none, or the error if there was no answer.
     pub outcome: String,
+    /// The answer's body. It is empty if there was no answer.
+    pub(crate) body: Bytes,
     pub(crate) took: Duration,
 }
 
@@ -199,14 +201,15 @@ pub(crate) async fn send_one(
 ) -> SendReply {
     let started = Instant::now();
     let exchange = tokio::time::timeout(ANSWER_TIMEOUT, exchange(transport, target, request)).await;
-    let (status, outcome) = match exchange {
-        Ok(Ok((status, outcome))) => (Some(status), outcome),
-        Ok(Err(error)) => (None, format!("{error:#}")),
-        Err(_) => (None, "no answer in time".to_owned()),
+    let (status, outcome, body) = match exchange {
+        Ok(Ok((status, body))) => (Some(status), outcome_of(&body), body),
+        Ok(Err(error)) => (None, format!("{error:#}"), Bytes::new()),
+        Err(_) => (None, "no answer in time".to_owned(), Bytes::new()),
     };
     SendReply {
         status,
         outcome,
+        body,
         took: started.elapsed(),
     }
 }
@@ -215,7 +218,7 @@ async fn exchange(
     transport: &Transport,
     target: &SendTarget,
     request: &SignedRequest,
-) -> anyhow::Result<(u16, String)> {
+) -> anyhow::Result<(u16, Bytes)> {
     let uri = Uri::builder()
         .scheme(target.scheme.clone())
         .authority(target.authority.clone())
@@ -238,9 +241,12 @@ async fn exchange(
     let explain = |error| target.explain(error);
     let response = transport.send(message).await.map_err(explain)?;
     let status = response.status().as_u16();
-    let body = response.into_body().map_err(explain)?;
-    let answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    Ok((status, answer["outcome"].as_str().unwrap_or("-").to_owned()))
+    Ok((status, response.into_body().map_err(explain)?))
+}
+
+fn outcome_of(body: &[u8]) -> String {
+    let answer: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    answer["outcome"].as_str().unwrap_or("-").to_owned()
 }
 
 /// Creates a progress bar, which is drawn only on a terminal.
@@ -315,6 +321,7 @@ mod tests {
     fn percentiles_are_accurate_with_bounded_memory() {
         let mut stats = SendStats::default();
         stats.extend((0..=100_000).map(|micros| SendReply {
+            body: Bytes::new(),
             status: Some(202),
             outcome: String::new(),
             took: Duration::from_micros(micros),

@@ -1,6 +1,5 @@
 //! The console and its API: authentication, permissions, and escaping of the senders' content.
 
-use std::io::{BufRead as _, BufReader};
 use std::process::Command;
 
 use sekali_testkit::python;
@@ -8,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::customers::{STRIPE, charge, send, stripe_event};
 use crate::handlers::model::Model;
-use crate::support::{Connection, Group, ORDERS, Reply, Server, Start, eventually, hook, order};
+use crate::support::{Connection, ORDERS, Reply, Server, Start, eventually, hook, order};
 
 mod api;
 mod audit;
@@ -117,7 +116,7 @@ impl Console {
 }
 
 /// Returns the CSRF token of a page's forms.
-fn form_key(page: &str) -> String {
+pub(crate) fn form_key(page: &str) -> String {
     let key = page.split("name=\"form\" value=\"").nth(1).unwrap();
     key.split('"').next().unwrap().to_owned()
 }
@@ -372,34 +371,4 @@ fn a_browser_can_navigate_and_runs_no_injected_script() {
 fn the_console_is_off_unless_configured() {
     let server = Server::start(ORDERS);
     assert!(server.log().contains(" admin=none "));
-}
-
-#[test]
-fn a_kept_demo_shows_its_events_in_the_console() {
-    let start = Start::new("");
-    let mut command = start.command(&["demo", "--keep"]);
-    let mut demo = Group::start(&mut command);
-    let mut lines = BufReader::new(demo.process().stdout.take().unwrap())
-        .lines()
-        .map(Result::unwrap)
-        .skip_while(|line| !line.contains("To explore the result in the console"));
-    let console = lines.next().unwrap();
-    let address = console
-        .split("http://")
-        .nth(1)
-        .unwrap()
-        .split(' ')
-        .next()
-        .unwrap();
-    let token = lines.next().unwrap().trim().to_owned();
-    let ask = |path: &str| {
-        let mut connection = Connection::open(address);
-        connection.write(
-            format!("GET {path} HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer {token}\r\n\r\n")
-                .as_bytes(),
-        );
-        connection.read().unwrap()
-    };
-    let late = ask("/api/v1/events?status=ignored_out_of_order").json();
-    assert!(!late["events"].as_array().unwrap().is_empty());
 }

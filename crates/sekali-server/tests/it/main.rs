@@ -16,6 +16,7 @@ mod customers;
 mod damage;
 mod databases;
 mod delivery;
+mod demo;
 mod deploys;
 mod docs;
 mod duplicates;

@@ -1,11 +1,11 @@
-//! What operators see: metrics, log lines, health, and the demo as a whole.
+//! What operators see: metrics, log lines and health.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use super::support::{
-    Application, Connection, ORDERS, Server, Start, eventually, hook, now, order, orders_with,
+    Application, Connection, ORDERS, Server, eventually, hook, now, order, orders_with,
 };
 
 fn typed(kind: &str, entity_id: &str, version: i64) -> String {
@@ -272,52 +272,6 @@ fn health_is_shown_on_both_listeners() {
     let lock = server.lock();
     assert_eq!(server.internal("/readyz").status, 200);
     drop(lock);
-}
-
-#[test]
-fn the_demo_ends_in_the_expected_documents() {
-    let start = Start::new(ORDERS);
-    let folder = start
-        .command(&["demo", "--folder", "demo", "--seed", "3"])
-        .output();
-    let output = folder.unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert_eq!(output.status.code(), Some(0), "{said}");
-    assert!(said.contains("are exactly the expected ones"), "{said}");
-    assert!(said.lines().count() <= 24, "{said}");
-    assert!(said.lines().all(|line| line.len() <= 80), "{said}");
-    for part in ["50 simulated payments", "are done and", "forged"] {
-        assert!(said.contains(part), "{part}: {said}");
-    }
-    let balance = |of: &str| {
-        let mut rows = said.lines().filter_map(|line| line.trim().split_once('$'));
-        let (_, rest) = rows.find(|(name, _)| name.trim() == of).unwrap();
-        rest.split(' ').next().unwrap().parse::<i64>().unwrap()
-    };
-    assert_eq!([balance("expected"), balance("Sekali")], [2200; 2]);
-    assert!(balance("plain handler") > 2200, "{said}");
-
-    // The demo's data can be inspected, and the next demo does not overwrite it.
-    let listed = start
-        .command(&[
-            "events",
-            "list",
-            "--config",
-            "demo/sekali.toml",
-            "--limit",
-            "1000",
-            "--json",
-        ])
-        .output()
-        .unwrap();
-    let listed: Value = serde_json::from_slice(&listed.stdout).unwrap();
-    assert_eq!(listed.as_array().unwrap().len(), 460);
-    let again = start
-        .command(&["demo", "--folder", "demo"])
-        .output()
-        .unwrap();
-    assert_eq!(again.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&again.stderr).contains("already contains a demo"));
 }
 
 #[test]

@@ -1,186 +1,249 @@
-//! Plans the demo's requests: those of an unreliable provider, mixed with an attacker's.
+//! Plans and signs the demo's requests: those of unreliable senders, mixed with an attacker's.
+//!
+//! The seed chooses which events are repeated or late. It never changes how many are.
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
-use sekali_verify::Verifier;
+use sekali_verify::{Preset, Secret, Verifier};
+use serde_json::{Value, json};
 
-use super::events::{DemoEvent, DemoSource};
-use crate::send::standard_verifier;
+use super::business::Story;
+use crate::send::{WINDOW, standard_verifier};
 use crate::traffic::SignedRequest;
 
-/// A dummy secret. The demo listens only on loopback.
-pub(super) const SECRET: &str = "demo-secret-for-loopback-only";
-const WRONG_SECRET: &str = "another-secret-of-a-stranger";
+/// The dummy secret of every source and stand-in: "demo-secret-for-loopback-only", in the form that
+/// a destination needs.
+pub(super) const SECRET: &str = "whsec_ZGVtby1zZWNyZXQtZm9yLWxvb3BiYWNrLW9ubHk=";
+const WRONG_SECRET: &str = "whsec_another-secret-of-a-stranger";
 const ID_HEADER: HeaderName = HeaderName::from_static("x-webhook-id");
 const HOUR_MS: i64 = 3600 * 1000;
 
-/// Why a request is sent, and so how it differs from the event's first delivery.
+/// The source that receives an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DemoSource {
+    Stripe,
+    Research,
+    Tickets,
+}
+
+/// One event, as its sender has it.
+#[derive(Clone)]
+pub(super) struct DemoEvent {
+    pub(super) source: DemoSource,
+    pub(super) id: String,
+    /// The customer or the document that it is about.
+    pub(super) subject: String,
+    pub(super) body: String,
+}
+
+/// Why a request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
     /// The first delivery of an event.
     New,
-    /// A second delivery, at the same time as the first or later.
+    /// The first delivery of an event, after newer events.
+    Late,
+    /// A further delivery, at the same time as the first or later.
     Duplicate,
-    /// A duplicate whose JSON was serialized again, so its bytes differ and its content does not.
-    Reserialized,
-    /// A retry an hour later that still has the signature of the first try.
-    OldRetry,
-    /// Other content under a known id, with a valid signature.
-    OtherContent,
-    /// A captured request with another id in its header.
-    OtherId,
-    /// Signed with a stranger's secret.
+    /// An unknown event, signed with a stranger's secret.
     Forged,
-    /// Its body was changed after it was signed.
+    /// A captured request, whose event got a new id after it was signed.
     Tampered,
     /// An unknown event that was signed an hour ago.
     Expired,
 }
 
-/// A request that is not signed yet. It is signed as it is sent, so that its timestamp is fresh on a slow machine too.
+/// A request that is not signed yet. It is signed as it is sent, so that its timestamp is fresh on
+/// a slow machine too.
 pub(super) struct DemoRequest {
     pub(super) kind: RequestKind,
     pub(super) event: DemoEvent,
 }
 
-/// All requests of one run, in the order in which they are sent.
+/// The requests to one source, in the order in which they are sent.
 pub(super) struct DemoTraffic {
-    /// Every event, in random order, with parallel twins and invalid requests in between.
     pub(super) first: Vec<DemoRequest>,
-    /// The requests whose event must be known already.
+    /// The requests that are sent once all of the first are answered.
     pub(super) later: Vec<DemoRequest>,
 }
 
+impl DemoEvent {
+    /// Parses the body, which is always JSON.
+    pub(super) fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_default()
+    }
+}
+
+impl RequestKind {
+    pub(super) fn is_attack(self) -> bool {
+        matches!(self, Self::Forged | Self::Tampered | Self::Expired)
+    }
+}
+
 impl DemoTraffic {
-    pub(super) fn plan(mut events: Vec<DemoEvent>, seed: u64) -> Self {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        rng.shuffle(&mut events);
-        let request = |kind, event: &DemoEvent| DemoRequest {
-            kind,
-            event: event.clone(),
+    /// Plans the webhooks of the subscription business. The duplicates are paid invoices, since a
+    /// plain handler is wrong about those.
+    pub(super) fn of_story(story: &Story, rng: &mut fastrand::Rng) -> Self {
+        let mut traffic = Self::in_order(&story.on_time, &story.late);
+        let is_payment = |event: &&DemoEvent| event.json()["type"] == "invoice.paid";
+        let payments = Vec::from_iter(story.on_time.iter().filter(is_payment));
+        traffic.add_duplicates(&payments, 6, rng);
+        traffic.add_attacks(&payments, 1, rng);
+        traffic
+    }
+
+    /// Plans the webhooks about research documents, whose events are given oldest first.
+    pub(super) fn of_research(mut events: Vec<DemoEvent>, rng: &mut fastrand::Rng) -> Self {
+        let late = Vec::from_iter((0..20).map(|_| events.remove(rng.usize(..events.len()))));
+        let mut traffic = Self::in_order(&events, &late);
+        let on_time = Vec::from_iter(&events);
+        traffic.add_duplicates(&on_time, 40, rng);
+        traffic.add_attacks(&on_time, 3, rng);
+        traffic
+    }
+
+    /// Plans a request for a ticket, and two repeats of it.
+    pub(super) fn of_ticket() -> Self {
+        let id = "evt_ticket";
+        let body = json!({ "event_id": id, "event_type": "ticket.requested", "text": "Printer" });
+        let event = DemoEvent {
+            source: DemoSource::Tickets,
+            id: id.to_owned(),
+            subject: String::new(),
+            body: body.to_string(),
         };
-
-        let mut first = Vec::new();
-        for event in &events {
-            first.push(request(RequestKind::New, event));
-            // A twin comes next in the queue, so two connections send both at the same time.
-            if rng.usize(..6) == 0 {
-                first.push(request(RequestKind::Duplicate, event));
-            }
+        let repeat = || DemoRequest::new(RequestKind::Duplicate, &event);
+        Self {
+            first: vec![DemoRequest::new(RequestKind::New, &event)],
+            later: vec![repeat(), repeat()],
         }
-        let invalid = [
-            RequestKind::Forged,
-            RequestKind::Tampered,
-            RequestKind::Expired,
-        ];
-        for kind in invalid.repeat(40) {
-            let event = &events[rng.usize(..events.len())];
-            first.insert(rng.usize(..first.len()), request(kind, event));
-        }
-
-        let mut later = Vec::new();
-        let repeats = [
-            RequestKind::Duplicate,
-            RequestKind::Duplicate,
-            RequestKind::Reserialized,
-            RequestKind::OldRetry,
-        ];
-        for kind in repeats.repeat(40) {
-            later.push(request(kind, &events[rng.usize(..events.len())]));
-        }
-        // These stay with the documents. A plain handler's balance is then wrong only because of ordinary duplicates.
-        let documents = events
-            .iter()
-            .filter(|event| event.source == DemoSource::Research);
-        for event in documents.take(20) {
-            later.push(request(RequestKind::OtherContent, event));
-            later.push(request(RequestKind::OtherId, event));
-        }
-        rng.shuffle(&mut later);
-
-        Self { first, later }
     }
 
     pub(super) fn requests(&self) -> impl Iterator<Item = &DemoRequest> {
         self.first.iter().chain(&self.later)
     }
 
-    /// Returns the id of an event that is also sent with other content.
-    pub(super) fn an_event_with_variants(&self) -> &str {
+    /// Counts the requests of some kinds.
+    pub(super) fn count(&self, is_counted: impl Fn(RequestKind) -> bool) -> usize {
         self.requests()
-            .find(|request| request.kind == RequestKind::OtherContent)
-            .map_or("", |request| &request.event.id)
+            .filter(|request| is_counted(request.kind))
+            .count()
+    }
+
+    fn in_order(on_time: &[DemoEvent], late: &[DemoEvent]) -> Self {
+        let requests = |kind, events: &[DemoEvent]| {
+            Vec::from_iter(events.iter().map(|event| DemoRequest::new(kind, event)))
+        };
+        Self {
+            first: requests(RequestKind::New, on_time),
+            later: requests(RequestKind::Late, late),
+        }
+    }
+
+    /// Repeats `count` of these events. Half of the repeats come at the end. The others follow
+    /// their originals directly, so that two connections send both at the same time.
+    fn add_duplicates(&mut self, events: &[&DemoEvent], count: usize, rng: &mut fastrand::Rng) {
+        for (number, event) in rng.choose_multiple(events, count).into_iter().enumerate() {
+            let duplicate = DemoRequest::new(RequestKind::Duplicate, event);
+            let original = self.first.iter().position(|sent| sent.event.id == event.id);
+            match original {
+                Some(position) if number % 2 == 0 => self.first.insert(position + 1, duplicate),
+                _ => self.later.push(duplicate),
+            }
+        }
+    }
+
+    /// Adds `count` attacks of each kind, which imitate these events.
+    fn add_attacks(&mut self, events: &[&DemoEvent], count: usize, rng: &mut fastrand::Rng) {
+        let kinds = [
+            RequestKind::Forged,
+            RequestKind::Tampered,
+            RequestKind::Expired,
+        ];
+        for kind in kinds.repeat(count) {
+            let attack = DemoRequest::new(kind, events[rng.usize(..events.len())]);
+            self.first.insert(rng.usize(1..self.first.len()), attack);
+        }
     }
 }
 
-/// Signs requests as the provider, or as a stranger.
+impl DemoRequest {
+    pub(super) fn new(kind: RequestKind, event: &DemoEvent) -> Self {
+        let event = event.clone();
+        Self { kind, event }
+    }
+
+    /// Returns the event's id as the request has it. An attack has a new one, so that it would be
+    /// stored and applied if Sekali did not refuse it.
+    fn id(&self) -> String {
+        let suffix = if self.kind.is_attack() { "_forged" } else { "" };
+        format!("{}{suffix}", self.event.id)
+    }
+}
+
+pub(super) fn stripe_preset() -> anyhow::Result<&'static Preset> {
+    Preset::find("stripe").context("the preset of Stripe is missing")
+}
+
+/// Signs requests as their senders, or as a stranger.
 pub(super) struct DemoSigner {
-    provider: Verifier,
-    stranger: Verifier,
+    sender: SigningKeys,
+    stranger: SigningKeys,
+}
+
+/// One secret, in each scheme of the demo.
+struct SigningKeys {
+    stripe: Verifier,
+    timestamped: Verifier,
+}
+
+impl SigningKeys {
+    fn new(secret: &str) -> anyhow::Result<Self> {
+        let preset = stripe_preset()?;
+        let secrets = [Secret::new(secret)?];
+        Ok(Self {
+            stripe: Verifier::new(&preset.schemes, &secrets, preset.defaults(), WINDOW)?,
+            timestamped: standard_verifier(secret)?,
+        })
+    }
 }
 
 impl DemoSigner {
     pub(super) fn new() -> anyhow::Result<Self> {
         Ok(Self {
-            provider: standard_verifier(SECRET)?,
-            stranger: standard_verifier(WRONG_SECRET)?,
+            sender: SigningKeys::new(SECRET)?,
+            stranger: SigningKeys::new(WRONG_SECRET)?,
         })
     }
 
     pub(super) fn sign(&self, request: &DemoRequest, now_ms: i64) -> anyhow::Result<SignedRequest> {
-        let body = Bytes::from(request.body());
-        let mut headers = match request.kind {
-            RequestKind::Forged => self.stranger.sign(&body, now_ms)?,
-            RequestKind::Tampered => {
-                let original = Bytes::from(request.event.body.clone());
-                self.provider.sign(&original, now_ms)?
-            }
-            RequestKind::OldRetry | RequestKind::Expired => {
-                self.provider.sign(&body, now_ms - HOUR_MS)?
-            }
-            _ => self.provider.sign(&body, now_ms)?,
-        };
-        headers.insert(ID_HEADER, HeaderValue::from_str(&request.id())?);
+        let DemoRequest { kind, event } = request;
+        let body = Bytes::from(event.body.replace(&event.id, &request.id()));
+        let original_body = Bytes::from(event.body.clone());
 
+        let (keys, signed_body, signed_at_ms) = match kind {
+            RequestKind::Forged => (&self.stranger, &body, now_ms),
+            RequestKind::Tampered => (&self.sender, &original_body, now_ms),
+            RequestKind::Expired => (&self.sender, &body, now_ms - HOUR_MS),
+            RequestKind::New | RequestKind::Late | RequestKind::Duplicate => {
+                (&self.sender, &body, now_ms)
+            }
+        };
+        let (path, verifier) = match event.source {
+            DemoSource::Stripe => ("/hooks/stripe", &keys.stripe),
+            DemoSource::Research => ("/hooks/research", &keys.timestamped),
+            DemoSource::Tickets => ("/hooks/tickets", &keys.timestamped),
+        };
+
+        let mut headers = verifier.sign(signed_body, signed_at_ms)?;
+        if event.source == DemoSource::Research {
+            headers.insert(ID_HEADER, HeaderValue::from_str(&request.id())?);
+        }
         Ok(SignedRequest {
             headers,
             body,
-            path: Some(request.event.source.path().to_owned()),
+            path: Some(path.to_owned()),
         })
     }
-}
-
-impl DemoRequest {
-    /// Returns the id in the request's header.
-    fn id(&self) -> String {
-        let id = &self.event.id;
-        match self.kind {
-            RequestKind::OtherId | RequestKind::Forged | RequestKind::Expired => {
-                format!("{id}_unknown")
-            }
-            _ => id.clone(),
-        }
-    }
-
-    pub(super) fn body(&self) -> String {
-        let DemoEvent { id, body, .. } = &self.event;
-        match self.kind {
-            RequestKind::New
-            | RequestKind::Duplicate
-            | RequestKind::OldRetry
-            | RequestKind::OtherId => body.clone(),
-            RequestKind::Reserialized => {
-                body.replacen('{', "{ \"delivered_at\": \"2026-08-25T10:15:35Z\", ", 1)
-            }
-            RequestKind::OtherContent | RequestKind::Tampered => inflated(body),
-            RequestKind::Forged | RequestKind::Expired => inflated(body).replace(id, &self.id()),
-        }
-    }
-}
-
-/// Raises the version or the amount in a body so far that the tables would show it if it were ever applied.
-fn inflated(body: &str) -> String {
-    body.replacen("\"source_version\":", "\"source_version\":9", 1)
-        .replacen("\"amount\":-", "\"amount\":", 1)
-        .replacen("\"amount\":", "\"amount\":9", 1)
 }

@@ -49,6 +49,30 @@ pub(super) fn table_name(source: &str, kind: &str) -> String {
     )
 }
 
+/// What a mirror adds to the config file and to `store.setup`.
+pub(crate) struct MirrorFiles {
+    pub(crate) effects: String,
+    pub(crate) sql: String,
+}
+
+/// Returns the effects and tables that `init` writes for a mirror of these kinds of objects.
+pub(crate) fn mirror_files(
+    preset: &Preset,
+    source: &str,
+    kinds: &[&str],
+    database: &Database,
+) -> anyhow::Result<MirrorFiles> {
+    let payloads = preset.payloads();
+    let table = |kind: &&str| MirrorTable::new(table_name(source, kind), &payloads, kind, false);
+    let mirror = Mirror {
+        tables: kinds.iter().map(table).collect::<anyhow::Result<_>>()?,
+    };
+    Ok(MirrorFiles {
+        effects: mirror.effects(),
+        sql: mirror.sql(|| Ok(database.clone()))?.unwrap_or_default(),
+    })
+}
+
 /// Returns whether a table has the name of one of a source's mirror.
 pub(super) fn has_table(source: &str, preset: Option<&Preset>, table: &str) -> bool {
     let mut kinds = preset.map(listed_kinds).unwrap_or_default().into_iter();
