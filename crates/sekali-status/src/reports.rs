@@ -3,6 +3,7 @@
 //! A page of a list reads a bounded number of rows, however large the inbox is and however few rows match. If it reaches that bound, it
 //! reports where it stopped, and the caller continues from there. So a short or empty page does not mean that the list has ended.
 
+mod affected_rows;
 mod alert_conditions;
 mod changes;
 mod current;
@@ -25,6 +26,7 @@ pub mod replays;
 pub mod results;
 mod row_order;
 
+pub use affected_rows::{AffectedRows, affected_rows};
 pub(crate) use alert_conditions::ReadContradicted;
 pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
 pub use changes::{ColumnChange, changes};
@@ -36,12 +38,13 @@ pub use failing::AwaitsRetry;
 pub(crate) use failing::{FailingItems, LastFailure, LastFailures, ReadFailing, ReadLastFailures};
 pub use handshakes::{HandshakeRow, ListHandshakes};
 pub use history::{
-    AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
-    EntityTypes, EventHistory, EventPage, EventRow, EventWithBody, FailedEvent, FailedPart,
-    FailureGroup, FindEntity, FindEvents, GapRow, GroupFailures, IdMatches, Latest, ListEntities,
-    ListEvents, ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, ReadEntityPage,
-    ReadEvents, ReadLatest, ReadNotice, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent,
-    StatusCounts, WaitingEntity,
+    AttemptRow, ChangedEntities, CountLists, CountRetryable, CountStatuses, CountedList,
+    DeliveryRow, EntityHistory, EntityPage, EntityRow, EntityTypes, EventHistory, EventPage,
+    EventRow, EventWithBody, FailedEvent, FailedPart, FailureGroup, FindEntity, FindEvents, GapRow,
+    GroupFailures, IdMatches, Latest, ListEntities, ListEvents, ListGaps, ListGapsAfter,
+    ListLength, ListVariants, NextRetryable, OpenVariant, ReadEntityPage, ReadEvents, ReadLatest,
+    ReadNotice, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts,
+    WaitingEntity,
 };
 pub(crate) use history::{ReadOrigins, events_by_seq};
 pub use latency::{AnswerLatency, ReadLatency};

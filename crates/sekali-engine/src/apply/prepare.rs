@@ -183,8 +183,8 @@ impl MatchedEvent {
             .flat_map(|(_, plan)| plan)
             .flat_map(EffectPlan::key_values);
         let texts = values
-            .filter(|(value, _)| !value.may_read(&self.source.private))
-            .filter_map(|(_, cell)| cell.to_text());
+            .filter(|(_, value, _)| !value.may_read(&self.source.private))
+            .filter_map(|(.., cell)| cell.to_text());
 
         let mut entries: Vec<_> = texts
             .filter(|text| {

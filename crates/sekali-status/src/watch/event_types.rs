@@ -15,7 +15,7 @@ mod store;
 pub(crate) mod typos;
 
 pub(crate) use marks::{MAX_MARKED, Mismatch, UndoneEvent};
-pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
+pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types, read_type_names};
 pub use store::count_event_types;
 pub use store::{AllEventTypeStats, DismissCauses, ReadDismissed, first_webhooks};
 

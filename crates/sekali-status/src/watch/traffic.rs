@@ -133,6 +133,11 @@ impl Traffic {
             .copied()
     }
 
+    /// Returns the time of the oldest count that a series still has.
+    pub fn first_at(&self, series: Series, subject: &str) -> Option<i64> {
+        Some(self.buckets(series, subject, HOUR_MS).next()?.first_at)
+    }
+
     /// Returns when a series last counted something, however long ago that was.
     pub fn last_at(&self, series: Series, subject: &str) -> Option<i64> {
         Some(self.buckets(series, subject, HOUR_MS).next_back()?.last_at)

@@ -46,20 +46,30 @@ impl EffectPlan {
         }
     }
 
-    /// Lists the values by which the plan finds rows, each with its definition. The rows of a list are found by their parent.
-    pub(crate) fn key_values(&self) -> Vec<(&ValueDefinition, &Cell)> {
-        let (key, cells) = match (self, self.named_row()) {
-            (_, Some(named)) => named,
-            (Self::List(list), None) => (&list.effect.parent, &list.parent[..]),
-            (Self::Statements(planned), None) => return planned.compared().collect(),
-            (Self::Row(_) | Self::Transition(_) | Self::Message(_) | Self::Handler(_), None) => {
-                return Vec::new();
-            }
+    /// Returns the key by which the plan finds its rows, and cells that start with the values of that key. The rows of a list are
+    /// found by their parent.
+    fn key(&self) -> Option<(&RowKey, &[Cell])> {
+        match self.list() {
+            Some(list) => Some((&list.effect.parent, &list.parent)),
+            None => self.named_row(),
+        }
+    }
+
+    /// Returns the table that the plan writes, if its effect names one.
+    pub(crate) fn table(&self) -> Option<&str> {
+        Some(self.key()?.0.table())
+    }
+
+    /// Lists the values by which the plan finds rows, each with the name of its column or parameter, and with its definition.
+    pub(crate) fn key_values(&self) -> Vec<(&str, &ValueDefinition, &Cell)> {
+        let Some((key, cells)) = self.key() else {
+            let compared = self.statements().map(PlannedStatements::compared);
+            return compared.into_iter().flatten().collect();
         };
         key.columns
             .iter()
-            .map(|(_, value)| value)
             .zip(cells)
+            .map(|((name, value), cell)| (name.as_str(), value, cell))
             .collect()
     }
 

@@ -60,8 +60,8 @@ pub struct PlannedStatements {
 }
 
 impl PlannedStatements {
-    /// Lists the text and integer parameters by which the statements choose rows, each with its value.
-    pub(super) fn compared(&self) -> impl Iterator<Item = (&ValueDefinition, &Cell)> {
+    /// Lists the text and integer parameters by which the statements choose rows, each with its name and value.
+    pub(super) fn compared(&self) -> impl Iterator<Item = (&str, &ValueDefinition, &Cell)> {
         let Statements {
             parameters,
             statement_batch,
@@ -81,7 +81,7 @@ impl PlannedStatements {
                         .iter()
                         .any(|sql| sql.finds_rows_by(name))
                 };
-                (may_be_key && is_compared()).then_some((&parameter.value, cell))
+                (may_be_key && is_compared()).then_some((name.as_str(), &parameter.value, cell))
             })
     }
 }

@@ -109,7 +109,7 @@ impl GroupFailures {
     }
 
     /// Returns the condition for the failed rows of the inbox or the outbox.
-    fn condition(&self) -> String {
+    pub(super) fn condition(&self) -> String {
         // With `=`, a planner could sort by the primary key and walk through the finished rows.
         let due = if self.status == Status::DeadLetter {
             ">="

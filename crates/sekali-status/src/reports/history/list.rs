@@ -29,7 +29,7 @@ const MAX_PASSED_OVER: usize = 1_000;
 const EVENTS: &str = concat!("select ", event_columns!(), " from webhook_inbox");
 
 /// A notice that is replayed keeps its detail until it has run again, so the status counts too.
-const NOT_A_FETCHED_NOTICE: &str =
+pub(super) const NOT_A_FETCHED_NOTICE: &str =
     " and (coalesce(status_detail, '') <> 'fetched' or processing_status <> 'ignored_unmatched')";
 
 const LOWEST: &str =

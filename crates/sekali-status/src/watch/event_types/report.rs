@@ -106,6 +106,15 @@ impl EventTypeRow {
     }
 }
 
+/// Reads the names of the event types that each source has received, in alphabetical order.
+pub async fn read_type_names(store: &Store) -> Result<BTreeMap<String, Vec<String>>> {
+    let by_source = AllEventTypeStats::read(store, Vec::new()).await?.by_source;
+    let names = by_source
+        .into_iter()
+        .map(|(source, stats)| (source, stats.types.into_keys().collect()));
+    Ok(names.collect())
+}
+
 /// Reads the statistics of these sources, in the given order.
 pub async fn read_event_types(store: &Store, sources: &[String]) -> Result<Vec<SourceTypes>> {
     let all_stats = AllEventTypeStats::read(store, Vec::new()).await?;
