@@ -1,4 +1,5 @@
-//! The console. Its pages are rendered on the server and work without JavaScript.
+//! The console. Its pages are rendered on the server and work without JavaScript. The scripts only fetch those same pages, and
+//! show parts of them in place.
 //!
 //! A user without a session is sent to the login page. Every form carries a key derived from the session, which
 //! prevents cross-site request forgery. All text is escaped, so a sender's content never becomes markup.
@@ -33,11 +34,36 @@ mod replays;
 mod retry;
 mod search;
 mod sources;
+mod tabs;
 mod variants;
+
+/// Lists files of the folder `pages`, each with the path at which it is served.
+macro_rules! static_files {
+    ($($name:literal: $kind:literal,)*) => {
+        [$((concat!("/", $name), $kind, include_str!(concat!("pages/", $name)))),*]
+    };
+}
+
+/// The path, content type and text of each static file. These need no session.
+const FILES: [(&str, &str, &str); 8] = static_files! {
+    "icon.svg": "image/svg+xml",
+    "style.css": "text/css",
+    "script/main.mjs": "text/javascript",
+    "script/body.mjs": "text/javascript",
+    "script/filters.mjs": "text/javascript",
+    "script/live.mjs": "text/javascript",
+    "script/page.mjs": "text/javascript",
+    "script/panel.mjs": "text/javascript",
+};
 
 /// Returns the routes of the console.
 pub(super) fn routes() -> Router<Arc<ConsoleState>> {
-    Router::new()
+    let mut files = Router::new();
+    for (path, kind, text) in FILES {
+        files = files.route(path, get(async move || file(kind, text)));
+    }
+
+    files
         .route("/", get(overview::show))
         .route("/verdict", get(overview::verdict))
         .route("/search", get(search::show))
@@ -75,19 +101,6 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
         .route("/audit", get(audit::audit))
         .route("/login", get(login::ask_for_token).post(login::log_in))
         .route("/logout", post(login::log_out))
-        // The static files need no session.
-        .route(
-            "/icon.svg",
-            get(async || file("image/svg+xml", include_str!("pages/icon.svg"))),
-        )
-        .route(
-            "/style.css",
-            get(async || file("text/css", include_str!("pages/style.css"))),
-        )
-        .route(
-            "/script.js",
-            get(async || file("text/javascript", include_str!("pages/script.js"))),
-        )
         .fallback(async || {
             Problem::new(StatusCode::NOT_FOUND, "not_found", "page not found").into_response()
         })

@@ -60,4 +60,10 @@ impl ConsoleState {
             in_flight: Mutex::default(),
         }
     }
+
+    /// Returns whether any source forwards its events to an application.
+    pub(super) fn has_forward(&self) -> bool {
+        let mut sources = self.settings.sources.iter();
+        sources.any(|source| source.forward.is_some())
+    }
 }

@@ -16,7 +16,7 @@ use sekali_status::display::format::parse_time;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::components::{at, table, text, url};
+use super::components::{at, filtered, invalid_filter, table, text, url};
 use super::handler::{PageError, PageResult, query, render_page};
 use crate::input::read;
 use crate::state::ConsoleState;
@@ -122,20 +122,20 @@ async fn render_audit(console: &ConsoleState, request: &Parts) -> PageResult {
     let which: AuditQuery = read(fields.clone())?;
     let top = html! { h1 { "Audit log" } (filters(&which)) };
 
-    let (since, until) = which.times().map_err(|problem| {
-        PageError::Input(html! { (top) p.problem role="alert" { (problem) } })
-    })?;
+    let (since, until) = which
+        .times()
+        .map_err(|problem| PageError::Input(html! { (top) (invalid_filter(&problem)) }))?;
 
     let (entries, next) = search(&console.store, &which, since, until).await?;
     let rows: Vec<_> = entries.iter().map(row).collect();
-    Ok(html! {
-        (top)
+    let list = html! {
         (table("Newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
         @if let Some(next) = next {
             @if rows.len() < PAGE_LEN { p.about { "Older entries have not been searched yet." } }
             p { a.button rel="next" href=(next_url(&fields, &next.to_string())) { "Older entries" } }
         }
-    })
+    };
+    Ok(html! { (top) (filtered(list)) })
 }
 
 fn next_url(fields: &[(String, String)], before: &str) -> String {
@@ -257,7 +257,7 @@ fn filters(which: &AuditQuery) -> Markup {
         ("until", "Until", &which.until),
     ];
     html! {
-        form.filters method="get" action="/audit" {
+        form #filters .filters method="get" action="/audit" autocomplete="off" {
             span {
                 label for="action" { "Action" }
                 select id="action" name="action" {
@@ -268,7 +268,7 @@ fn filters(which: &AuditQuery) -> Markup {
                 }
             }
             @for (name, label, value) in fields {
-                span { label for=(name) { (label) } input id=(name) name=(name) value=(value); }
+                span { label for=(name) { (label) } input id=(name) name=(name) value=(value) data-on-enter[matches!(name, "since" | "until")]; }
             }
             label { input type="checkbox" name="changes" value="true" checked[which.changes]; " Changes only" }
             button.primary { "Show" }

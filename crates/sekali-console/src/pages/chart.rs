@@ -13,39 +13,75 @@ const WIDTH: usize = 10;
 const HEIGHT: i64 = 100;
 
 /// The time that a chart covers.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ChartPeriod {
+    Minutes,
     Hour,
-    #[default]
     Day,
     Week,
 }
 
 impl ChartPeriod {
+    /// All periods, shortest first.
+    const ALL: [Self; 4] = [Self::Minutes, Self::Hour, Self::Day, Self::Week];
+
+    /// Returns the shortest period that shows everything since `first_at_ms`, or else the longest.
+    pub(super) fn fitting(first_at_ms: Option<i64>, now_ms: i64) -> Self {
+        let first_at_ms = first_at_ms.unwrap_or(now_ms);
+        let mut periods = Self::ALL.into_iter();
+        periods
+            .find(|period| period.start_ms(now_ms) <= first_at_ms)
+            .unwrap_or(Self::Week)
+    }
+
     /// Returns the time that one bar covers.
     pub(super) fn bar_ms(self) -> i64 {
-        if self == Self::Hour {
-            MINUTE_MS
-        } else {
-            HOUR_MS
+        match self {
+            Self::Minutes | Self::Hour => MINUTE_MS,
+            Self::Day | Self::Week => HOUR_MS,
+        }
+    }
+
+    /// Returns the period's length in words.
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Self::Minutes => "10 min",
+            Self::Hour => "1 hour",
+            Self::Day => "1 day",
+            Self::Week => "1 week",
+        }
+    }
+
+    fn code(self) -> &'static str {
+        match self {
+            Self::Minutes => "minutes",
+            Self::Hour => "hour",
+            Self::Day => "day",
+            Self::Week => "week",
         }
     }
 
     fn bars(self) -> usize {
         match self {
+            Self::Minutes => 10,
             Self::Hour => 60,
             Self::Day => 24,
             Self::Week => 7 * 24,
         }
     }
 
+    /// Returns when the first bar begins, if the last one contains `now_ms`.
+    fn start_ms(self, now_ms: i64) -> i64 {
+        (now_ms / self.bar_ms() + 1 - self.bars() as i64) * self.bar_ms()
+    }
+
     /// Renders links that set the `period` of a page, and keep its other parameters.
     pub(super) fn tabs(self, path: &str, kept: &[(&str, &str)]) -> Markup {
         html! {
             nav.tabs aria-label="Period" {
-                @for (period, name) in [(Self::Hour, "hour"), (Self::Day, "day"), (Self::Week, "week")] {
-                    a href=(url(path, kept.iter().copied().chain([("period", name)]))) aria-current=[(period == self).then_some("true")] { "1 " (name) }
+                @for period in Self::ALL {
+                    a href=(url(path, kept.iter().copied().chain([("period", period.code())]))) aria-current=[(period == self).then_some("true")] { (period.words()) }
                 }
             }
         }
@@ -67,10 +103,9 @@ struct ChartLayer {
 
 impl Chart {
     pub(super) fn new(period: ChartPeriod, now_ms: i64) -> Self {
-        let start_ms = (now_ms / period.bar_ms() + 1 - period.bars() as i64) * period.bar_ms();
         Self {
             period,
-            start_ms,
+            start_ms: period.start_ms(now_ms),
             layers: Vec::new(),
         }
     }
@@ -192,4 +227,26 @@ impl Chart {
 fn round_up(highest: i64) -> i64 {
     let step = 10_i64.pow(highest.ilog10()).max(2);
     (highest + step - 1) / step * step
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fitting_period_is_the_shortest_that_shows_the_first_bar() {
+        let now_ms = 1_000 * HOUR_MS + 30 * MINUTE_MS;
+        for (age_minutes, expected) in [
+            (0, "10 min"),
+            (9, "10 min"),
+            (10, "1 hour"),
+            (60, "1 day"),
+            (23 * 60 + 30, "1 day"),
+            (23 * 60 + 31, "1 week"),
+            (50_000, "1 week"),
+        ] {
+            let period = ChartPeriod::fitting(Some(now_ms - age_minutes * MINUTE_MS), now_ms);
+            assert_eq!(period.words(), expected, "{age_minutes}");
+        }
+    }
 }

@@ -48,6 +48,16 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
     }
 }
 
+/// Renders the part of a page that its filters choose. The script replaces it when a filter changes.
+pub(super) fn filtered(content: Markup) -> Markup {
+    html! { div #filtered { (content) } }
+}
+
+/// Renders why a filter cannot be used, in place of what it would have chosen.
+pub(super) fn invalid_filter(problem: &str) -> Markup {
+    filtered(html! { p.problem role="alert" { (problem) } })
+}
+
 /// Renders a definition list, omitting empty values.
 pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
     let known = facts

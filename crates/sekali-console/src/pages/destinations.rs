@@ -35,7 +35,8 @@ mod messages;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct DestinationQuery {
-    period: ChartPeriod,
+    /// The default is the period that fits the backlog.
+    period: Option<ChartPeriod>,
     status: Option<Status>,
     cursor: Option<i64>,
 }
@@ -207,6 +208,9 @@ async fn render_destinations(
     Ok(html! {
         h1 { "Destinations" }
         div data-refresh="5" { (list) }
+        @if console.destinations.is_empty() {
+            p.about { "A destination is an application, a URL or a broker to which Sekali sends events. Add one to the config file, with " code { "[[destination]]" } "." }
+        }
         div #handlers { @for overview in &health.facts.handlers { (handlers::tables(overview)) } }
     })
 }
@@ -242,6 +246,10 @@ async fn render_destination(
     let summary = DestinationSummary::read(console, health, id).await?;
     let messages = messages::list(console, visitor, id, &summary.depth, &which).await?;
 
+    let traffic = &health.facts.traffic;
+    let fitting = ChartPeriod::fitting(traffic.first_at(Series::Backlog, id), traffic.now_ms);
+    let period = which.period.unwrap_or(fitting);
+
     let known = [
         ("Status", summary.state()),
         (
@@ -254,7 +262,7 @@ async fn render_destination(
         ("Dead letters", text(summary.depth.dead_letters)),
         (
             "Last answer",
-            at_or_dash(health.facts.traffic.last_at(Series::Reached, id)),
+            at_or_dash(traffic.last_at(Series::Reached, id)),
         ),
         ("Last error", summary.last_error()),
         ("Next try", summary.next_try()),
@@ -266,8 +274,8 @@ async fn render_destination(
         div.columns data-refresh="5" {
             section.card { (facts(&known)) }
             section.card {
-                div.heading { h2 { "Backlog" } (which.period.tabs(&page(id), &[("status", which.status.map_or("", Status::code))])) }
-                (summary.backlog(which.period).large("Most messages at once", |_, _| None))
+                div.heading { h2 { "Backlog" } (period.tabs(&page(id), &[("status", which.status.map_or("", Status::code))])) }
+                (summary.backlog(period).large("Most messages at once", |_, _| None))
             }
         }
         @for overview in health.facts.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(id)) { (handlers::tables(overview)) }

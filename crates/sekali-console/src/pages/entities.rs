@@ -1,4 +1,4 @@
-//! The entity list, and the entities that wait for a version.
+//! The lists of entities: the recently changed ones, all of one source, and those that wait for a version.
 
 use std::sync::Arc;
 
@@ -7,9 +7,12 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::or_dash;
-use sekali_status::reports::{EntityRow, ListGaps, WaitingEntity};
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::{ChangedEntities, EntityRow, ListGaps, WaitingEntity};
+use serde::Deserialize;
 
-use super::components::{at, at_or_dash, entity_page, status, table, text, url};
+use super::components::{at, at_or_dash, entity_page, filtered, name, status, table, text, url};
+use super::event_rows::{type_and_id, what_happened};
 use super::handler::{PageResult, query, render_page};
 use crate::input::read;
 use crate::queries::EntitiesQuery;
@@ -22,6 +25,18 @@ pub(super) use entity::show;
 
 /// The most waiting entities that are listed.
 const MAX_GAPS: i64 = 50;
+/// How many recently changed entities are listed alone, and how many above a source's list by id.
+const MAX_RECENT: usize = 50;
+const FEW_RECENT: usize = 10;
+
+#[derive(Deserialize)]
+struct EntityFilter {
+    source: Option<String>,
+    #[serde(rename = "type")]
+    entity_type: Option<String>,
+    /// Set on the later pages of a list by id.
+    after_id: Option<String>,
+}
 
 pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&console, &request, "Entities", async |_| {
@@ -32,38 +47,109 @@ pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Part
 
 async fn render_list(console: &ConsoleState, request: &Parts) -> PageResult {
     let fields = query(request);
-    let is_chosen = fields
-        .iter()
-        .any(|(name, value)| name == "source" && !value.is_empty());
-    let which = if is_chosen {
-        Some(read::<EntitiesQuery>(fields)?)
-    } else {
-        None
+    let chosen: EntityFilter = read(fields.clone())?;
+
+    // Entities can be listed by id only within one source.
+    let by_id = match chosen.source {
+        Some(_) => by_id(console, read(fields)?).await?,
+        None => html! {},
     };
-
-    let mut found = Vec::new();
-    let mut next = None;
-    if let Some(which) = &which {
-        let list = which.clone().list()?;
-        let limit = list.limit;
-        found = console.store.read(list).await?;
-        let is_full_page = found.len() == limit;
-        if is_full_page {
-            next = found.last().map(|last| next_page(which, last));
-        }
-    }
-
-    let chosen = which.as_ref().map(|which| which.source.as_str());
+    let recent = match chosen.after_id {
+        Some(_) => html! {},
+        None => recently_changed(console, &chosen).await?,
+    };
     let gaps = ListGaps {
-        source: chosen.map(str::to_owned),
+        source: chosen.source.clone(),
         limit: MAX_GAPS,
     };
     let gaps = console.store.read(gaps).await?;
 
-    let scope = which.as_ref().map_or("", |which| &which.scope);
+    Ok(html! {
+        h1 { "Entities" }
+        form #filters .filters method="get" action="/entities" autocomplete="off" {
+            span {
+                label for="source" { "Source" }
+                select #source name="source" {
+                    option value="" { "all" }
+                    @for source in console.sources.iter() {
+                        option value=(source.id) selected[chosen.source.as_deref() == Some(&source.id)] { (source.id) }
+                    }
+                }
+            }
+            span { label for="type" { "Type" } input #type name="type" value=[&chosen.entity_type]; }
+            button.primary { "Show" }
+        }
+        (filtered(html! { (recent) (by_id) @if !gaps.is_empty() { (waiting(&gaps)) } }))
+    })
+}
+
+async fn recently_changed(console: &ConsoleState, chosen: &EntityFilter) -> PageResult {
+    let has_list_by_id = chosen.source.is_some();
+    let changed = ChangedEntities {
+        source: chosen.source.clone(),
+        entity_type: chosen.entity_type.clone(),
+        limit: if has_list_by_id {
+            FEW_RECENT
+        } else {
+            MAX_RECENT
+        },
+    };
+    let mut events = console.store.read(changed).await?;
+    redact_rows(&mut events, &console.store, &console.settings.private).await?;
+
+    let rows = events.iter().map(|event| {
+        let page = entity_page(
+            &event.source,
+            &event.scope,
+            &event.entity_type,
+            &event.entity_id,
+        );
+        vec![
+            html! { a.id href=(page) { (event.entity_id) } },
+            name(&event.entity_type),
+            html! { (name(&event.source)) " " span.about { (name(&event.scope)) } },
+            type_and_id(event),
+            what_happened(&event.result),
+            at_or_dash(event.processed_at),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    let head = [
+        "Entity",
+        "Type",
+        "Source",
+        "Last event",
+        "What happened",
+        "Changed",
+    ];
+
+    Ok(html! {
+        @if rows.is_empty() {
+            p.card {
+                "An entity is the thing that an event is about, such as a customer or an order. None of the newest "
+                a href="/events" { "events" } " has changed one"
+                @if has_list_by_id || chosen.entity_type.is_some() { " that matches" } "."
+            }
+        } @else {
+            (table("Recently changed", &head, &rows))
+        }
+        @if !has_list_by_id { p.about { "Choose a source to list all of its entities." } }
+    })
+}
+
+async fn by_id(console: &ConsoleState, which: EntitiesQuery) -> PageResult {
+    let list = which.clone().list()?;
+    let limit = list.limit;
+    let found = console.store.read(list).await?;
+    let is_full_page = found.len() == limit;
+
     let rows = found.iter().map(|entity| {
-        let source = chosen.unwrap_or_default();
-        let page = entity_page(source, scope, &entity.entity_type, &entity.entity_id);
+        let page = entity_page(
+            &which.source,
+            &which.scope,
+            &entity.entity_type,
+            &entity.entity_id,
+        );
         vec![
             html! { a.id href=(page) { (entity.entity_id) } },
             text(&entity.entity_type),
@@ -79,24 +165,10 @@ async fn render_list(console: &ConsoleState, request: &Parts) -> PageResult {
     let rows: Vec<_> = rows.collect();
 
     Ok(html! {
-        h1 { "Entities" }
-        form.filters method="get" action="/entities" {
-            span {
-                label for="source" { "Source" }
-                select #source name="source" required {
-                    @for source in console.sources.iter() {
-                        option value=(source.id) selected[chosen == Some(&source.id)] { (source.id) }
-                    }
-                }
-            }
-            span { label for="type" { "Type" } input #type name="type" value=[which.as_ref().and_then(|which| which.entity_type.as_deref())]; }
-            button.primary { "Show" }
+        (table("By type and id", &["Id", "Type", "Version", "Occurred", "State"], &rows))
+        @if let (true, Some(last)) = (is_full_page, found.last()) {
+            p { a.button rel="next" href=(next_page(&which, last)) { "More entities" } }
         }
-        @if which.is_some() {
-            (table("By type and id", &["Id", "Type", "Version", "Occurred", "State"], &rows))
-        }
-        @if let Some(next) = next { p { a.button rel="next" href=(next) { "More entities" } } }
-        @if !gaps.is_empty() { (waiting(&gaps)) }
     })
 }
 

@@ -1,4 +1,4 @@
-//! The page of one event, and its forms.
+//! The page of one event, and its forms. It goes from what the event did to what Sekali has stored.
 
 use std::sync::Arc;
 
@@ -6,17 +6,20 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_engine::apply::side_paths::stored::TargetKey;
 use sekali_engine::sources::source::Payment;
 use sekali_engine::store::VariantRow;
 use sekali_model::event::CustomerKey;
+use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
 use sekali_model::text::or_dash;
 use sekali_status::display::body;
 use sekali_status::display::format::signature;
-use sekali_status::reports::{EventHistory, EventRow, ResultKind};
+use sekali_status::reports::{AffectedRows, EventHistory, EventRow, ResultKind, affected_rows};
 
 use super::components::{
-    at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, why,
+    at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, url,
+    why,
 };
 use super::event_rows::result_badge;
 use super::handler::{PageResult, query, render_page, submit_and_redirect};
@@ -24,8 +27,10 @@ use crate::auth::Visitor;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
+mod folding;
 mod timeline;
 
+use folding::foldable;
 use timeline::{micros, timeline};
 
 /// The most differences that are shown between two bodies.
@@ -83,25 +88,61 @@ async fn render_event(
 
     let event = &history.event;
     let viewer = console.viewer();
-    let customer = viewer.customer_of(&console.store, event.seq).await?;
+    let source = console.sources.get(&event.source).map(|source| &**source);
+    let (customer, rows) = tokio::try_join!(
+        viewer.customer_of(&console.store, event.seq),
+        affected_rows(&console.store, source, &history)
+    )?;
     let payment = viewer.payment_of(&history);
-    let is_changing = event.result.kind.is_pending();
+
+    // Each refresh of a page that was asked for with its body would add to the audit log.
+    let refresh_seconds = (event.result.kind.is_pending() && !is_open).then_some(2);
+    let form = RetryForm::of(visitor, event);
     Ok(html! {
-        // Each refresh of an open body would add to the audit log.
-        div data-refresh=[(is_changing && !is_open).then_some(2)] {
-            h1 { "Event " (name(&event.event_id)) }
-            p #result { (result_badge(event.result.kind)) " " (event.result.summary) }
+        div #outcome data-refresh=[refresh_seconds] {
+            h1 { @if !event.event_type.is_empty() { (name(&event.event_type)) " " } span.about { (name(&event.event_id)) } }
+            div #result { (result_badge(event.result.kind)) div.prose { (event.result.summary) } }
             @if let Some(error) = &event.result.error { pre tabindex="0" { (error) } }
-            @if visitor.is_operator() { div #retry .actions { (retry_form(visitor, event)) } }
+            @if let Some(RetryForm::Redrive(verb)) = form { div #retry .actions { (redrive_form(visitor, event, verb)) } }
+            (rows_table(&rows))
+        }
+        section #body .card { (body_section(console, &history, is_open)) }
+        div #variants { (variants(console, visitor, &history, is_open)) }
+        div #event-history data-refresh=[refresh_seconds] {
             div.columns {
                 section.card { h2 { "Timeline" } (timeline(&history)) }
                 section.card { h2 { "Details" } (details(&history, customer.as_ref(), &payment)) }
             }
-            (variants(console, visitor, &history, is_open))
-            section #body .card { (body_section(console, &history, is_open)) }
             (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&history)))
+            @if let Some(RetryForm::Replay) = form { div #retry .actions { (replay_form(visitor, event)) } }
+            section.card { h2 { "As stored" } (stored_codes(event)) }
         }
     })
+}
+
+/// Renders the rows that the event was for. A key leads to all events about its row.
+fn rows_table(affected: &[AffectedRows]) -> Markup {
+    let key = |key: &TargetKey| {
+        html! {
+            div {
+                span.about { (name(&key.name)) } " "
+                @match &key.value {
+                    Some(value) => a.id href=(url("/events", [("key", &**value)])) { (value) },
+                    None if key.is_private => (HIDDEN),
+                    None => span.about { "null" },
+                }
+            }
+        }
+    };
+    let rows = affected.iter().map(|AffectedRows { target, outcome }| {
+        vec![
+            html! { strong { (name(target.table.as_ref().unwrap_or(&target.effect))) } },
+            html! { @for part in &target.key { (key(part)) } },
+            text(outcome),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    html! { @if !rows.is_empty() { (table("Rows", &["Table or effect", "Key", "What happened"], &rows)) } }
 }
 
 fn details(history: &EventHistory, customer: Option<&CustomerKey>, payment: &Payment) -> Markup {
@@ -119,13 +160,6 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>, payment: &Pay
     };
 
     facts(&[
-        ("Id", copyable(&event.event_id)),
-        ("Number", html! { "#" (event.seq) }),
-        ("Source", text(&event.source)),
-        ("Tenant", text(&event.scope)),
-        ("Type", name(&event.event_type)),
-        ("Announces", text(history.announced().unwrap_or_default())),
-        ("Entity", entity),
         (
             "Customer",
             customer.map(super::customer::link).unwrap_or_default(),
@@ -134,11 +168,22 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>, payment: &Pay
             "Amount",
             super::customer::money(payment.amount.as_deref(), payment.currency.as_deref()),
         ),
+        ("Entity", entity),
         ("Version", text(or_dash(event.source_version))),
+        ("Announces", text(history.announced().unwrap_or_default())),
         (
             "Occurred",
             at_or_dash(event.occurred_at.map(|ns| ns.div_euclid(1_000_000))),
         ),
+        ("Source", text(&event.source)),
+        ("Tenant", text(&event.scope)),
+        ("Id", copyable(&event.event_id)),
+    ])
+}
+
+fn stored_codes(event: &EventRow) -> Markup {
+    facts(&[
+        ("Number", html! { "#" (event.seq) }),
         (
             "Stored status",
             html! {
@@ -171,12 +216,21 @@ fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
 /// Renders the body if the user asked for it, and a link to it otherwise.
 fn body_section(console: &ConsoleState, history: &EventHistory, is_open: bool) -> Markup {
     html! {
-        h2 { "Body" }
         @match (&history.body, is_open) {
             (None, _) if history.body_damaged => p.problem role="alert" { "The stored body is damaged. Restore it from a backup, or erase the event." },
             (None, _) => p { "The body is no longer stored." },
-            (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
-            (Some(body), true) => pre tabindex="0" data-copy="" { (console.shown_body(&history.event.source, body)) },
+            (Some(_), false) => (body_link(history, "Show body", "#body")),
+            (Some(body), true) => { h2 { "Body" } (foldable(&console.shown_body(&history.event.source, body))) }
+        }
+    }
+}
+
+/// Renders a link to the page with its bodies. The script shows them in place.
+fn body_link(history: &EventHistory, label: &str, anchor: &str) -> Markup {
+    html! {
+        p {
+            a.button href={ "/events/" (history.event.seq) "?body" (anchor) } data-body { (label) }
+            " " span.about { "Access is recorded in the audit log." }
         }
     }
 }
@@ -229,7 +283,7 @@ fn variants(
                 } @else if is_open {
                     (table("Differences", &["Path", "Original", "Variant"], &differences(variant)))
                 } @else {
-                    p { a href="?body" { "Show the differences" } " (access is recorded in the audit log)" }
+                    (body_link(history, "Show the differences", "#variants"))
                 }
                 @if variant.decision.is_none() && visitor.is_operator() {
                     @for (act, verb) in [("accept", "Accept as a separate event"), ("dismiss", "Dismiss")] {
@@ -245,21 +299,37 @@ fn variants(
     }
 }
 
-/// Renders the form that retries or replays an event, if its result allows that.
-fn retry_form(visitor: &Visitor, event: &EventRow) -> Markup {
-    let (act, verb) = match Status::from_code(&event.status) {
-        Some(Status::Received | Status::Processing | Status::Erased) | None => return html! {},
-        Some(_) if event.is_refused() => ("redrive", "Forward to the application again"),
-        Some(_) if event.result.kind.is_failure() => ("redrive", "Retry"),
-        Some(_) if event.result.kind.is_pending() => return html! {},
-        Some(_) => ("replay", "Replay this finished event"),
-    };
+/// The form with which an operator runs an event again.
+#[derive(Clone, Copy)]
+enum RetryForm {
+    /// Retries what has failed. It has the label of its button.
+    Redrive(&'static str),
+    /// Applies a finished event again.
+    Replay,
+}
 
+impl RetryForm {
+    /// Returns the form that the visitor's role and the event's result allow, if any.
+    fn of(visitor: &Visitor, event: &EventRow) -> Option<Self> {
+        if !visitor.is_operator() {
+            return None;
+        }
+        match Status::from_code(&event.status)? {
+            Status::Received | Status::Processing | Status::Erased => None,
+            _ if event.is_refused() => Some(Self::Redrive("Forward to the application again")),
+            _ if event.result.kind.is_failure() => Some(Self::Redrive("Retry")),
+            _ if event.result.kind.is_pending() => None,
+            _ => Some(Self::Replay),
+        }
+    }
+}
+
+fn redrive_form(visitor: &Visitor, event: &EventRow, verb: &str) -> Markup {
     html! {
-        form.inline method="post" action={ "/events/" (event.seq) "/" (act) } {
+        form.inline method="post" action={ "/events/" (event.seq) "/redrive" } {
             (form_key(visitor))
-            (why("why", act == "replay"))
-            button.primary[act == "redrive"] { (verb) }
+            (why("why-redrive", false))
+            button.primary { (verb) }
         }
         @if event.result.kind == ResultKind::Failed && !event.is_refused() {
             form.inline method="post" action={ "/events/" (event.seq) "/dismiss" } {
@@ -267,6 +337,16 @@ fn retry_form(visitor: &Visitor, event: &EventRow) -> Markup {
                 (why("why-dismiss", true))
                 button { "Dismiss" }
             }
+        }
+    }
+}
+
+fn replay_form(visitor: &Visitor, event: &EventRow) -> Markup {
+    html! {
+        form.inline method="post" action={ "/events/" (event.seq) "/replay" } {
+            (form_key(visitor))
+            (why("why-replay", true))
+            button { "Replay this finished event" }
         }
     }
 }

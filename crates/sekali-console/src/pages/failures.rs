@@ -14,7 +14,7 @@ use sekali_status::display::redact::redact_errors;
 use sekali_status::health::{FailureCause, Health};
 use sekali_status::reports::results::{REFUSALS_AMONG, ReadResults};
 use sekali_status::reports::{FailedPart, FailureGroup, GroupFailures, ResultKind};
-use sekali_status::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS};
+use sekali_status::watch::traffic::Bucket;
 use serde::Deserialize;
 
 use super::chart::{Chart, ChartPeriod};
@@ -80,16 +80,30 @@ async fn render_list(
             @if !which.source.is_empty() || which.is_for_one_group() { a href="/failures" { "All failures" } }
         }
         @if dead.0.is_empty() && retried.0.is_empty() {
-            p.card { @if which.is_for_one_group() { "That event is no longer among the latest failures." } @else { "No effect, handler or destination has a failed event." } }
+            @if which.is_for_one_group() { p.card { "That event is no longer among the latest failures." } } @else { (no_failures()) }
         }
         (dead) (retried)
-        @if console.settings.sources.iter().any(|source| source.forward.is_some()) {
+        @if console.has_forward() {
             p.about {
                 "A forward's refusals are found among the newest " (REFUSALS_AMONG) " events. "
                 a href=(url("/events", [("reason", Reason::MessageRefused.code())])) { "List all refusals" }
             }
         }
     })
+}
+
+fn no_failures() -> Markup {
+    html! {
+        section.card {
+            h2 { "No effect, handler or destination has a failed event." }
+            p { "When one fails, Sekali keeps the event and retries it. It then appears here with its cause, and with a button to retry it." }
+            p {
+                "Looking for something that did not happen? See the events that are "
+                a href="/events?result=waiting" { "waiting" } ", came " a href="/events?result=late" { "late" } " or had "
+                a href="/events?result=nothing_to_do" { "nothing to do" } ", and the requests that were " a href="/refusals" { "refused" } "."
+            }
+        }
+    }
 }
 
 /// Renders the groups of one result, or nothing if there are none.
@@ -184,11 +198,7 @@ fn card(
     let times = || group.events.iter().map(|event| event.failed_at);
     let first_at = times().min().unwrap_or(now_ms);
     let last_at = times().max().unwrap_or(now_ms);
-    let (period, label) = match now_ms - first_at {
-        age if age < 59 * MINUTE_MS => (ChartPeriod::Hour, "last hour"),
-        age if age < 23 * HOUR_MS => (ChartPeriod::Day, "last day"),
-        _ => (ChartPeriod::Week, "last week"),
-    };
+    let period = ChartPeriod::fitting(Some(first_at), now_ms);
     let chart = Chart::new(period, now_ms).layer(
         "failed",
         "bad",
@@ -215,7 +225,7 @@ fn card(
         section.card {
             div.heading {
                 span { strong { (part(group)) ", " a href=(group_page(group, which, "")) { (counted(count, "event")) } " of " (group.source) } ": " (advice(&cause(group, result))) }
-                span.about.nowrap { (chart.small(&format!("Failures in the {label}"))) (label) }
+                span.about.nowrap { (chart.small("Failures over time")) (period.words()) }
             }
             @if let Some(sample) = &group.sample { pre { (sample) } }
             div.heading {

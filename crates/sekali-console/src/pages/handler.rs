@@ -17,6 +17,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::components::url;
 use super::layout::{bare_page, console_page};
+use super::tabs::Tabs;
 use crate::auth::Visitor;
 use crate::input::{expect_text, fields, read_body};
 use crate::problem::Problem;
@@ -25,7 +26,7 @@ use crate::state::ConsoleState;
 /// The size limit of a form.
 const MAX_FORM_BYTES: usize = 64 << 10;
 
-/// How long a page waits for the health check. After that, the page is shown without the health verdict.
+/// How long a page waits for the health check and the tabs' counts. After that, the page is shown without them.
 const HEALTH_TIMEOUT: Timeout = Timeout::seconds(3);
 
 /// A page's main content, or the reason it cannot be shown.
@@ -100,8 +101,9 @@ pub(super) async fn render_page(
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    let (health, main) = tokio::join!(health(console), render(&visitor));
-    respond(&visitor, health.as_ref(), title, main)
+    let (health, tabs, main) =
+        tokio::join!(health(console), tabs(console, title), render(&visitor));
+    respond(&visitor, health.as_ref(), &tabs, main)
 }
 
 /// Like [`render_page`], for a page that shows the facts behind the verdict.
@@ -115,14 +117,14 @@ pub(super) async fn render_with_health(
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    match Health::read_all(&console.store, &console.settings.health).await {
-        Ok(health) => respond(
-            &visitor,
-            Some(&health),
-            title,
-            render(&visitor, &health).await,
-        ),
-        Err(error) => respond(&visitor, None, title, Err(error.into())),
+    let health = Health::read_all(&console.store, &console.settings.health);
+    let (health, tabs) = tokio::join!(health, tabs(console, title));
+    match health {
+        Ok(health) => {
+            let main = render(&visitor, &health).await;
+            respond(&visitor, Some(&health), &tabs, main)
+        }
+        Err(error) => respond(&visitor, None, &tabs, Err(error.into())),
     }
 }
 
@@ -151,7 +153,30 @@ async fn health(console: &ConsoleState) -> Option<Health> {
     .ok()
 }
 
-fn respond(visitor: &Visitor, health: Option<&Health>, title: &str, main: PageResult) -> Response {
+async fn tabs<'t>(console: &ConsoleState, title: &'t str) -> Tabs<'t> {
+    match tokio::time::timeout(HEALTH_TIMEOUT.get(), Tabs::counted(console, title)).await {
+        Ok(Ok(tabs)) => tabs,
+        Ok(Err(_)) | Err(_) => Tabs::uncounted(title),
+    }
+}
+
+/// Renders the result of a form, below the verdict and the counts that its action has led to.
+async fn respond_to_form(
+    console: &ConsoleState,
+    form: &SubmittedForm,
+    title: &str,
+    main: PageResult,
+) -> Response {
+    let (health, tabs) = tokio::join!(health(console), tabs(console, title));
+    respond(&form.visitor, health.as_ref(), &tabs, main)
+}
+
+fn respond(
+    visitor: &Visitor,
+    health: Option<&Health>,
+    tabs: &Tabs<'_>,
+    main: PageResult,
+) -> Response {
     let (status, main) = match main {
         Ok(main) => (StatusCode::OK, main),
         Err(PageError::Input(main)) => (StatusCode::BAD_REQUEST, main),
@@ -160,7 +185,7 @@ fn respond(visitor: &Visitor, health: Option<&Health>, title: &str, main: PageRe
     };
     (
         status,
-        html_response(&console_page(visitor, health, title, main)),
+        html_response(&console_page(visitor, health, tabs, main)),
     )
         .into_response()
 }
@@ -202,12 +227,7 @@ pub(super) async fn submit_and_redirect(
     match form(console, request).await {
         Ok(form) => match act(&form).await {
             Ok(to) => Redirect::to(&to).into_response(),
-            Err(problem) => respond(
-                &form.visitor,
-                health(console).await.as_ref(),
-                "Problem",
-                Err(problem.into()),
-            ),
+            Err(problem) => respond_to_form(console, &form, "Problem", Err(problem.into())).await,
         },
         Err(error) => error.into_response(),
     }
@@ -223,7 +243,7 @@ pub(super) async fn submit_and_render(
     match form(console, request).await {
         Ok(form) => {
             let main = act(&form).await;
-            respond(&form.visitor, health(console).await.as_ref(), title, main)
+            respond_to_form(console, &form, title, main).await
         }
         Err(error) => error.into_response(),
     }

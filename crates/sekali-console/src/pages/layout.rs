@@ -7,27 +7,9 @@ use sekali_status::health::Health;
 
 use super::components::advice;
 use super::remedies::RemedyLink;
+use super::tabs::Tabs;
 use crate::auth::Visitor;
 
-/// The tabs, each with the paths and titles of its pages. A tab opens its first page.
-const TABS: [(&str, &[(&str, &str)]); 6] = [
-    ("Overview", &[("/", "Overview")]),
-    ("Events", &[("/events", "Events"), ("/replays", "Replays")]),
-    (
-        "Failures",
-        &[
-            ("/failures", "Failures"),
-            ("/refusals", "Refused"),
-            ("/variants", "Variants"),
-        ],
-    ),
-    ("Entities", &[("/entities", "Entities")]),
-    (
-        "Setup",
-        &[("/sources", "Sources"), ("/destinations", "Destinations")],
-    ),
-    ("Audit", &[("/audit", "Audit log")]),
-];
 /// The most problems that the verdict names. The overview lists all.
 const MAX_NAMED: usize = 3;
 
@@ -35,11 +17,9 @@ const MAX_NAMED: usize = 3;
 pub(super) fn console_page(
     visitor: &Visitor,
     health: Option<&Health>,
-    title: &str,
+    tabs: &Tabs<'_>,
     main: Markup,
 ) -> Markup {
-    let has_title = |pages: &[(&str, &str)]| pages.iter().any(|(_, name)| *name == title);
-
     let header = html! {
         a.skip href="#main" { "Skip to the content" }
         header {
@@ -54,27 +34,12 @@ pub(super) fn console_page(
                     button.plain { "Log out" }
                 }
             }
-            nav aria-label="Pages" {
-                @for (name, pages) in TABS {
-                    a href=(pages[0].0) aria-current=[has_title(pages).then_some("page")] { (name) }
-                }
-            }
+            (tabs.header())
             (verdict(health))
         }
     };
 
-    let main = html! {
-        @for (tab, pages) in TABS {
-            @if pages.len() > 1 && has_title(pages) {
-                nav.tabs.pages aria-label={ "Pages of " (tab) } {
-                    @for (path, name) in pages { a href=(path) aria-current=[(*name == title).then_some("page")] { (name) } }
-                }
-            }
-        }
-        (main)
-    };
-
-    document(title, header, main)
+    document(tabs.title, header, html! { (tabs.pages()) (main) })
 }
 
 /// Renders a page without navigation.
@@ -93,7 +58,7 @@ fn document(title: &str, header: Markup, main: Markup) -> Markup {
                 title { (title) " · Sekali" }
                 link rel="icon" href="/icon.svg";
                 link rel="stylesheet" href="/style.css";
-                script src="/script.js" type="module" {}
+                script src="/script/main.mjs" type="module" {}
             }
             body { (header) main #main { (main) } }
         }

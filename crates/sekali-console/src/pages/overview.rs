@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use sekali_status::health::{Health, ProblemKind};
 use sekali_status::nodes::{Node, NodeState};
 use sekali_status::reports::{AnswerLatency, ReadLatency};
-use sekali_status::watch::traffic::Series;
+use sekali_status::watch::traffic::{MINUTE_MS, Series};
 use serde::Deserialize;
 
 use super::chart::{Chart, ChartPeriod};
@@ -27,7 +27,8 @@ use crate::state::ConsoleState;
 struct ChartQuery {
     /// Empty for all sources.
     source: String,
-    period: ChartPeriod,
+    /// The default is the period that fits the deliveries.
+    period: Option<ChartPeriod>,
 }
 
 pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
@@ -76,13 +77,13 @@ async fn render_overview(
         div data-refresh="5" {
             (problems(visitor, health))
             (table("Sources", &head, &rows))
+            (deliveries(health, &sources, &chosen))
             @if has_destinations { (destinations) }
             @for (source, state) in &health.facts.completeness {
                 @if let Some(compared_at) = state.compared_at {
                     p { (source) ": " strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at)) }
                 }
             }
-            (deliveries(health, &sources, &chosen))
             div #nodes { (nodes(health)) }
         }
     })
@@ -179,7 +180,9 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
             traffic.buckets(series, id, period.bar_ms()),
         )
     };
-    let day = chart(ChartPeriod::Day, Series::New);
+    // A source that is younger than a day gets a shorter chart, which has the same total.
+    let fitting = ChartPeriod::fitting(traffic.first_at(Series::New, id), traffic.now_ms);
+    let day = chart(fitting.min(ChartPeriod::Day), Series::New);
     let depth = health
         .facts
         .depth
@@ -224,19 +227,31 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
 }
 
 fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup {
-    let ChartQuery { source, period } = chosen;
-    let buckets = |series| {
+    let source = &chosen.source;
+    let traffic = &health.facts.traffic;
+    let shown = || {
         sources
             .iter()
             .filter(|id| source.is_empty() || *id == source)
-            .flat_map(move |id| health.facts.traffic.buckets(series, id, period.bar_ms()))
     };
-    let chart = Chart::new(*period, health.facts.traffic.now_ms)
-        .layer("new", "accent", buckets(Series::New))
-        .layer("duplicate", "quiet", buckets(Series::Duplicate))
-        .layer("refused", "bad", buckets(Series::Refused));
+    let layers = [
+        ("new", "accent", Series::New),
+        ("duplicate", "quiet", Series::Duplicate),
+        ("refused", "bad", Series::Refused),
+    ];
 
-    let caption = if *period == ChartPeriod::Hour {
+    let first_times =
+        shown().flat_map(|id| layers.map(|(.., series)| traffic.first_at(series, id)));
+    let fitting = ChartPeriod::fitting(first_times.flatten().min(), traffic.now_ms);
+    let period = chosen.period.unwrap_or(fitting);
+
+    let mut chart = Chart::new(period, traffic.now_ms);
+    for (name, class, series) in layers {
+        let buckets = shown().flat_map(|id| traffic.buckets(series, id, period.bar_ms()));
+        chart = chart.layer(name, class, buckets);
+    }
+
+    let caption = if period.bar_ms() == MINUTE_MS {
         "Deliveries per minute"
     } else {
         "Deliveries per hour"

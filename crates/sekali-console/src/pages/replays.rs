@@ -69,8 +69,7 @@ pub(super) async fn replays(State(console): State<Arc<ConsoleState>>, request: P
 
 async fn render_replays(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
     let which: ReplayFields = read(query(request))?;
-    let top =
-        html! { h1 { "Replays" } @if visitor.is_operator() { (filter_form(console, &which)) } };
+    let top = html! { h1 { "Replays" } p { "A replay applies stored events again, or sends them to a destination again." } @if visitor.is_operator() { (filter_form(console, &which)) } };
 
     let is_counting = visitor.is_operator() && !query(request).is_empty();
     let start = if is_counting {

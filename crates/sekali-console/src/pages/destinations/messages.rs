@@ -5,7 +5,9 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, or_dash};
 use sekali_status::display::redact::redact_errors;
 use sekali_status::reports::messages::MessageRow;
-use sekali_status::reports::{CountRetryable, PageMessages, QueueDepth, RetryBounds, Retryable};
+use sekali_status::reports::{
+    CountRetryable, ListLength, PageMessages, QueueDepth, RetryBounds, Retryable,
+};
 
 use super::{DestinationQuery, page};
 use crate::auth::Visitor;
@@ -13,12 +15,6 @@ use crate::pages::components::{at, due_at, form_key, reason, status, table, text
 use crate::pages::handler::PageResult;
 use crate::pages::retry::bounds_fields;
 use crate::state::ConsoleState;
-
-const TABS: [(Status, &str); 3] = [
-    (Status::Received, "Waiting"),
-    (Status::DeadLetter, "Dead letters"),
-    (Status::Processed, "Delivered"),
-];
 
 /// Renders a page of messages. If the user chose no tab, it shows the first tab that has messages.
 pub(super) async fn list(
@@ -60,12 +56,23 @@ pub(super) async fn list(
         url(&page(id), [("status", tab.code()), ("cursor", cursor)]) + "#messages"
     };
 
+    // No index finds a destination's delivered messages, so they are not counted.
+    let tabs = [
+        (Status::Received, "Waiting", Some(depth.pending)),
+        (Status::DeadLetter, "Dead letters", Some(depth.dead_letters)),
+        (Status::Processed, "Delivered", None),
+    ];
+
     Ok(html! {
         div #messages .heading {
             h2 { "Messages" }
             (forms)
             nav.tabs aria-label="Messages" {
-                @for (tab, name) in TABS { a href=(link(tab, "")) aria-current=[(tab == shown).then_some("true")] { (name) } }
+                @for (tab, name, count) in tabs {
+                    a href=(link(tab, "")) aria-current=[(tab == shown).then_some("true")] {
+                        (name) @if let Some(count) = count { " " span.count { (ListLength(count)) } }
+                    }
+                }
             }
         }
         (table(caption, &["Status", "Event", "Created", "Attempts", "Last error", "Next try"], &rows))
