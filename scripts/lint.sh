@@ -10,7 +10,7 @@ source scripts/releases.sh
 typed=(bench/{import_objects,mirror}.py bench/peers/{express-{orders,queue,handlers}.mjs,sync-engine.mjs,common.d.mts,empty?handler.*} examples/{switch,handlers} packaging scripts/{record-release,event-types} crates/sekali-console/src/pages/script)
 typed+=(libraries/{python/sekali_app,typescript/src,php/{src,laravel,bin,autoload.php}})
 # Files or folders that are only linted.
-tests=(crates/sekali-server/tests/it/{storm,handlers/one_handler,switch/business} libraries/{conformance,python/tests,typescript/tests,php/tests})
+tests=(crates/sekali-server/tests/it/{console/browser_{demo,support}.py,storm,handlers/one_handler,switch/business} libraries/{conformance,python/tests,typescript/tests,php/tests})
 # What `sekali init --app` writes, and the projects in which it is checked.
 templates=crates/sekali-tools/src/init/app
 projects=crates/sekali-server/tests/it/handlers/projects

@@ -1,20 +1,17 @@
 //! The console and its API: authentication, permissions, and escaping of the senders' content.
 
-use std::process::Command;
-
-use sekali_testkit::python;
 use serde_json::{Value, json};
 
-use crate::customers::{STRIPE, charge, send, stripe_event};
-use crate::handlers::model::Model;
 use crate::support::{Connection, ORDERS, Reply, Server, Start, eventually, hook, order};
 
 mod api;
 mod audit;
+mod browser;
 mod bulk;
 mod cross_site;
 mod customers;
 mod entity;
+mod explore;
 mod fields;
 mod handlers;
 mod health;
@@ -325,46 +322,6 @@ fn a_page_needs_a_session_and_a_form_its_csrf_token() {
     );
     assert_eq!(console.page("/events", &cookie).status, 303);
     assert_eq!(console.page("/events", &viewer).status, 200);
-}
-
-#[test]
-#[ignore = "needs Chromium"]
-fn a_browser_can_navigate_and_runs_no_injected_script() {
-    let handlers = format!(
-        "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'\n \
-         url = 'http://127.0.0.1:{}/'\nsecret = 'env:ORDERS_SECRET'\n",
-        Model::start().port()
-    );
-    let console = Console::start(&format!("{}\n{STRIPE}{handlers}", orders()));
-    some_events(&console.server);
-    let buyer = json!({ "object": "customer", "id": "cus_1", "email": "buyer@example.test" });
-    for event in [
-        stripe_event("evt_created", "customer.created", &buyer),
-        stripe_event("evt_paid", "charge.succeeded", &charge("ch_1", "cus_1")),
-    ] {
-        send(&console.server, &event);
-    }
-    let delivered = "select count(*) from webhook_outbox where processing_status = 'processed'";
-    eventually("the handlers ran", || {
-        console.server.count(delivered, &[]) == 2
-    });
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/console/browser.py");
-    let ran = Command::new(python::programs().join("python"))
-        .arg(script)
-        .arg(format!("http://{}", console.address))
-        .args([
-            console.token("ada", "operator"),
-            console.token("eve", "viewer"),
-        ])
-        .arg(concat!(env!("CARGO_TARGET_TMPDIR"), "/console"))
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned();
-    assert!(ran.status.success(), "{said}");
-    console.server.wait_applied();
-    assert_eq!(console.server.status("fails"), "processed");
-    let accepted = "select count(*) from webhook_variants where decision = 'accepted'";
-    assert_eq!(console.server.count(accepted, &[]), 1);
 }
 
 #[test]

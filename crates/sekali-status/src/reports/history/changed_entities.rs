@@ -73,19 +73,22 @@ impl Transaction for ChangedEntities {
                     .into_iter()
                     .filter(|event| self.is_wanted(event)),
             );
-            keep_last_of_each_entity(&mut changes);
+            keep_newest_of_each_entity(&mut changes);
             if is_last || changes.len() >= self.limit {
                 break;
             }
         }
+
+        changes.sort_by_key(|event| Reverse((event.processed_at, event.seq)));
         changes.truncate(self.limit);
         Ok(changes)
     }
 }
 
-/// Sorts events by the time at which they were applied, newest first, and keeps one per entity.
-fn keep_last_of_each_entity(events: &mut Vec<EventRow>) {
-    events.sort_by_key(|event| Reverse((event.processed_at, event.seq)));
+/// Keeps each entity's newest event by the sender's order. A late event is applied too if it has a
+/// message or a ledger, but it is not what the entity has changed to.
+fn keep_newest_of_each_entity(events: &mut Vec<EventRow>) {
+    events.sort_by_key(|event| Reverse((event.source_version, event.occurred_at, event.seq)));
     let mut seen = HashSet::new();
     events.retain(|event| {
         let entity = [
