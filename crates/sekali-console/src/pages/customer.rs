@@ -44,8 +44,7 @@ async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visi
     let source = console.sources.get(&timeline.source);
 
     Ok(html! {
-        h1 { "Customer " (name(&timeline.customer_id)) }
-        p.about { (owner(&timeline)) }
+        h1 { "Customer " (name(&timeline.customer_id)) " " span.about { (owner(&timeline)) } }
         (waiting_notices(&timeline))
         (events("Events, latest first", &timeline))
         @if let Some(next) = timeline.next {

@@ -26,6 +26,9 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
                 @if let Some(first) = history.deliveries.first().filter(|_| event.origin == EventOrigin::Webhook) {
                     p.about { "Answered " (first.http_status) " in " (micros(first.duration_us)) }
                 }
+                @if event.origin == EventOrigin::Reconciled {
+                    p.about { "Its webhook had not come. Sekali found the event in the provider's log." }
+                }
             }
             @for row in &history.attempts { (attempt(row, event.received_at)) }
             @if ends_here {
