@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use sekali_db::{Database, Store};
+use sekali_model::clock::Clock;
+use sekali_model::text::time;
 use sekali_node::config::Config;
 use sekali_node::role::Role;
 use sekali_node::run;
@@ -56,6 +58,7 @@ impl DemoServer {
             .replace("{internal_listen}", &internal.local_addr()?.to_string())
             .replace("{admin_listen}", &console_address.to_string())
             .replace("{stand_in}", stand_in_url)
+            .replace("{now}", &time(Clock::System.now_ms()))
             .replace("{mirror}", mirror.effects.trim_start())
             .replace("{research}", &research_source()?);
         let schema = [ACCOUNTS_TABLE, "", &mirror.sql, RESEARCH_TABLES].join("\n");

@@ -31,9 +31,6 @@ pub struct ChangedEntities {
 }
 
 impl ChangedEntities {
-    /// The most events that are looked at.
-    pub const MAX_EVENTS: usize = MAX_PAGES * PAGE_LEN;
-
     fn is_wanted(&self, event: &EventRow) -> bool {
         // An event whose handler still waits or fails may already have written rows.
         let has_done_nothing = matches!(
