@@ -34,6 +34,10 @@ fn the_demo_proves_three_systems_on_one_screen() {
         assert_has(&words, part);
     }
 
+    let readme = crate::docs::read("README.md");
+    let shown = readme.split("```text\n").nth(1).unwrap();
+    assert_has(&said, shown.split("```").next().unwrap());
+
     for (sql, expected) in [
         ("select sum(credits) from accounts", 2200),
         (
@@ -59,9 +63,12 @@ fn the_demo_proves_three_systems_on_one_screen() {
     ] {
         assert_eq!(number(&start, sql), expected, "{sql}");
     }
-    let late =
-        "select count(*) from webhook_inbox where processing_status = 'ignored_out_of_order'";
-    assert!(number(&start, late) <= 24, "only the delayed ones are late");
+    let overtaken = "select count(*) from webhook_inbox a where exists (select 1 from webhook_inbox b \
+        where b.entity_id = a.entity_id and b.seq < a.seq and b.source_version > a.source_version)";
+    assert!(
+        number(&start, overtaken) <= 20,
+        "only the delayed ones arrive late"
+    );
     start.succeeds(&["check", "--strict=all", "--config", "demo/sekali.toml"]);
 }
 
