@@ -85,7 +85,7 @@ async fn render_list(
         (dead) (retried)
         @if console.has_forward() {
             p.about {
-                "A forward's refusals are found among the newest " (REFUSALS_AMONG) " events. "
+                "If your application has refused a forwarded event, it is listed here while it is among the newest " (REFUSALS_AMONG) " events. "
                 a href=(url("/events", [("reason", Reason::MessageRefused.code())])) { "List all refusals" }
             }
         }

@@ -66,7 +66,7 @@ async fn render_list(
             @if source.is_some() { a href="/refusals" { "All sources" } }
         }
         div #lost { (lost(visitor, health)) }
-        div #kept { (table("Kept requests", &["Reason", "Source", "Received", "Bytes", "Id", "Action"], &kept)) }
+        div #kept { @if !kept.is_empty() { (table("Kept requests", &["Reason", "Source", "Received", "Bytes", "Id", "Action"], &kept)) } }
         p.about {
             "A source with " code { "keep_rejected" } " keeps its last requests with a wrong signature. "
             "Once its secret is corrected, an operator can admit them. " code { "sekali verify --rejected ID" } " explains one."

@@ -100,7 +100,7 @@ async fn print_invitation(world: &DemoWorld) -> anyhow::Result<()> {
          \n\
          Or, in another terminal:\n  \
          {program} events list --config {config}\n  \
-         sqlite3 {database} 'select * from accounts'",
+         sqlite3 -header {database} 'select * from accounts'",
         unlucky = email(SHOPS[UNLUCKY_CUSTOMER]),
         first = email(SHOPS[0]),
         console = server.console_url,

@@ -22,8 +22,8 @@ pub(super) fn print(outcome: &DemoOutcome) -> bool {
     }
 
     output::lines(
-        "\n   Sekali kept a mirror of Stripe in SQL tables, and added the credits for\n   \
-         each paid invoice once. It found the lost webhook in Stripe's log.\n   \
+        "\n   Sekali kept a mirror of Stripe in SQL tables, and added 100 credits once for\n   \
+         each paid invoice. It found the lost webhook in Stripe's log of events.\n   \
          The plain handler is a model. It checks the signature, and writes what comes.",
     );
     print_research(outcome);
@@ -60,7 +60,7 @@ fn print_research(outcome: &DemoOutcome) {
         .research
         .count(|kind| matches!(kind, RequestKind::New | RequestKind::Late));
     output::lines(&format!(
-        "\n2. {events} real events about research documents, from a simulated sender.\n   \
+        "\n2. {events} real events about public research documents, from a simulated sender.\n   \
          {}.\n   \
          Sekali has {} of {} documents right, and the plain handler has {}.",
         mishaps(&outcome.research),

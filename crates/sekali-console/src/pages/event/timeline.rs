@@ -68,7 +68,7 @@ fn attempt(row: &AttemptRow, received_at: i64) -> Markup {
             @for decision in row.decisions.as_array().into_iter().flatten() {
                 p.about {
                     (decision["effect"].as_str().unwrap_or_default()) ": "
-                    (decision_text(decision)) (columns_note(decision))
+                    @if has_queued_message(decision) { "queued" } @else { (decision_text(decision)) (columns_note(decision)) }
                     @if let Some(code) = decision["reason"].as_str() { ", " (reason(code)) }
                 }
             }
@@ -122,14 +122,15 @@ fn message_status(code: &str) -> &str {
     }
 }
 
+fn has_queued_message(decision: &serde_json::Value) -> bool {
+    let name = decision["effect"].as_str().unwrap_or_default();
+    name.starts_with("message ") && decision["decision"] == "applied"
+}
+
 /// Describes what an attempt did. An attempt that only queued messages is not called "applied".
 fn attempt_words(row: &AttemptRow) -> String {
     let decisions = row.decisions.as_array().map_or(&[][..], Vec::as_slice);
-    let is_message = |decision: &serde_json::Value| {
-        let name = decision["effect"].as_str().unwrap_or_default();
-        name.starts_with("message ") && decision["decision"] == "applied"
-    };
-    if !decisions.is_empty() && decisions.iter().all(is_message) {
+    if !decisions.is_empty() && decisions.iter().all(has_queued_message) {
         "queued for delivery".to_owned()
     } else {
         attempt_result(shown_status(&row.status, row.reason.as_deref()))
