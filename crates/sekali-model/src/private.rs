@@ -110,6 +110,34 @@ pub fn holds_former_values(name: &str) -> bool {
 /// Hides the values at private paths and their former values. If such a value is a distinctive string, its copies elsewhere are hidden too.
 #[doc(hidden)]
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
+    hide_and_list(json, paths);
+}
+
+/// The private strings of a body that are hidden wherever else they appear.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct PrivateTexts(BTreeSet<Vec<u8>>);
+
+impl PrivateTexts {
+    /// Finds them in a body.
+    pub fn of(body: &[u8], paths: &[Pointer]) -> Self {
+        if paths.is_empty() {
+            return Self::default();
+        }
+        let texts = Json::parse(body).map(|mut json| hide_and_list(&mut json, paths));
+        Self(texts.unwrap_or_default())
+    }
+
+    /// Returns whether a value that was read from the body, such as a column's, contains one of them.
+    pub fn are_in(&self, value: &str) -> bool {
+        self.0
+            .iter()
+            .any(|text| value.contains(&*String::from_utf8_lossy(text)))
+    }
+}
+
+/// Does what [`hide`] does, and returns the strings whose copies it has hidden.
+fn hide_and_list(json: &mut Json<'_>, paths: &[Pointer]) -> BTreeSet<Vec<u8>> {
     const PLACEHOLDER: Json<'static> = Json::String(Text::Borrowed(HIDDEN));
     let paths = steps_of(paths);
 
@@ -134,6 +162,7 @@ pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
             });
         });
     }
+    texts
 }
 
 /// Calls `visit` on every member and item below a value, with the member's name.

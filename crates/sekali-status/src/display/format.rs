@@ -49,20 +49,21 @@ pub fn signature(event: &EventRow) -> &'static str {
     }
 }
 
-/// Returns how many rows an effect changed, if its stored decision says so. It does not for an upsert or delete of one row.
-pub(crate) fn changed_rows(decision: &Value) -> Option<u64> {
-    decision["rows"].as_u64().or_else(|| {
-        let counts = decision["statement_rows"].as_array()?;
-        Some(counts.iter().filter_map(Value::as_u64).sum())
-    })
-}
-
 /// Formats the stored decision about an effect, such as `applied`, `applied, changed 2 rows` or `changed no row`.
 pub fn decision_text(decision: &Value) -> String {
     let word = decision["decision"].as_str().unwrap_or_default();
-    let counts = decision["statement_rows"].as_array().into_iter().flatten();
-    let each = Vec::from_iter(counts.map(Value::to_string));
-    match changed_rows(decision) {
+    let counts = decision["statement_rows"]
+        .as_array()
+        .map(|counts| counts.iter().filter_map(Value::as_u64));
+    let total = decision["rows"]
+        .as_u64()
+        .or_else(|| Some(counts.clone()?.sum()));
+    let each: Vec<String> = counts
+        .into_iter()
+        .flatten()
+        .map(|count| count.to_string())
+        .collect();
+    match total {
         _ if word == "unchanged" => "changed no row".to_owned(),
         None => word.to_owned(),
         Some(0) => format!("{word}, and its statements changed no row"),

@@ -17,7 +17,7 @@ use sekali_engine::store::{ReadPast, decode_origins};
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
-use sekali_model::private::HIDDEN;
+use sekali_model::private::{HIDDEN, PrivateTexts};
 use sekali_model::timings::Timeout;
 use sekali_order::RowOrigins;
 use sekali_verify::ValueSource;
@@ -84,6 +84,8 @@ struct OriginEvent {
     seq: i64,
     /// The row of each upsert and delete, by the effect's index. `None` if the body is gone.
     rows: Option<Vec<(usize, PlannedRow)>>,
+    /// The private strings of its body, which an effect may have read from a field that repeats them.
+    private_texts: PrivateTexts,
 }
 
 /// Reads an entity's rows, and the origin of each value. A table that cannot be read is not an error.
@@ -149,12 +151,15 @@ async fn origin_events(
         seqs.drain(..read_count);
         for mut event in events.into_iter().map(|past| past.event) {
             let body = event.body.take();
+            let private_texts =
+                PrivateTexts::of(body.as_deref().unwrap_or_default(), &source.private);
             let rows = body.map(|body| plan_rows(source, &event, &body));
             found.insert(
                 event.position.event_id,
                 OriginEvent {
                     seq: event.seq,
                     rows,
+                    private_texts,
                 },
             );
         }
@@ -248,6 +253,10 @@ impl<'a> RowReader<'a> {
 
             // A statement or handler may have copied a private value into any column.
             let is_hidden = self.is_private(&column)
+                || [&value, &written]
+                    .into_iter()
+                    .flatten()
+                    .any(|text| self.repeats_private(text))
                 || (has_private && self.table.has_opaque_writes && value != written);
 
             // The origin gives no value if the column was mapped later, or an earlier release recorded only the entity's last event.
@@ -387,6 +396,11 @@ impl<'a> RowReader<'a> {
 
     fn has_other_writers(&self, column: &str) -> bool {
         self.table.has_opaque_writes || self.transition(column).is_some()
+    }
+
+    fn repeats_private(&self, text: &str) -> bool {
+        let mut events = self.events.values();
+        events.any(|event| event.private_texts.are_in(text))
     }
 
     fn is_private(&self, column: &str) -> bool {
