@@ -34,6 +34,7 @@ struct EntityFilter {
     source: Option<String>,
     #[serde(rename = "type")]
     entity_type: Option<String>,
+    scope: Option<String>,
     /// Set on the later pages of a list by id.
     after_id: Option<String>,
 }
@@ -77,6 +78,7 @@ async fn render_list(console: &ConsoleState, request: &Parts) -> PageResult {
                 }
             }
             span { label for="type" { "Type" } input #type name="type" value=[&chosen.entity_type]; }
+            span { label for="scope" { "Tenant" } input #scope name="scope" value=[&chosen.scope]; }
             button.primary { "Show" }
         }
         (filtered(html! { (recent) (by_id) @if !gaps.is_empty() { (waiting(&gaps)) } }))
@@ -87,6 +89,7 @@ async fn recently_changed(console: &ConsoleState, chosen: &EntityFilter) -> Page
     let has_list_by_id = chosen.source.is_some();
     let changed = ChangedEntities {
         source: chosen.source.clone(),
+        tenant: chosen.scope.clone(),
         entity_type: chosen.entity_type.clone(),
         limit: if has_list_by_id {
             FEW_RECENT
@@ -128,7 +131,7 @@ async fn recently_changed(console: &ConsoleState, chosen: &EntityFilter) -> Page
             p.card {
                 "An entity is the thing that an event is about, such as a customer or an order. None of the newest "
                 a href="/events" { "events" } " has changed one"
-                @if has_list_by_id || chosen.entity_type.is_some() { " that matches" } "."
+                @if has_list_by_id || chosen.entity_type.is_some() || chosen.scope.is_some() { " that matches" } "."
             }
         } @else {
             (table("Recently changed", &head, &rows))
@@ -165,7 +168,11 @@ async fn by_id(console: &ConsoleState, which: EntitiesQuery) -> PageResult {
     let rows: Vec<_> = rows.collect();
 
     Ok(html! {
-        (table("By type and id", &["Id", "Type", "Version", "Occurred", "State"], &rows))
+        @if rows.is_empty() && which.scope.is_empty() {
+            p.about { "If this source has tenants, type one to list all of its entities." }
+        } @else {
+            (table("By type and id", &["Id", "Type", "Version", "Occurred", "State"], &rows))
+        }
         @if let (true, Some(last)) = (is_full_page, found.last()) {
             p { a.button rel="next" href=(next_page(&which, last)) { "More entities" } }
         }

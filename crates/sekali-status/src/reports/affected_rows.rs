@@ -9,13 +9,14 @@ use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::stored::{EffectTarget, plan_targets};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadPast;
-use sekali_model::reason::Status;
+use sekali_model::private::PrivateTexts;
+use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
 use serde_json::Value;
 
 use super::EventHistory;
 use super::current::is_all_private;
-use crate::display::format::{changed_rows, columns_note};
+use crate::display::format::columns_note;
 
 /// The rows of one effect, and what the event did to them.
 #[derive(Clone, Debug)]
@@ -53,11 +54,12 @@ pub async fn affected_rows(
         affected.push(AffectedRows { target, outcome });
     }
 
-    // For a finished event, the remaining effects were configured after it had run.
-    if is_unfinished(&history.event.status) {
+    // If the event has run, the remaining effects were configured later, or its attempts are pruned.
+    let status = &history.event.status;
+    if is_unfinished(status) || status == Status::Discarded.code() {
         affected.extend(targets.into_iter().map(|target| AffectedRows {
             target,
-            outcome: "not applied yet".to_owned(),
+            outcome: "not applied".to_owned(),
         }));
     }
     Ok(affected)
@@ -73,8 +75,10 @@ async fn read_targets(store: &Store, source: &Source, seq: i64) -> Result<Vec<Ef
     };
 
     let mut targets = plan_targets(source, &event, &body);
+    let private_texts = PrivateTexts::of(&body, &source.private);
     for key in targets.iter_mut().flat_map(|target| &mut target.key) {
-        key.is_private |= is_all_private(source);
+        let repeats_private = private_texts.are_in(key.value.as_deref().unwrap_or_default());
+        key.is_private |= repeats_private || is_all_private(source);
         if key.is_private {
             key.value = None;
         }
@@ -82,23 +86,33 @@ async fn read_targets(store: &Store, source: &Source, seq: i64) -> Result<Vec<Ef
     Ok(targets)
 }
 
-/// Returns the decisions of the attempt that counts.
+/// Returns the latest committed decision about each effect, unless an earlier one has applied it.
 ///
-/// Of those that committed, that is the one that applied the most. A forced replay may find an event
-/// late that has written its rows before, and the page must still say that it did.
-fn decisions(history: &EventHistory) -> &[Value] {
+/// Example: an event writes `users`. An effect for `teams` is added, and the event is replayed. That
+/// attempt skips `users` and writes `teams`, and the event has now written both.
+fn decisions(history: &EventHistory) -> Vec<&Value> {
     let committed = history
         .attempts
         .iter()
         .filter(|attempt| !is_unfinished(&attempt.status))
         .filter_map(|attempt| attempt.decisions.as_array());
-    let applied_count = |decisions: &&Vec<Value>| {
-        let applied = decisions.iter().filter(|one| one["decision"] == "applied");
-        (applied.count(), decisions.len())
-    };
-    committed
-        .max_by_key(applied_count)
-        .map_or(&[], Vec::as_slice)
+
+    let mut merged: Vec<&Value> = Vec::new();
+    for decisions in committed {
+        // Effects may share a name, so each earlier decision is replaced at most once.
+        let mut unmatched = Vec::from_iter(0..merged.len());
+        for decision in decisions {
+            let same_effect = unmatched
+                .iter()
+                .position(|index| merged[*index]["effect"] == decision["effect"]);
+            match same_effect.map(|position| unmatched.remove(position)) {
+                None => merged.push(decision),
+                Some(index) if merged[index]["decision"] == "applied" => {}
+                Some(index) => merged[index] = decision,
+            }
+        }
+    }
+    merged
 }
 
 fn is_unfinished(status: &str) -> bool {
@@ -117,16 +131,37 @@ fn outcome(decision: &Value, target: &EffectTarget) -> String {
     let words = match decision["decision"].as_str().unwrap_or_default() {
         "applied" if decision["found_right"] == true => "already right",
         "applied" if target.deletes => "deleted",
-        "applied" => {
-            return match changed_rows(decision) {
-                Some(count) => format!("changed {}", counted(count, "row")),
-                None => format!("written{}", columns_note(decision)),
-            };
-        }
+        "applied" => return what_was_written(decision),
         "unchanged" => "changed no row",
+        "skipped" if decision["reason"] == Reason::AlreadyApplied.code() => {
+            "left alone, because the event had been applied before"
+        }
         "skipped" if decision["stale"] == true => "left alone, because the event is late",
         "ignored" => "left alone, because its state does not allow this step",
         _ => "left alone",
     };
     words.to_owned()
+}
+
+fn what_was_written(decision: &Value) -> String {
+    // These counts are those of the user's statements, which may have written any table.
+    let counts = decision["statement_rows"].as_array().into_iter().flatten();
+    let counts = Vec::from_iter(counts.map(Value::to_string));
+    let by_statements = match &counts[..] {
+        [] => None,
+        [count] => Some(format!("its statement changed {}", counted(count, "row"))),
+        _ => Some(format!(
+            "its statements changed {} rows",
+            counts.join(" + ")
+        )),
+    };
+
+    let is_transition = decision["step"].is_array();
+    match (by_statements, decision["rows"].as_u64()) {
+        (Some(more), _) if is_transition => format!("moved to its next state; {more}"),
+        (None, _) if is_transition => "moved to its next state".to_owned(),
+        (Some(by_statements), _) => by_statements,
+        (None, Some(count)) => format!("changed {}", counted(count, "row")),
+        (None, None) => format!("written{}", columns_note(decision)),
+    }
 }

@@ -60,10 +60,14 @@ pub(super) fn form(
     // Half of a time or a code is an error, and each search in bodies is audited.
     let needs_enter = |name| matches!(name, "reason" | "since" | "until" | "text");
 
-    let results = ResultKind::ALL.map(|kind| (kind.code(), kind.words()));
-    let results = results
-        .into_iter()
-        .chain([("failed,retrying", "failed or retrying")]);
+    let mut results = Vec::from(ResultKind::ALL.map(|kind| (kind.code(), kind.words())));
+    results.push(("failed,retrying", "failed or retrying"));
+    // A link may combine other results.
+    if let Some(chosen) = which.result.as_deref()
+        && results.iter().all(|(code, _)| *code != chosen)
+    {
+        results.push((chosen, chosen));
+    }
 
     html! {
         form #filters .filters method="get" action="/events" autocomplete="off" {

@@ -44,6 +44,15 @@ statements = ["update people set name = 'renamed' where name = :name or name = :
 parameters = { name = "/name", secret = "/status" }
 
 [[source.effect]]
+kind = "transition"
+when = ["paid"]
+state = "/type"
+values = { paid = "PAID" }
+initial = "OPEN"
+transitions.OPEN = ["PAID"]
+on.PAID = ["update people set name = 'payer' where id = 'nobody'"]
+
+[[source.effect]]
 kind = "message"
 when = ["saved"]
 to = "archive"
@@ -53,6 +62,7 @@ id = "archive"
 kind = "file"
 path = "archive.jsonl"
 "#;
+const PRIVATE: &str = "unseen@example.test";
 const TABLE: &str =
     "create table if not exists people (id varchar(40) primary key, name varchar(40) unique)";
 
@@ -79,7 +89,7 @@ impl<'s> People<'s> {
     fn send(&self, kind: &str, person: &str, version: i64, name: Value) {
         let id = format!("e-{}{version}", person.replace(['<', '>'], ""));
         let body = json!({
-            "id": id, "type": kind, "person": person, "version": version, "name": name, "status": "unseen",
+            "id": id, "type": kind, "person": person, "version": version, "name": name, "status": PRIVATE,
         });
         let reply = hook(&id, body.to_string()).send(&self.console.server);
         assert_eq!(reply.status, 202);
@@ -145,7 +155,7 @@ fn an_event_names_its_rows_whatever_becomes_of_it(store: &TestStore) {
         people.rows_of("e-p1"),
         ["people id &lt;p&gt; left alone, because the event is late"]
     );
-    assert_eq!(people.rows_of("e-q1"), ["people id q not applied yet"]);
+    assert_eq!(people.rows_of("e-q1"), ["people id q not applied"]);
     assert_eq!(
         people.rows_of("e-r1"),
         ["rename name Ann secret ••• changed 1 row"]
@@ -154,8 +164,14 @@ fn an_event_names_its_rows_whatever_becomes_of_it(store: &TestStore) {
         people.rows_of("e-r2"),
         ["rename name nobody secret ••• changed no row"]
     );
-    assert!(!people.event_page("e-r1").contains("unseen"));
+    assert!(!people.event_page("e-r1").contains(PRIVATE));
     assert_has(&people.event_page("e-p2"), "href=\"/events?key=%3Cp%3E\"");
+
+    people.send("paid", "s", 1, Value::Null);
+    assert_has(
+        &people.rows_of("e-s1")[0],
+        "moved to its next state; its statement changed 0 rows",
+    );
 
     // The name is free now.
     people.run("events redrive --result failed");
@@ -280,4 +296,59 @@ fn a_typed_filter_wins_over_the_menu_of_the_same_name() {
         &page("type=unknown&limit=1"),
         "/events?type=unknown&amp;limit=1&amp;before=",
     );
+}
+
+#[test]
+fn a_replay_for_a_new_effect_adds_its_row_to_those_that_were_written() {
+    let store = TestStore::sqlite();
+    let people = People::start(&store);
+    people.send("saved", "p", 1, json!("Ann"));
+
+    store.run("create table teams (id text primary key, name text)");
+    let teams = "[[source.effect]]\nkind = 'upsert'\norder = 'none'\ntable = 'teams'\nkey = { id = '/name' }\n\
+        columns = { name = '/name' }\n[[destination]]";
+    let start = &people.console.server.start;
+    let config = start.read("sekali.toml").replace("[[destination]]", teams);
+    std::fs::write(start.folder.path().join("sekali.toml"), config).unwrap();
+    people.run("reload");
+    people.run("events replay e-p1 --force");
+    store.wait_applied();
+
+    assert_eq!(
+        people.rows_of("e-p1"),
+        ["people id p written", "teams id Ann written"]
+    );
+}
+
+#[test]
+fn a_copy_of_a_private_value_is_hidden_in_keys_and_columns() {
+    let store = TestStore::sqlite();
+    let people = People::start(&store);
+    people.send("saved", "p", 1, json!(PRIVATE));
+    people.send("renamed", "r", 1, json!(PRIVATE));
+
+    assert_eq!(
+        people.rows_of("e-r1"),
+        ["rename name ••• secret ••• changed 1 row"]
+    );
+    store.run(&format!("update people set name = '{PRIVATE}'"));
+    let entity = people.page("/entity?source=orders&id=p");
+    assert_has(&table_rows(&entity, "Now in people")[1], "name •••");
+    for page in [entity, people.event_page("e-r1")] {
+        assert!(!page.contains(PRIVATE));
+    }
+}
+
+#[test]
+fn a_tenant_s_entities_are_listed() {
+    let config = super::orders().replace("[source.map]", "[source.map]\nscope = 'literal:shop-1'");
+    let console = Console::start(&config);
+    super::some_events(&console.server);
+    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let page = |query: &str| console.page(&format!("/entities?{query}"), &cookie).text();
+
+    assert_eq!(table_rows(&page(""), "Recently changed").len(), 2);
+    assert_has(&page("source=orders"), "If this source has tenants");
+    assert_has(&page("source=orders&scope=shop-1"), ">By type and id<");
+    assert_has(&page("scope=shop-2"), "that matches");
 }

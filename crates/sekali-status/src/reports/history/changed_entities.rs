@@ -24,6 +24,8 @@ const PAGE_LEN: usize = 100;
 pub struct ChangedEntities {
     /// Only entities of this source. Without it, Sekali's own alerts are left out.
     pub source: Option<String>,
+    /// Only entities of this tenant.
+    pub tenant: Option<String>,
     /// Only entities of this type.
     pub entity_type: Option<String>,
     /// Maximum number of results.
@@ -56,6 +58,7 @@ impl Transaction for ChangedEntities {
             before_seq: None,
             limit: PAGE_LEN as i64,
         });
+        find.tenant.clone_from(&self.tenant);
         find.except_source = self.source.is_none().then_some(ALERTS);
 
         let mut changes = Vec::new();
@@ -82,8 +85,8 @@ impl Transaction for ChangedEntities {
     }
 }
 
-/// Keeps each entity's newest event by the sender's order. A late event is applied too if it has a
-/// message or a ledger, but it is not what the entity has changed to.
+/// Keeps each entity's newest event by the sender's order. A late event counts as applied if
+/// one of its effects runs in any order, as a message does. But it has not changed the entity.
 fn keep_newest_of_each_entity(events: &mut Vec<EventRow>) {
     events.sort_by_key(|event| Reverse((event.source_version, event.occurred_at, event.seq)));
     let mut seen = HashSet::new();

@@ -17,8 +17,9 @@ use crate::reports::results::unfinished::recent_refusals;
 
 /// The highest exact count.
 const MAX_COUNT: i64 = 1_000;
-/// How many of the newest deliveries are searched for refused ones. SQLite has no index for those.
-const REFUSED_AMONG: i64 = 20_000;
+/// The most rows that are read for entries which no index finds. A count is too low only if a table
+/// is longer than this, and nearly all of these rows are no entries.
+const MAX_SCANNED: i64 = 20_000;
 
 /// A list that can be counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,13 +92,14 @@ impl CountLists {
             CountedList::Failures => self.failed_events(conn).await?,
             CountedList::Refused => format!(
                 "select inbox_seq from (select inbox_seq from webhook_deliveries \
-                 order by id desc limit {REFUSED_AMONG}) d where inbox_seq is null"
+                 order by id desc limit {MAX_SCANNED}) d where inbox_seq is null"
             ),
             CountedList::Variants => {
                 "select id from webhook_variants where decision is null order by id desc".to_owned()
             }
             CountedList::Entities => format!(
-                "select entity_id from webhook_entities where coalesce(source, '') <> '{ALERTS}' and {}",
+                "select source from (select source, shared_at, last_event_id, state, reset_at \
+                 from webhook_entities limit {MAX_SCANNED}) n where source <> '{ALERTS}' and {}",
                 has_events!()
             ),
             CountedList::Audit => "select id from webhook_audit order by id desc".to_owned(),
