@@ -1,7 +1,7 @@
 // Applies a page's filters as soon as they change, and keeps them in its URL.
 
-import { all, currentAddress, load, replace } from "./page.mjs";
-import { closePanel } from "./panel.mjs";
+import { all, currentAddress, load, noAnswer, replace } from "./page.mjs";
+import { findOpenEvent } from "./panel.mjs";
 
 const TYPING_PAUSE_MS = 300;
 
@@ -9,6 +9,8 @@ const TYPING_PAUSE_MS = 300;
 let shown = currentAddress();
 /** The address that the form last asked for. An answer for any other is out of date. */
 let wanted = "";
+/** The field whose typing has added the last entry to the history. More typing there replaces that entry. @type {Element | null} */
+let typedField = null;
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let timer;
 
@@ -30,16 +32,27 @@ const apply = async (form) => {
   const answer = await load(address).catch(() => undefined);
   if (address !== wanted) return;
   const [old, newer] = [all("#filtered")[0], answer && all("#filtered", answer.page)[0]];
+  if (!answer) {
+    wanted = "";
+    old?.replaceChildren(noAnswer());
+    old?.removeAttribute("aria-busy");
+    return;
+  }
   if (!old || !newer) {
     // The browser then shows the login page or the error.
     location.assign(address);
     return;
   }
 
-  closePanel();
-  if (address !== shown) history.pushState(null, "", address);
+  if (address !== shown) {
+    const field = form.querySelector("input:focus");
+    if (field && field === typedField) history.replaceState(null, "", address + location.hash);
+    else history.pushState(null, "", address + location.hash);
+    typedField = field;
+  }
   shown = address;
   replace(old, newer);
+  findOpenEvent();
 };
 
 /**
@@ -57,8 +70,8 @@ const updateTwin = (form, changed) => {
     other.hidden = true;
   } else {
     other.hidden = changed.value === "";
-    other.selected = true;
-    other.selected = !other.hidden;
+    const menu = other.closest("select");
+    if (menu) menu.selectedIndex = other.hidden ? 0 : other.index;
   }
 };
 

@@ -28,10 +28,10 @@ const updateEvents = (old, newer) => {
   const [oldRows, newerRows] = [rowsBySeq(old), rowsBySeq(newer)];
   const hasSameRows = [...oldRows.keys()].join() === [...newerRows.keys()].join();
   const isScrolled = old.getBoundingClientRect().top < 0;
-  const isRead = panel.isConnected || isScrolled || Date.now() - pointerMovedAt < POINTER_REST_MS || isInUse(old);
+  const mustStayStill = panel.isConnected || isScrolled || Date.now() - pointerMovedAt < POINTER_REST_MS || isInUse(old);
 
   let waiting = 0;
-  if (hasSameRows || isRead) {
+  if (hasSameRows || mustStayStill) {
     for (const [seq, row] of newerRows) {
       const twin = oldRows.get(seq);
       if (row && twin) copyResult(row, twin);

@@ -38,6 +38,10 @@ export const load = async (address, options) => {
   return { page, path: new URL(answer.url).pathname, isOk: answer.ok };
 };
 
+/** @type {() => HTMLElement} */
+export const noAnswer = () =>
+  Object.assign(document.createElement("p"), { className: "problem", role: "alert", textContent: "The console did not answer. Try again." });
+
 /** @type {(at: Date) => string} */
 const relative = (at) => {
   const age = Math.trunc((Date.now() + clockOffset - at.getTime()) / 1000);

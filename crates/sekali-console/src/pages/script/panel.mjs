@@ -1,6 +1,6 @@
 // Opens an event beside the list that links to it. The URL's fragment names the event, so a reload or Back shows it again.
 
-import { all, copyResult, currentAddress, enhance, isPlainClick, isShortcut, load } from "./page.mjs";
+import { all, copyResult, currentAddress, enhance, isPlainClick, isShortcut, load, noAnswer, replace } from "./page.mjs";
 
 const EVENT_PATH = /^\/events\/(\d+)$/;
 /** On a screen this narrow, the panel covers the list. The style sheet has the same width. */
@@ -19,7 +19,7 @@ const button = (label, key, onclick) => create("button", { type: "button", oncli
 const previous = button("Previous", "k", () => step(-1));
 const next = button("Next", "j", () => step(1));
 const pageLink = create("a", {}, "Own page");
-const bar = create("div", { className: "panel-bar" }, previous, next, pageLink, button("Close", "Esc", () => closePanel()));
+const bar = create("div", { className: "panel-bar" }, previous, next, pageLink, button("Close", "Esc", () => close()));
 const content = create("div", {});
 export const panel = create("aside", { id: "panel", ariaLabel: "Event", tabIndex: -1 }, bar, content);
 
@@ -27,6 +27,8 @@ export const panel = create("aside", { id: "panel", ariaLabel: "Event", tabIndex
 let current;
 /** Counts the requests, so that a slow answer cannot replace a later one. */
 let requests = 0;
+/** Whether a form was sent from the panel, so that the list may be out of date. */
+let hasActed = false;
 
 /** @type {() => string} */
 export const panelAddress = () => (panel.isConnected ? pageLink.pathname : "");
@@ -34,17 +36,40 @@ export const panelAddress = () => (panel.isConnected ? pageLink.pathname : "");
 /** @type {(root?: ParentNode | null) => HTMLAnchorElement[]} */
 const eventLinks = (root) => [...(root?.querySelectorAll("a") ?? [])].filter((link) => EVENT_PATH.test(link.pathname) && !link.hash);
 
-/** @type {(offset: number) => HTMLAnchorElement | undefined} */
-const neighbour = (offset) => {
-  const links = eventLinks(current?.closest("table"));
-  return current && links[links.indexOf(current) + offset];
+/** Returns the links of the page's list of events, or else those of its other tables. @type {() => HTMLAnchorElement[]} */
+const listedLinks = () => {
+  const links = all("main table").flatMap(eventLinks);
+  return links.some((link) => link.dataset.seq) ? links.filter((link) => link.dataset.seq) : links;
 };
 
-/** Returns the link to the next page of the list. @type {() => HTMLAnchorElement | undefined} */
+/** Returns the nearest link to another event in the same table. @type {(offset: number) => HTMLAnchorElement | undefined} */
+const neighbour = (offset) => {
+  const links = eventLinks(current?.closest("table"));
+  if (offset < 0) links.reverse();
+  return current && links.slice(links.indexOf(current)).find((link) => link.pathname !== current?.pathname);
+};
+
+/** Returns the link to the next page of the list. It is in the element after the table. @type {() => HTMLAnchorElement | undefined} */
 const nextPage = () => {
   const link = current?.closest(".scroll")?.nextElementSibling?.querySelector("a[rel=next]");
   return link instanceof HTMLAnchorElement ? link : undefined;
 };
+
+/** @type {(link: HTMLAnchorElement | undefined) => void} */
+const select = (link) => {
+  current?.removeAttribute("aria-current");
+  current = link;
+  current?.setAttribute("aria-current", "true");
+  previous.disabled = !neighbour(-1);
+  // If the open event is not in the list, the next one is the list's first.
+  next.disabled = !neighbour(1) && !nextPage() && (current !== undefined || listedLinks().length === 0);
+};
+
+/** Marks the open event in the list, after the list was replaced. @type {() => void} */
+export const findOpenEvent = () => select(listedLinks().find((link) => link.pathname === panelAddress()));
+
+/** Returns the fragment that names the open event. @type {() => string} */
+const fragment = () => pageLink.pathname.replace(EVENT_PATH, "#event-$1");
 
 /** @type {() => void} */
 const updateCover = () => {
@@ -69,10 +94,12 @@ const show = async (address, options) => {
   }
 
   // A form may lead to another event.
-  if (answer && EVENT_PATH.test(answer.path)) pageLink.href = answer.path;
+  if (answer && EVENT_PATH.test(answer.path)) {
+    pageLink.href = answer.path;
+    history.replaceState(history.state, "", fragment());
+  }
   const parts = answer ? all("main > :not(nav)", answer.page) : [];
-  const failure = create("p", { className: "problem", role: "alert" }, "The console did not answer. Open the event again.");
-  content.replaceChildren(...(parts.length > 0 ? parts : [failure]));
+  content.replaceChildren(...(parts.length > 0 ? parts : [noAnswer()]));
   content.removeAttribute("aria-busy");
   enhance(content);
   panel.scrollTop = 0;
@@ -82,16 +109,15 @@ const show = async (address, options) => {
 
 /** @type {(address: string, link?: HTMLAnchorElement) => void} */
 const open = (address, link) => {
-  current?.removeAttribute("aria-current");
-  current = link;
-  current?.setAttribute("aria-current", "true");
-  previous.disabled = !neighbour(-1);
-  next.disabled = !neighbour(1) && !nextPage();
-
+  select(link);
   pageLink.href = address;
+  // A panel that covers the list looks like a page, so Back must lead to the list.
+  const isNewPage = covers.matches && !location.hash.startsWith("#event-");
+  if (isNewPage) history.pushState({ coversList: true }, "", fragment());
+  else history.replaceState(history.state, "", fragment());
+
   if (!panel.isConnected) document.body.append(panel);
   updateCover();
-  history.replaceState(null, "", `#event-${pageLink.pathname.replace(EVENT_PATH, "$1")}`);
   show(address);
 };
 
@@ -102,53 +128,91 @@ const moveTo = (link) => {
   open(link.href, link);
 };
 
+/** Returns the listed event that has the focus, or else the first one on the screen. @type {() => HTMLAnchorElement | undefined} */
+const startingLink = () => {
+  const links = listedLinks();
+  return links.find((link) => link === document.activeElement) ?? links.find((link) => link.getBoundingClientRect().top >= 0);
+};
+
 /** @type {(offset: number) => void} */
 const step = (offset) => {
-  const link = neighbour(offset);
+  const link = current?.closest("table") ? neighbour(offset) : startingLink();
   const older = nextPage();
   if (!link && older && offset > 0) location.assign(`${older.pathname}${older.search}#event-first`);
   else moveTo(link);
 };
 
+/** Fetches the list again, with its counts and buttons. @type {() => Promise<void>} */
+const reloadList = async () => {
+  const address = currentAddress();
+  const { page, isOk } = await load(address);
+  const selector = document.querySelector("#filtered") ? "#filtered" : "main";
+  const [old, newer] = [all(selector)[0], all(selector, page)[0]];
+  if (!isOk || !old || !newer || !page.querySelector("#verdict") || address !== currentAddress()) return;
+  replace(old, newer);
+  updateCover();
+  findOpenEvent();
+};
+
 /** @type {() => void} */
-export const closePanel = () => {
+const hide = () => {
   if (!panel.isConnected) return;
+  const link = current;
   const hadFocus = panel.contains(document.activeElement);
   requests++;
   panel.remove();
   content.replaceChildren();
   updateCover();
-  history.replaceState(null, "", currentAddress());
+  select(undefined);
 
-  current?.removeAttribute("aria-current");
-  if (hadFocus) current?.focus({ preventScroll: true });
-  current = undefined;
+  if (hadFocus) link?.focus({ preventScroll: true });
+  // Going back restores the place at which the panel was opened, but the user may have moved on.
+  if (covers.matches) setTimeout(() => link?.closest("tr")?.scrollIntoView({ block: "nearest" }));
+  if (hasActed) reloadList().catch(() => {});
+  hasActed = false;
 };
 
-/** Returns the listed event that has the focus, or else the first one on the screen. @type {() => HTMLAnchorElement | undefined} */
-const startingLink = () => {
-  const links = all("main table").flatMap(eventLinks);
-  return links.find((link) => link === document.activeElement) ?? links.find((link) => link.getBoundingClientRect().top >= 0);
+/** @type {() => void} */
+const close = () => {
+  if (!panel.isConnected) return;
+  hide();
+  if (history.state?.coversList) history.back();
+  else history.replaceState(null, "", currentAddress());
 };
 
-/** Returns the link to the event that a click in a list means. @type {(target: Element) => HTMLAnchorElement | undefined} */
+/** Opens the event that the URL names, or else closes the panel. @type {() => void} */
+const followUrl = () => {
+  const named = location.hash.match(/^#event-(\d+|first)$/)?.[1];
+  const path = named === "first" ? listedLinks()[0]?.pathname : named && `/events/${named}`;
+  if (!path) {
+    hide();
+    return;
+  }
+  const link = listedLinks().find((one) => one.pathname === path);
+  link?.closest("tr")?.scrollIntoView({ block: "nearest" });
+  // This leaves out the link's query, so that a reload does not open the body again.
+  open(path, link);
+};
+
+/** Returns the link to the event that a click means: the link itself, or its row's. @type {(target: Element) => HTMLAnchorElement | undefined} */
 const clickedLink = (target) => {
-  const links = eventLinks(target.closest("main tr"));
   const control = target.closest("a, button, input, label");
-  if (control) return links.find((link) => link === control);
-  return getSelection()?.type === "Range" ? undefined : links[0];
+  if (control) return eventLinks(target.closest("main")).find((link) => link === control);
+  return getSelection()?.type === "Range" ? undefined : eventLinks(target.closest("main tr"))[0];
 };
 
-document.addEventListener("click", (event) => {
+/** @type {(event: MouseEvent) => void} */
+const onClick = (event) => {
   const link = event.target instanceof Element && isPlainClick(event) && clickedLink(event.target);
   if (!link) return;
   event.preventDefault();
   open(link.href, link);
-});
+};
 
-document.addEventListener("keydown", (event) => {
-  if (event.key === "Escape") closePanel();
+/** @type {(event: KeyboardEvent) => void} */
+const onKey = (event) => {
   if (!isShortcut(event)) return;
+  if (event.key === "Escape") close();
 
   // The arrows scroll the page until an event is open, and they scroll a body that has the focus.
   const hasArrows = panel.isConnected && !document.activeElement?.closest(".json, pre");
@@ -156,26 +220,25 @@ document.addEventListener("keydown", (event) => {
   const isUp = event.key === "k" || (event.key === "ArrowUp" && hasArrows);
   if (!isDown && !isUp) return;
   event.preventDefault();
-  if (panel.isConnected) step(isDown ? 1 : -1);
-  else moveTo(startingLink());
-});
+  step(isDown ? 1 : -1);
+};
 
-panel.addEventListener("submit", (event) => {
+/** @type {(event: SubmitEvent) => void} */
+const onSubmit = (event) => {
   const form = event.target;
   if (!(form instanceof HTMLFormElement)) return;
   event.preventDefault();
+  hasActed = true;
   const body = new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]));
   show(form.action, { method: "POST", body });
-});
+};
 
-covers.addEventListener("change", updateCover);
-
-const named = location.hash.match(/^#event-(\d+|first)$/)?.[1];
-if (named && !EVENT_PATH.test(location.pathname)) {
-  const path = `/events/${named}`;
-  const links = all("main table").flatMap(eventLinks);
-  const link = named === "first" ? links[0] : links.find((one) => one.pathname === path);
-  // Without the link's query, a reload does not open the body again.
-  link?.closest("tr")?.scrollIntoView({ block: "nearest" });
-  if (link || named !== "first") open(link?.pathname ?? path, link);
+// The login page has no verdict, and an event's own page needs no panel.
+if (document.querySelector("#verdict") && !EVENT_PATH.test(location.pathname)) {
+  document.addEventListener("click", onClick);
+  document.addEventListener("keydown", onKey);
+  panel.addEventListener("submit", onSubmit);
+  covers.addEventListener("change", updateCover);
+  addEventListener("popstate", followUrl);
+  followUrl();
 }

@@ -44,6 +44,7 @@ in_the_demo! {
     filters_apply_at_once_and_stay_in_the_url;
     everything_works_without_javascript;
     an_event_opens_beside_its_list_and_keys_move_on;
+    a_link_to_an_event_survives_the_login_and_back_leads_to_the_list;
     a_retry_beside_the_list_turns_the_verdict_green;
     an_event_begins_with_its_rows_and_folds_its_audited_body;
     no_page_is_blank_and_the_chart_fits;

@@ -163,17 +163,58 @@ def an_event_opens_beside_its_list_and_keys_move_on(browser):
     wait_for_panel(browser, listed(browser)[0])
 
 
+def a_link_to_an_event_survives_the_login_and_back_leads_to_the_list(browser):
+    visit(browser, BAKERY)
+    open_first(browser)
+    link, ids = browser.current_url, listed(browser)
+    key(browser, Keys.ESCAPE)
+    press(browser, "Log out")
+    navigate(browser, lambda: browser.get(link))
+    find(browser, "#token").send_keys(TOKEN)
+    press(browser, "Log in")
+    wait_for_panel(browser, ids[0])
+
+    # An entity's page also links to one event from each of its columns.
+    visit(browser, "/entity?source=stripe&type=subscription&id=sub_bakery")
+    open_first(browser)
+    key(browser, "j")
+    wait_for_panel(browser, listed(browser)[1])
+
+    # A filter leaves the event open.
+    visit(browser, "/events?key=sub_bakery&result=late")
+    open_first(browser)
+    late = listed(browser)[0]
+    choose(browser, "result", "all")
+    until(browser, lambda: len(listed(browser)) == 3)
+    wait_for_panel(browser, late)
+
+    set_screen(browser, 390)
+    visit(browser, RESEARCH)
+    ids = listed(browser)
+    for leave in [browser.back, lambda: key(browser, Keys.ESCAPE)]:
+        browser.execute_script("scrollTo(0, 0); document.activeElement.blur()")
+        key(browser, "j" * 9)
+        wait_for_panel(browser, ids[8])
+        leave()
+        wait_for_address(browser, RESEARCH)
+        until(browser, lambda: not texts(browser, "#panel"))
+        until(browser, lambda: 0 < value(browser, "document.activeElement.getBoundingClientRect().top") < 800)
+        assert value(browser, "document.activeElement.textContent") == ids[8]
+
+
 def a_retry_beside_the_list_turns_the_verdict_green(browser):
-    visit(browser, "/customer?source=stripe&id=cus_florist")
+    visit(browser, "/events?result=failed")
     page = value(browser, "performance.timeOrigin")
     assert texts(browser, "#verdict strong, [data-count='/failures']") == ["1", "1 problem"]
-    assert texts(browser, "main .status")[0] == "failed"
+    assert texts(browser, "main .status, main button.primary:not([hidden])") == ["Retry 1", "failed"]
 
     open_first(browser)
     find(browser, "#panel #retry .primary").click()
     until(browser, lambda: texts(browser, "#panel #result .status") == ["done"])
     until(browser, lambda: texts(browser, "main .status")[0] == "done")
     until(browser, lambda: texts(browser, "#verdict strong, [data-count='/failures']") == ["0", "All is well"])
+    key(browser, Keys.ESCAPE)
+    until(browser, lambda: "No event matches" in find(browser, "main").text)
     assert value(browser, "performance.timeOrigin") == page
 
 
