@@ -42,7 +42,7 @@ mod stand_in;
 use business::Business;
 use check::DemoOutcome;
 use requests::DemoTraffic;
-use sender::DemoSender;
+use sender::{DemoAnswer, DemoSender};
 use server::DemoServer;
 use stand_in::StandIn;
 
@@ -120,17 +120,17 @@ impl DemoWorld {
     /// The business goes last, so that the console's lists begin with its events.
     async fn play(&mut self) -> anyhow::Result<DemoOutcome> {
         let research = DemoTraffic::of_research(research::events()?, &mut self.rng);
-        let mut answers = self.sender.send(&research).await?;
+        let mut answers = self.send(&research).await?;
 
         let ticket = DemoTraffic::of_ticket();
-        let ticket_answers = self.sender.send(&ticket).await?;
+        let ticket_answers = self.send(&ticket).await?;
 
         let mut log = self.stand_in.lock_log().await;
         let sign_ups = self.business.begin_story(&mut self.rng);
         next_second().await;
         let story = self.business.end_story(sign_ups);
         let stripe = DemoTraffic::of_story(&story, &mut self.rng);
-        answers.extend(self.sender.send(&stripe).await?);
+        answers.extend(self.send(&stripe).await?);
         log.append(story.all_events());
         drop(log);
 
@@ -153,6 +153,14 @@ impl DemoWorld {
             ticket_answers,
             tickets_opened: self.stand_in.tickets_opened(),
         })
+    }
+
+    async fn send(&self, traffic: &DemoTraffic) -> anyhow::Result<Vec<DemoAnswer>> {
+        let mut answers = self.sender.send(&traffic.first).await?;
+        // If a worker were behind, it could still put a late event back into its place.
+        check::wait_until_idle(&self.server.store).await?;
+        answers.extend(self.sender.send(&traffic.later).await?);
+        Ok(answers)
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) struct DemoRequest {
 /// The requests to one source, in the order in which they are sent.
 pub(super) struct DemoTraffic {
     pub(super) first: Vec<DemoRequest>,
-    /// The requests that are sent once all of the first are answered.
+    /// The requests that are sent once the events of the first are applied.
     pub(super) later: Vec<DemoRequest>,
 }
 

@@ -12,7 +12,7 @@ use sekali_http::client::Transport;
 use sekali_model::clock::Clock;
 
 use super::patience::Patience;
-use super::requests::{DemoRequest, DemoSigner, DemoTraffic, RequestKind};
+use super::requests::{DemoRequest, DemoSigner, RequestKind};
 use crate::traffic::{SendReply, SendTarget, progress, send_one};
 
 /// How many customers or documents get their requests at the same time.
@@ -39,28 +39,24 @@ impl DemoSender {
         })
     }
 
-    /// Sends all requests, with a progress bar.
+    /// Sends requests, with a progress bar.
     ///
     /// The requests about one subject keep their order, so only the planned ones are late.
-    pub(super) async fn send(&self, traffic: &DemoTraffic) -> anyhow::Result<Vec<DemoAnswer>> {
-        let progress = progress(Some(traffic.requests().count()));
-        let mut answers = Vec::new();
-        for requests in [&traffic.first, &traffic.later] {
-            let mut by_subject = BTreeMap::<&str, Vec<&DemoRequest>>::new();
-            for request in requests {
-                let subject = &request.event.subject;
-                by_subject.entry(subject).or_default().push(request);
-            }
-
-            let mut sending = stream::iter(by_subject.values())
-                .map(|requests| self.deliver_in_order(requests, &progress))
-                .buffer_unordered(PARALLEL_SUBJECTS);
-            while let Some(more) = sending.try_next().await? {
-                answers.extend(more);
-            }
+    pub(super) async fn send(&self, requests: &[DemoRequest]) -> anyhow::Result<Vec<DemoAnswer>> {
+        let mut by_subject = BTreeMap::<&str, Vec<&DemoRequest>>::new();
+        for request in requests {
+            let subject = &request.event.subject;
+            by_subject.entry(subject).or_default().push(request);
         }
+
+        let progress = progress(Some(requests.len()));
+        let answers = stream::iter(by_subject.values())
+            .map(|requests| self.deliver_in_order(requests, &progress))
+            .buffer_unordered(PARALLEL_SUBJECTS)
+            .try_concat()
+            .await;
         progress.finish_and_clear();
-        Ok(answers)
+        answers
     }
 
     /// Sends one request after another. Neighbours with the same event go at the same time.

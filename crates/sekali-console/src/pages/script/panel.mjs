@@ -4,7 +4,7 @@ import { all, copyResult, currentAddress, enhance, isPlainClick, isShortcut, loa
 
 const EVENT_PATH = /^\/events\/(\d+)$/;
 /** On a screen this narrow, the panel covers the list. The style sheet has the same width. */
-const covers = matchMedia("(max-width: 58rem)");
+const narrowScreen = matchMedia("(max-width: 58rem)");
 
 /** @type {<Tag extends keyof HTMLElementTagNameMap>(tag: Tag, properties: object, ...children: (Node | string)[]) => HTMLElementTagNameMap[Tag]} */
 const create = (tag, properties, ...children) => {
@@ -73,7 +73,7 @@ const fragment = () => pageLink.pathname.replace(EVENT_PATH, "#event-$1");
 
 /** @type {() => void} */
 const updateCover = () => {
-  for (const element of all("header, main")) element.inert = panel.isConnected && covers.matches;
+  for (const element of all("header, main")) element.inert = panel.isConnected && narrowScreen.matches;
 };
 
 /** Shows the open event's result in its row too, for example after a retry. @type {() => void} */
@@ -112,7 +112,7 @@ const open = (address, link) => {
   select(link);
   pageLink.href = address;
   // A panel that covers the list looks like a page, so Back must lead to the list.
-  const isNewPage = covers.matches && !location.hash.startsWith("#event-");
+  const isNewPage = narrowScreen.matches && !location.hash.startsWith("#event-");
   if (isNewPage) history.pushState({ coversList: true }, "", fragment());
   else history.replaceState(history.state, "", fragment());
 
@@ -167,7 +167,7 @@ const hide = () => {
 
   if (hadFocus) link?.focus({ preventScroll: true });
   // Going back restores the place at which the panel was opened, but the user may have moved on.
-  if (covers.matches) setTimeout(() => link?.closest("tr")?.scrollIntoView({ block: "nearest" }));
+  if (narrowScreen.matches) setTimeout(() => link?.closest("tr")?.scrollIntoView({ block: "nearest" }));
   if (hasActed) reloadList().catch(() => {});
   hasActed = false;
 };
@@ -238,7 +238,7 @@ if (document.querySelector("#verdict") && !EVENT_PATH.test(location.pathname)) {
   document.addEventListener("click", onClick);
   document.addEventListener("keydown", onKey);
   panel.addEventListener("submit", onSubmit);
-  covers.addEventListener("change", updateCover);
+  narrowScreen.addEventListener("change", updateCover);
   addEventListener("popstate", followUrl);
   followUrl();
 }
