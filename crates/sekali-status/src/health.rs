@@ -57,8 +57,7 @@ pub use receiver::store_failure;
 pub use rules::unreachable_since;
 pub use undone::set_to_test;
 
-/// The id of the built-in source whose events are alerts.
-pub const ALERTS: &str = "sekali";
+pub use crate::reports::ALERTS;
 
 /// What is watched, and the thresholds of its problems.
 #[derive(Clone, Debug)]

@@ -3,7 +3,6 @@
 //! A page of a list reads a bounded number of rows, however large the inbox is and however few rows match. If it reaches that bound, it
 //! reports where it stopped, and the caller continues from there. So a short or empty page does not mean that the list has ended.
 
-mod affected_rows;
 mod alert_conditions;
 mod changes;
 mod current;
@@ -26,10 +25,10 @@ pub mod replays;
 pub mod results;
 mod row_order;
 
-pub use affected_rows::{AffectedRows, affected_rows};
 pub(crate) use alert_conditions::ReadContradicted;
 pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
 pub use changes::{ColumnChange, changes};
+pub(crate) use current::is_all_private;
 pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_entity};
 pub use database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
 pub use depth::{Depth, QueueDepth, ReadClock, ReadDepth};
@@ -60,3 +59,6 @@ pub(crate) use environments::{AllExcluded, FindAllExcluded};
 pub use environments::{GetsLiveEvents, recent_environments};
 pub(crate) use history::CountRepeats;
 pub(crate) use history::CountUnfetched;
+
+/// The id of the built-in source whose events are alerts.
+pub const ALERTS: &str = "sekali";

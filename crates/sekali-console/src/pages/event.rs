@@ -13,9 +13,10 @@ use sekali_model::event::CustomerKey;
 use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
 use sekali_model::text::or_dash;
+use sekali_status::display::affected_rows::{AffectedRows, affected_rows};
 use sekali_status::display::body;
 use sekali_status::display::format::signature;
-use sekali_status::reports::{AffectedRows, EventHistory, EventRow, ResultKind, affected_rows};
+use sekali_status::reports::{EventHistory, EventRow, ResultKind};
 
 use super::components::{
     at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, url,

@@ -135,7 +135,7 @@ pub async fn current_entity(
 }
 
 /// Returns whether the whole body is private. A form is hidden as a whole, and so is the document inside it.
-pub(super) fn is_all_private(source: &Source) -> bool {
+pub(crate) fn is_all_private(source: &Source) -> bool {
     !source.private.is_empty() && source.mapping.decode.document.is_some()
 }
 

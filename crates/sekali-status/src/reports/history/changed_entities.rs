@@ -12,8 +12,7 @@ use sekali_engine::store::EventFilter;
 use sekali_model::reason::Status;
 
 use super::{EventRow, FindEvents, ListEvents};
-use crate::health::ALERTS;
-use crate::reports::ResultKind;
+use crate::reports::{ALERTS, ResultKind};
 
 /// Events are read in this many pages at most, until there are enough entities.
 const MAX_PAGES: usize = 10;

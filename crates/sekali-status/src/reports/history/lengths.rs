@@ -12,7 +12,7 @@ use sekali_model::reason::{Detail, Status};
 use super::GroupFailures;
 use super::entity_list::has_events;
 use super::list::NOT_A_FETCHED_NOTICE;
-use crate::health::ALERTS;
+use crate::reports::ALERTS;
 use crate::reports::results::unfinished::recent_refusals;
 
 /// The highest exact count.

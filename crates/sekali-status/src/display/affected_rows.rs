@@ -14,9 +14,8 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
 use serde_json::Value;
 
-use super::EventHistory;
-use super::current::is_all_private;
-use crate::display::format::columns_note;
+use super::format::columns_note;
+use crate::reports::{EventHistory, is_all_private};
 
 /// The rows of one effect, and what the event did to them.
 #[derive(Clone, Debug)]
