@@ -4,7 +4,7 @@
 //! later. The second must end alike. That shows that the reset works, and what differs anyway, such as a time of creation.
 //!
 //! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it have run, and none may be
-//! [skipped as late](super::late) or [lost](super::lost).
+//! [skipped as late](super::late) or [lost].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
