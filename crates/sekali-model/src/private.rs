@@ -110,34 +110,6 @@ pub fn holds_former_values(name: &str) -> bool {
 /// Hides the values at private paths and their former values. If such a value is a distinctive string, its copies elsewhere are hidden too.
 #[doc(hidden)]
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
-    hide_and_list(json, paths);
-}
-
-/// The private strings of a body that are hidden wherever else they appear.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default)]
-pub struct PrivateTexts(BTreeSet<Vec<u8>>);
-
-impl PrivateTexts {
-    /// Finds them in a body.
-    pub fn of(body: &[u8], paths: &[Pointer]) -> Self {
-        if paths.is_empty() {
-            return Self::default();
-        }
-        let texts = Json::parse(body).map(|mut json| hide_and_list(&mut json, paths));
-        Self(texts.unwrap_or_default())
-    }
-
-    /// Returns whether a value that was read from the body, such as a column's, contains one of them.
-    pub fn are_in(&self, value: &str) -> bool {
-        self.0
-            .iter()
-            .any(|text| value.contains(&*String::from_utf8_lossy(text)))
-    }
-}
-
-/// Does what [`hide`] does, and returns the strings whose copies it has hidden.
-fn hide_and_list(json: &mut Json<'_>, paths: &[Pointer]) -> BTreeSet<Vec<u8>> {
     const PLACEHOLDER: Json<'static> = Json::String(Text::Borrowed(HIDDEN));
     let paths = steps_of(paths);
 
@@ -162,7 +134,6 @@ fn hide_and_list(json: &mut Json<'_>, paths: &[Pointer]) -> BTreeSet<Vec<u8>> {
             });
         });
     }
-    texts
 }
 
 /// Calls `visit` on every member and item below a value, with the member's name.
@@ -274,6 +245,8 @@ pub struct Private {
     hides_all: bool,
     /// Each value in all the forms in which a message may quote it.
     values: BTreeSet<String>,
+    /// The strings that [`hide`] also hides in other fields.
+    distinctive: BTreeSet<String>,
 }
 
 impl Private {
@@ -284,10 +257,18 @@ impl Private {
         }
 
         let mut values = BTreeSet::new();
+        let mut distinctive = BTreeSet::new();
         let json = Json::parse(body);
         let parsed = json.map(|mut json| {
             each_document(&mut json, &steps_of(paths), &mut |document, paths| {
-                visit_with_former(document, paths, |value| collect(&mut values, value));
+                visit_with_former(document, paths, |value| {
+                    collect(&mut values, value);
+                    if let Json::String(text) = value
+                        && text.as_bytes().len() >= DISTINCTIVE_BYTES
+                    {
+                        distinctive.insert(String::from_utf8_lossy(text.as_bytes()).into_owned());
+                    }
+                });
             });
         });
         values.remove("");
@@ -296,7 +277,15 @@ impl Private {
             // Searching for too many values would delay other events.
             hides_all: parsed.is_err() || values.len() > MAX_VALUES,
             values,
+            distinctive,
         }
+    }
+
+    /// Returns whether a value contains a private string. An effect may read such a value from a
+    /// field that is not private, as when `/receipt/email` repeats `/data/email`.
+    #[doc(hidden)]
+    pub fn is_repeated_in(&self, value: &str) -> bool {
+        self.distinctive.iter().any(|text| value.contains(text))
     }
 
     /// Adds the secret that the sender put into the body. See [`without_secrets`].

@@ -175,7 +175,7 @@ impl MatchedEvent {
     /// Returns the index entries by which a search for the key of a row finds this event.
     ///
     /// A key that may come from a private field gets no entry, because a search could confirm a guess of its value. Nor does a key
-    /// that equals the event's id, entity id or tenant.
+    /// that repeats a private value, or that equals the event's id, entity id or tenant.
     pub(crate) fn row_keys(&self) -> Vec<RowKeyEntry> {
         let values = self
             .plans
@@ -184,7 +184,8 @@ impl MatchedEvent {
             .flat_map(EffectPlan::key_values);
         let texts = values
             .filter(|(_, value, _)| !value.may_read(&self.source.private))
-            .filter_map(|(.., cell)| cell.to_text());
+            .filter_map(|(.., cell)| cell.to_text())
+            .filter(|text| !self.event.private.is_repeated_in(text));
 
         let mut entries: Vec<_> = texts
             .filter(|text| {

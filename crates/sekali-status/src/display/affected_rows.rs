@@ -9,7 +9,6 @@ use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::stored::{EffectTarget, plan_targets};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadPast;
-use sekali_model::private::PrivateTexts;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
 use serde_json::Value;
@@ -74,9 +73,9 @@ async fn read_targets(store: &Store, source: &Source, seq: i64) -> Result<Vec<Ef
     };
 
     let mut targets = plan_targets(source, &event, &body);
-    let private_texts = PrivateTexts::of(&body, &source.private);
+    let private = source.private_values(&body);
     for key in targets.iter_mut().flat_map(|target| &mut target.key) {
-        let repeats_private = private_texts.are_in(key.value.as_deref().unwrap_or_default());
+        let repeats_private = private.is_repeated_in(key.value.as_deref().unwrap_or_default());
         key.is_private |= repeats_private || is_all_private(source);
         if key.is_private {
             key.value = None;

@@ -17,7 +17,7 @@ use sekali_engine::store::{ReadPast, decode_origins};
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
-use sekali_model::private::{HIDDEN, PrivateTexts};
+use sekali_model::private::{HIDDEN, Private};
 use sekali_model::timings::Timeout;
 use sekali_order::RowOrigins;
 use sekali_verify::ValueSource;
@@ -84,8 +84,8 @@ struct OriginEvent {
     seq: i64,
     /// The row of each upsert and delete, by the effect's index. `None` if the body is gone.
     rows: Option<Vec<(usize, PlannedRow)>>,
-    /// The private strings of its body, which an effect may have read from a field that repeats them.
-    private_texts: PrivateTexts,
+    /// The private values of its body. They are unknown once the body is pruned.
+    private: Private,
 }
 
 /// Reads an entity's rows, and the origin of each value. A table that cannot be read is not an error.
@@ -151,15 +151,14 @@ async fn origin_events(
         seqs.drain(..read_count);
         for mut event in events.into_iter().map(|past| past.event) {
             let body = event.body.take();
-            let private_texts =
-                PrivateTexts::of(body.as_deref().unwrap_or_default(), &source.private);
+            let private = source.private_values(body.as_deref().unwrap_or_default());
             let rows = body.map(|body| plan_rows(source, &event, &body));
             found.insert(
                 event.position.event_id,
                 OriginEvent {
                     seq: event.seq,
                     rows,
-                    private_texts,
+                    private,
                 },
             );
         }
@@ -400,7 +399,7 @@ impl<'a> RowReader<'a> {
 
     fn repeats_private(&self, text: &str) -> bool {
         let mut events = self.events.values();
-        events.any(|event| event.private_texts.are_in(text))
+        events.any(|event| event.private.is_repeated_in(text))
     }
 
     fn is_private(&self, column: &str) -> bool {

@@ -331,6 +331,8 @@ fn a_copy_of_a_private_value_is_hidden_in_keys_and_columns() {
         people.rows_of("e-r1"),
         ["rename name ••• secret ••• changed 1 row"]
     );
+    let search = people.page(&format!("/events?key={PRIVATE}"));
+    assert_has(&search, "No event matches");
     store.run(&format!("update people set name = '{PRIVATE}'"));
     let entity = people.page("/entity?source=orders&id=p");
     assert_has(&table_rows(&entity, "Now in people")[1], "name •••");
