@@ -76,6 +76,9 @@ impl ReplayArgs {
             .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let actor = audit::actor().with_reason(self.because.clone());
+        if self.force {
+            note_skipped_upserts(&config, self.chosen.filter.source.as_deref());
+        }
 
         if let Some(id) = &self.event {
             let event = self.chosen.filter.find(&store, id).await?;
@@ -155,6 +158,23 @@ impl ReplayArgs {
         // The jq filter itself may hold private values.
         subject["filtered_by_body"] = self.chosen.payload.is_some().into();
         Ok(subject)
+    }
+}
+
+/// Prints that a replay does not fill a new table, if a chosen source writes tables in order. The
+/// replay's summary cannot show that, since it counts such an event as applied.
+fn note_skipped_upserts(config: &Config, chosen: Option<&str>) {
+    let Ok(sources) = config.sources_without_secrets() else {
+        return;
+    };
+    let writes_in_order = sources.iter().any(|source| {
+        chosen.is_none_or(|id| id == &*source.id) && !source.ordered_tables().is_empty()
+    });
+    if writes_in_order {
+        output::note(
+            "note: a replay does not fill the table of a new upsert, because it skips each \
+             entity's newest event; `sekali rebuild TABLE` fills it",
+        );
     }
 }
 
