@@ -97,7 +97,7 @@ impl Business {
         let mut sign_ups = SignUps::default();
         for (index, name) in shops.into_iter().enumerate() {
             let mut events = self.sign_up(name);
-            // The last event says "active, basic". It must not undo a change that has overtaken it.
+            // These four later upgrade, cancel or fail to pay. Their activation arrives after that.
             if matches!(index, 0 | 2 | 4 | 6) {
                 sign_ups.late.extend(events.pop());
             }

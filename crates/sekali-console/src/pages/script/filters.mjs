@@ -34,7 +34,7 @@ const apply = async (form) => {
   const [old, newer] = [all("#filtered")[0], answer && all("#filtered", answer.page)[0]];
   if (!answer) {
     wanted = "";
-    old?.replaceChildren(noAnswer());
+    old?.replaceChildren(noAnswer("Reload the page."));
     old?.removeAttribute("aria-busy");
     return;
   }
@@ -64,7 +64,7 @@ const updateTwin = (form, changed) => {
   if (!(other instanceof HTMLOptionElement)) return;
 
   if (changed instanceof HTMLSelectElement) {
-    // "The last hour" also ends now.
+    // A period from the menu ends now, so it clears "Until" too.
     const names = changed.name === "since" ? ["since", "until"] : [changed.name];
     for (const input of form.querySelectorAll("input")) if (names.includes(input.name)) input.value = "";
     other.hidden = true;

@@ -38,9 +38,9 @@ export const load = async (address, options) => {
   return { page, path: new URL(answer.url).pathname, isOk: answer.ok };
 };
 
-/** @type {() => HTMLElement} */
-export const noAnswer = () =>
-  Object.assign(document.createElement("p"), { className: "problem", role: "alert", textContent: "The console did not answer. Try again." });
+/** @type {(advice: string) => HTMLElement} */
+export const noAnswer = (advice) =>
+  Object.assign(document.createElement("p"), { className: "problem", role: "alert", textContent: `The console did not answer. ${advice}` });
 
 /** @type {(at: Date) => string} */
 const relative = (at) => {

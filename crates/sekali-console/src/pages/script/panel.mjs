@@ -99,7 +99,9 @@ const show = async (address, options) => {
     history.replaceState(history.state, "", fragment());
   }
   const parts = answer ? all("main > :not(nav)", answer.page) : [];
-  content.replaceChildren(...(parts.length > 0 ? parts : [noAnswer()]));
+  // Repeating a replay that did run would apply its event once more.
+  const advice = options?.method === "POST" ? "Your action may have run. Open the event, and read its timeline before you repeat it." : "Open the event again.";
+  content.replaceChildren(...(parts.length > 0 ? parts : [noAnswer(advice)]));
   content.removeAttribute("aria-busy");
   enhance(content);
   panel.scrollTop = 0;

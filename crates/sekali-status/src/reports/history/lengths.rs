@@ -17,8 +17,8 @@ use crate::reports::results::unfinished::recent_refusals;
 
 /// The highest exact count.
 const MAX_COUNT: i64 = 1_000;
-/// The most rows that are read for entries which no index finds. A count is too low only if a table
-/// is longer than this, and nearly all of these rows are no entries.
+/// How many rows are read to count refusals or entities, for which there is no index. Entries beyond
+/// these rows are not counted.
 const MAX_SCANNED: i64 = 20_000;
 
 /// A list that can be counted.
