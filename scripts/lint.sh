@@ -12,7 +12,7 @@ typed+=(libraries/{python/sekali_app,typescript/src,php/{src,laravel,bin,autoloa
 # Files or folders that are only linted.
 tests=(crates/sekali-server/tests/it/{console/browser_{demo,support}.py,storm,handlers/one_handler,switch/business} libraries/{conformance,python/tests,typescript/tests,php/tests})
 # What `sekali init --app` writes, and the projects in which it is checked.
-templates=crates/sekali-tools/src/init/app
+templates=crates/sekali-setup/templates
 projects=crates/sekali-server/tests/it/handlers/projects
 
 tools=$PWD/target/lint
@@ -58,7 +58,8 @@ install_mago() {
 # Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.
 php_has_changed() {
     local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} scripts/lint/mago.toml) changed
-    inputs+=('crates/*/init/app/'{laravel,php}'/*' "$projects/laravel")
+    # The last release had the templates in `init/app`.
+    inputs+=("$templates"/{laravel,php} 'crates/*/init/app/'{laravel,php}'/*' "$projects/laravel")
     # A file that has only moved is the same input.
     changed=$(git diff --name-only --find-renames=100% --diff-filter=r "${releases[-1]}" -- "${inputs[@]}" 2>/dev/null) || return 0
     [ -n "$changed" ] || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]

@@ -7,9 +7,10 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use sekali_node::config::args::{ConfigArgs, log_env_file};
 use sekali_node::role::Role;
 use sekali_node::run;
+use sekali_setup::{demo, init};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
-use sekali_tools::{demo, init, listen, providers, send, storm, test, trial};
+use sekali_try::{listen, providers, send, storm, test, trial};
 
 mod audit;
 mod backup;

@@ -1,7 +1,7 @@
 //! The `sekali` binary: receives webhooks over HTTP and applies each of them once.
 //!
 //! `cli` parses the command line, and has a module for each command that works on a receiver's database. `sekali_node` is the
-//! server, and `sekali_tools` has the commands that set a receiver up and try it out.
+//! server, `sekali_setup` has the commands that set a receiver up, and `sekali_try` those that try one.
 
 mod cli;
 

@@ -28,7 +28,7 @@ use sekali_status::reports::{
 };
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
-use sekali_tools::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
+use sekali_try::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
 use sekali_verify::{Environment, NoDocuments};
 use serde_json::json;
 

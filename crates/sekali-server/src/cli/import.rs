@@ -13,7 +13,7 @@ use sekali_node::run;
 use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line, Scope};
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::{DONE, FAILED};
-use sekali_tools::samples::input::EventInput;
+use sekali_try::samples::input::EventInput;
 use sekali_verify::Span;
 
 use super::audit;

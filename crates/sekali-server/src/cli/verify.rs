@@ -43,7 +43,7 @@ pub(crate) struct VerifyArgs {
     #[arg(long, requires = "preset")]
     secret: Option<String>,
     /// Setting for the provider's preset (repeatable)
-    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = sekali_tools::send::parse_setting)]
+    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = sekali_try::send::parse_setting)]
     settings: Vec<(String, String)>,
     /// Certificate or key set, as downloaded from the provider's key URL
     #[arg(long, value_name = "FILE")]

@@ -274,7 +274,7 @@ fn handlers_walkthrough() -> String {
 
 #[test]
 fn the_code_of_the_guides_is_what_init_writes() {
-    let written = |path| read(&format!("crates/sekali-tools/src/init/app/{path}"));
+    let written = |path| read(&format!("crates/sekali-setup/templates/{path}"));
     let shop = written("nextjs/midtrans/lib/webhooks.ts") + &written("nextjs/shop/lib/orders.ts");
     for (page, language, files) in [
         (

@@ -153,8 +153,8 @@ fn alerts_and_dashboard_use_only_existing_metrics() {
     let texts = [every_kind(), other].map(|server| server.internal("/metrics").text());
     let known: BTreeSet<&str> = texts.iter().flat_map(|text| metrics_in(text)).collect();
     for file in [
-        include_str!("../../../sekali-tools/deploy/alerts.yml"),
-        include_str!("../../../sekali-tools/deploy/grafana.json"),
+        include_str!("../../../sekali-setup/deploy/alerts.yml"),
+        include_str!("../../../sekali-setup/deploy/grafana.json"),
     ] {
         let asked = metrics_in(file);
         let unknown: Vec<_> = asked.difference(&known).collect();

@@ -47,7 +47,7 @@ pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};
 
 /// Creates the table that the migrations of a generated application for Stripe would create.
 pub(crate) const MIRROR_TABLE: &str =
-    include_str!("../../../sekali-tools/src/init/app/sql/billing/mirror.sql");
+    include_str!("../../../sekali-setup/templates/sql/billing/mirror.sql");
 
 /// Returns the present time in milliseconds UTC.
 pub(crate) fn now_ms() -> i64 {

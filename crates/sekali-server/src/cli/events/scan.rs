@@ -8,7 +8,7 @@ use sekali_engine::sources::effect::Filter as PayloadFilter;
 use sekali_engine::store::{EventFilter, FindSpan, NextEvents, NextOfTenant};
 use sekali_status::reports::{EventWithBody, ReadEvents};
 use sekali_terminal::output;
-use sekali_tools::where_filter::matches_where;
+use sekali_try::where_filter::matches_where;
 
 use super::filter::FilterArgs;
 

@@ -10,7 +10,7 @@ const EXAMPLES: [&str; 8] = [
     "README.md",
     "crates/sekali/examples",
     "crates/sekali-node/src/config.default.toml",
-    "crates/sekali-tools/demo",
+    "crates/sekali-setup/demo",
     "deploy",
     "docs",
     "examples",

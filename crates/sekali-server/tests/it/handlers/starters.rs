@@ -61,8 +61,8 @@ struct Provider {
 const STRIPE: Provider = Provider {
     name: "stripe",
     schema: concat!(
-        include_str!("../../../../sekali-tools/src/init/app/sql/billing/billing.sql"),
-        include_str!("../../../../sekali-tools/src/init/app/sql/billing/mirror.sql"),
+        include_str!("../../../../sekali-setup/templates/sql/billing/billing.sql"),
+        include_str!("../../../../sekali-setup/templates/sql/billing/mirror.sql"),
     ),
     reset: "delete from credit_packs; delete from stripe_subscriptions; delete from customers;
         insert into customers (id, email, plan, credits) values ('cus_Example1', 'old@example.com', 'free', 0)",
@@ -84,7 +84,7 @@ const STRIPE: Provider = Provider {
 
 const MIDTRANS: Provider = Provider {
     name: "midtrans",
-    schema: include_str!("../../../../sekali-tools/src/init/app/sql/shop/shop.sql"),
+    schema: include_str!("../../../../sekali-setup/templates/sql/shop/shop.sql"),
     reset: "delete from payments; delete from orders; delete from products;
         insert into products (id, stock) values ('book', 10);
         insert into orders (id, product_id, quantity, total, currency, status) values

@@ -21,7 +21,7 @@ pub(crate) mod edit;
 pub(crate) mod ids;
 pub mod input;
 mod payments;
-pub(crate) mod scenarios;
+pub mod scenarios;
 
 use assign::Assignment;
 use ids::IdLocation;
@@ -46,13 +46,15 @@ pub(crate) struct SampleArgs {
 
 /// One request of a provider, before it is signed.
 #[derive(Clone, Debug)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// Where the sample was read, such as a file and a line. Messages to the user name it.
-    pub(crate) place: String,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+    pub place: String,
+    /// The headers that were recorded with the event.
+    pub headers: HeaderMap,
+    /// The raw body.
+    pub body: Bytes,
     /// What the event says about the end of its scenario. Events from files have none.
-    pub(crate) ending: Option<scenarios::FinalState>,
+    pub ending: Option<scenarios::FinalState>,
 }
 
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
@@ -153,7 +155,7 @@ impl SampleArgs {
 }
 
 /// Gives samples the headers that a source needs, and reads their events.
-pub(crate) fn with_events(
+pub fn with_events(
     samples: Vec<Sample>,
     source: &Source,
 ) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
@@ -228,7 +230,7 @@ impl Sample {
 }
 
 /// Returns whether a body looks like the fields of a form.
-pub(crate) fn is_form(body: &[u8]) -> bool {
+pub fn is_form(body: &[u8]) -> bool {
     body.first().is_some_and(u8::is_ascii_alphabetic)
         && body.contains(&b'=')
         && body.iter().all(u8::is_ascii_graphic)
@@ -255,7 +257,7 @@ pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) ->
 }
 
 /// Reads a file with one event, or with one on each line.
-pub(crate) fn read_each(path: &Path, mut take: impl FnMut(Sample)) -> anyhow::Result<()> {
+pub fn read_each(path: &Path, mut take: impl FnMut(Sample)) -> anyhow::Result<()> {
     let mut input = EventInput::open(path)?;
     while let Some(body) = input.next(Ok)? {
         let body = body.slice_ref(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body));
@@ -293,7 +295,7 @@ struct SampleEnvelope {
 }
 
 /// Takes the headers and the body out of a [`SampleEnvelope`]. Any other text is the body itself.
-pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
+pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     const KEYS: [&str; 5] = ["method", "url", "headers", "body", "body_base64"];
     let has_only_known_keys = || {
         let Ok(Json::Object(members)) = Json::parse(&text) else {

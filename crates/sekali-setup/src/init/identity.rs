@@ -10,7 +10,7 @@ use sekali_verify::{Preset, ValueSource, ValueSources};
 use super::object::Object;
 use super::sample::SamplePayload;
 use super::{Init, file};
-use crate::samples::{Sample, with_events};
+use sekali_try::samples::{Sample, with_events};
 
 /// Admission asks for an entity and a time only if an effect needs them.
 const ORDERED_EFFECT: &str =

@@ -9,8 +9,8 @@ use sekali_verify::{Preset, Secret, Verifier};
 use serde_json::{Value, json};
 
 use super::business::Story;
-use crate::send::{WINDOW, standard_verifier};
-use crate::traffic::SignedRequest;
+use sekali_try::send::{WINDOW, standard_verifier};
+use sekali_try::traffic::SignedRequest;
 
 /// The dummy secret of every source and stand-in: "demo-secret-for-loopback-only", in the form that
 /// a destination needs.

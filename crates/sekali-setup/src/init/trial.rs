@@ -11,8 +11,8 @@ use sekali_verify::Preset;
 
 use super::Init;
 use super::plan::InitPlan;
-use crate::samples::scenarios;
-use crate::trial::has_password;
+use sekali_try::samples::scenarios;
+use sekali_try::trial::has_password;
 
 /// Returns the last lines of `init`'s output, or nothing if the effects are only comments. `file` is the config file that it wrote.
 pub(super) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Option<String> {

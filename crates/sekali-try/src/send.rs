@@ -374,7 +374,7 @@ impl SendArgs {
 }
 
 /// A placeholder: `Verifier` requires a window, but signing does not use it.
-pub(crate) const WINDOW: Window = Window {
+pub const WINDOW: Window = Window {
     past_ms: 300_000,
     future_ms: 300_000,
 };
@@ -397,7 +397,7 @@ pub(crate) fn preset_verifier(
 }
 
 /// Creates a verifier that signs with the `timestamped` scheme.
-pub(crate) fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
+pub fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
     let secret = Secret::new(secret)?;
     Ok(Verifier::new(
         &[Scheme::standard()],

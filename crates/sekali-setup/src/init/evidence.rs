@@ -19,7 +19,7 @@ use super::learn::{self, ColumnValues, ENOUGH_ROWS, EventValues, Findings, Histo
 use super::names::normalize;
 use super::object::Object;
 use super::{api, catalogue, file, sample_file};
-use crate::samples::Sample;
+use sekali_try::samples::Sample;
 
 /// More rows would only confirm what these show.
 const MAX_ROWS: usize = 1000;

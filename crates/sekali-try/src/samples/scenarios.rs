@@ -95,9 +95,11 @@ struct ScenarioFile {
 /// The events of one story, in the order in which they happened.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Scenario {
-    pub(crate) name: String,
-    pub(crate) about: String,
+pub struct Scenario {
+    /// The name that `--scenario` takes.
+    pub name: String,
+    /// What happens in the scenario, in a few words.
+    pub about: String,
     /// How the story should end, such as "the order is paid".
     pub(crate) outcome: String,
     /// The objects that this scenario tests. `init` suggests it for a table that holds one of them.
@@ -125,7 +127,7 @@ pub(super) struct ScenarioEvent {
 /// What an event says about the end of its story.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum FinalState {
+pub enum FinalState {
     /// The event holds the final state of its entity.
     Final,
     /// The event deletes its entity for good.
@@ -164,12 +166,12 @@ fn parse(name: &str, text: &str) -> Vec<Scenario> {
 }
 
 /// Finds the scenario for a table that holds one of the preset's objects.
-pub(crate) fn for_object(preset: &Preset, object: &str) -> Option<&'static Scenario> {
+pub fn for_object(preset: &Preset, object: &str) -> Option<&'static Scenario> {
     of(preset).iter().find(|scenario| scenario.is_about(object))
 }
 
 /// Lists the objects of a preset whose tables are checked.
-pub(crate) fn checked_objects(preset: &Preset) -> BTreeSet<String> {
+pub fn checked_objects(preset: &Preset) -> BTreeSet<String> {
     of(preset)
         .iter()
         .filter(|scenario| scenario.shaped_after.is_some())
@@ -212,7 +214,8 @@ impl Scenario {
         self.event.iter().map(|event| event.ending).collect()
     }
 
-    pub(crate) fn samples(&self) -> anyhow::Result<Vec<Sample>> {
+    /// Returns the scenario's events, in the order in which they happen.
+    pub fn samples(&self) -> anyhow::Result<Vec<Sample>> {
         let sample = |(number, event): (usize, &ScenarioEvent)| {
             let body = match &event.like {
                 Some(like) => {

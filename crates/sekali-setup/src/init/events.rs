@@ -10,7 +10,7 @@ use super::identity;
 use super::learn::EventValues;
 use super::object::{ENTITY_ID, Object};
 use super::sample::SamplePayload;
-use crate::samples::{Sample, scenarios, with_events};
+use sekali_try::samples::{Sample, scenarios, with_events};
 
 pub(super) struct EventReader<'p> {
     preset: Option<&'p Preset>,

@@ -13,7 +13,7 @@ use sekali_model::clock::Clock;
 
 use super::patience::Patience;
 use super::requests::{DemoRequest, DemoSigner, RequestKind};
-use crate::traffic::{SendReply, SendTarget, progress, send_one};
+use sekali_try::traffic::{SendReply, SendTarget, progress, send_one};
 
 /// How many customers or documents get their requests at the same time.
 const PARALLEL_SUBJECTS: usize = 8;

@@ -12,7 +12,7 @@ use super::names::{normalize, things_in};
 use super::object::Object;
 use super::quoted;
 use super::sample::SamplePayload;
-use crate::samples::{self, Sample};
+use sekali_try::samples::{self, Sample};
 
 /// Of a longer file, the last ones are used, since a row shows its newest event.
 const MAX_EVENTS: usize = 5000;

@@ -16,7 +16,7 @@ use crate::samples::{Sample, with_events};
 /// Returns lines that show the resulting rows, and the first event that was lost.
 ///
 /// `config` must have one source, and `schema` must be SQL for SQLite.
-pub(crate) async fn preview(
+pub async fn preview(
     config: Config,
     schema: String,
     samples: Vec<Sample>,

@@ -13,7 +13,7 @@ use super::names::things_in;
 use super::object::{Object, id_paths};
 use super::sample::SamplePayload;
 use super::{Init, quoted};
-use crate::samples::scenarios;
+use sekali_try::samples::scenarios;
 
 /// What is known about the events.
 #[derive(Clone, Copy)]

@@ -1,6 +1,6 @@
 //! The files of the application that `init --app` writes.
 //!
-//! `app/FRAMEWORK/LAYER` has each file under its path in the user's project. An application is `base`, then `shop` for a
+//! `templates/FRAMEWORK/LAYER` has each file under its path in the user's project. An application is `base`, then `shop` for a
 //! payment gateway, and then the layer of its provider or `skeleton`. `scripts/lint.sh` stacks them the same way. To add a
 //! file, list it in [`TEMPLATES`]. Only the source's id is filled in, also in the name of a mirror's table.
 //!
@@ -20,7 +20,7 @@ use crate::init::{Init, create};
 
 macro_rules! templates {
     ($($path:literal),+ $(,)?) => {
-        &[$(($path, include_str!($path))),+]
+        &[$(($path, include_str!(concat!("../../../templates/", $path)))),+]
     };
 }
 

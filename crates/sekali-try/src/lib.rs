@@ -1,5 +1,6 @@
-//! The commands that a developer uses before there is traffic: [`init`], [`mod@test`], [`storm`], [`send`], [`listen`], [`demo`] and
-//! [`providers`]. The commands for a running receiver are in the binary.
+//! The commands that try a receiver before there is traffic: [`mod@test`], [`storm`], [`send`],
+//! [`listen`] and [`providers`]. The commands that set one up are in `sekali_setup`, and those for a
+//! running receiver are in the binary.
 //!
 //! Three modules are shared. [`samples`] reads events and scenarios, and [`traffic`] sends requests. [`trial`] has what `test` and
 //! `storm` both need: the orders of delivery, the report, and the masks for values that differ between any two runs.
@@ -15,8 +16,6 @@
 //!
 //! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
 
-pub mod demo;
-pub mod init;
 pub mod listen;
 pub mod providers;
 pub mod samples;

@@ -70,7 +70,7 @@ impl SendTarget {
     }
 
     /// Creates a pool of connections to the target.
-    pub(crate) fn transport(&self) -> Transport {
+    pub fn transport(&self) -> Transport {
         Transport::new(self.connector.clone(), MAX_ANSWER_BYTES)
     }
 
@@ -110,8 +110,9 @@ pub struct SendReply {
     /// The `outcome` field of the answer, `-` if it has none, or the error if there was no answer.
     pub outcome: String,
     /// The answer's body. It is empty if there was no answer.
-    pub(crate) body: Bytes,
-    pub(crate) took: Duration,
+    pub body: Bytes,
+    /// The time from sending the request to the end of the answer.
+    pub took: Duration,
 }
 
 /// Limits on concurrency and rate.
@@ -194,7 +195,7 @@ fn feed<T>(
 }
 
 /// Sends one request, and returns its answer or why there was none.
-pub(crate) async fn send_one(
+pub async fn send_one(
     transport: &Transport,
     target: &SendTarget,
     request: &SignedRequest,

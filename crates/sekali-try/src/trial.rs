@@ -317,7 +317,7 @@ pub(crate) fn shortened(mut lines: Vec<String>) -> Vec<String> {
 }
 
 /// Returns whether a database's URL holds a password, and so must not be printed.
-pub(crate) fn has_password(url: &str) -> bool {
+pub fn has_password(url: &str) -> bool {
     let login = url
         .split_once("://")
         .and_then(|(_, rest)| rest.rsplit_once('@'));

@@ -246,7 +246,7 @@ mod tests {
     use super::super::business::Business;
     use super::super::research;
     use super::*;
-    use crate::traffic::SendReply;
+    use sekali_try::traffic::SendReply;
 
     fn answer(kind: RequestKind, outcome: &str, body: &'static str) -> DemoAnswer {
         let reply = SendReply {

@@ -12,8 +12,8 @@ use super::learn::EventValues;
 use super::names::normalize;
 use super::object::{Field, Object, WRAPPERS};
 use super::quoted;
-use crate::samples;
-use crate::samples::Sample;
+use sekali_try::samples;
+use sekali_try::samples::Sample;
 
 const FORM: &str = "form:";
 

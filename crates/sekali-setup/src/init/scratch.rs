@@ -18,10 +18,10 @@ use super::new_table::NewTable;
 use super::object::Object;
 use super::plan::InitPlan;
 use super::{questions, quoted};
-use crate::samples::Sample;
-use crate::samples::scenarios;
-use crate::samples::scenarios::FinalState;
-use crate::test::preview;
+use sekali_try::samples::Sample;
+use sekali_try::samples::scenarios;
+use sekali_try::samples::scenarios::FinalState;
+use sekali_try::test::preview;
 
 impl InitPlan {
     /// Describes the mapping, its trial and its guesses. `text` is the config file at `path`, and its source with this index has the effects.

@@ -45,7 +45,7 @@ mod subject;
 mod tables;
 mod unused;
 
-pub(crate) use preview::preview;
+pub use preview::preview;
 use runner::Runner;
 use search::OrderSearch;
 use subject::TestSubject;
