@@ -1,20 +1,12 @@
 //! `sekali init`: generates a config file, either from the template or for a given provider and table.
 //!
-//! A [`mirror`] needs nothing but the preset. An existing table is mapped in these steps, which [`plan`] runs:
-//!
-//! | step | modules |
-//! | --- | --- |
-//! | find the provider's object that the table holds | [`finder`], [`object`], [`sample`] |
-//! | find the key, and the fields that are named like the columns | [`keys`], [`columns`], [`doubts`] |
-//! | read rows and objects, and check the names against them | [`evidence`], [`learn`], [`agreement`] |
-//! | give every other column a question, or leave it to the application | [`account`], [`likely`] |
-//! | ask at a terminal, and write the effects with a mark for each open question | [`ask`], [`effects`], [`questions`] |
-//!
-//! Do not teach it another name for a field. A column that only resembles a field is a question.
+//! An existing table is mapped in three steps. `init` [reads](mod@read) the database and the
+//! provider's objects, [decides](decide) the columns, and [writes](mod@write) the files. It then
+//! [reports](report) what events will do. A mirror needs nothing but the preset, so it is only written.
 
 #![allow(
     rustdoc::private_intra_doc_links,
-    reason = "the table is for those who work on this crate"
+    reason = "the links are for those who work on this crate"
 )]
 
 use std::fs::OpenOptions;
@@ -28,51 +20,17 @@ use sekali_node::files;
 use sekali_terminal::output;
 use sekali_verify::Preset;
 
-use self::app::Framework;
-pub(crate) use self::mirror::mirror_files;
-use self::sample::SamplePayload;
+use self::read::sample::SamplePayload;
+use self::read::sample_file;
+use self::report::trial;
+use self::write::app::Framework;
+pub(crate) use self::write::mirror::mirror_files;
+use self::write::{add, api, deploy, environment, file};
 
-mod account;
-mod add;
-mod agreement;
-mod api;
-mod app;
-mod ask;
-mod catalogue;
-mod children;
-mod columns;
-mod deploy;
-mod doubts;
-mod edit;
-mod effects;
-mod envelope;
-mod environment;
-mod events;
-mod evidence;
-mod family;
-mod file;
-mod finder;
-mod forms;
-mod identity;
-mod key_questions;
-mod keys;
-mod learn;
-mod likely;
-mod mirror;
-mod names;
-mod new_table;
-mod object;
-mod plan;
-mod questions;
-mod repeats;
-mod sample;
-mod sample_file;
-mod scratch;
-mod state_column;
-mod states;
-mod store_schema;
-mod summary;
-mod trial;
+mod decide;
+mod read;
+mod report;
+mod write;
 
 /// The arguments of `sekali init`.
 #[derive(Clone, Debug, Default, Args)]

@@ -1,0 +1,139 @@
+//! The table that `init` proposes if there is none.
+
+use std::fmt::Write as _;
+
+use sekali_db::{Database, Table};
+use sekali_engine::sources::effect::check_name;
+use sekali_verify::FieldKind;
+
+use super::columns::{MappedColumn, RowMap};
+use crate::init::read::names::normalize;
+use crate::init::read::object::{ENTITY_ID, Field, Object};
+
+/// The type of a provider's id on MySQL and MariaDB, whose usual collations ignore case.
+pub(crate) const EXACT_KEY: &str =
+    "varchar(255) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */";
+
+/// Quotes the name of a table or column. A dot separates a schema from its table.
+pub(crate) fn identifier(database: &Database, name: &str) -> String {
+    let quote = if matches!(database, Database::MySql(_)) {
+        '`'
+    } else {
+        '"'
+    };
+    format!(
+        "{quote}{}{quote}",
+        name.replace('.', &format!("{quote}.{quote}"))
+    )
+}
+
+/// The table's columns, apart from the primary key `id`.
+pub(crate) struct NewTable(Vec<Field>);
+
+impl NewTable {
+    /// Proposes one column for the whole object if it is JSON. Otherwise proposes only the event's type and time.
+    pub(crate) fn whole(object: &Object) -> Self {
+        let column = |name: &str, path: &str, kind| Field {
+            name: name.to_owned(),
+            path: path.to_owned(),
+            kind: Some(kind),
+        };
+        Self(if object.at.starts_with('/') {
+            vec![column(
+                "data",
+                object.at.trim_end_matches('/'),
+                FieldKind::Json,
+            )]
+        } else {
+            vec![
+                column("event_type", "event:type", FieldKind::Text),
+                column("received_at", "event:received_at", FieldKind::Text),
+            ]
+        })
+    }
+
+    /// Adds the fields that these columns would lose: all of a form, or a status that the events of another object change.
+    pub(crate) fn completed(mut self, object: &Object) -> Self {
+        let mut forms = object.description.iter().flat_map(|known| &known.forms);
+        if !object.at.starts_with('/') {
+            self.0.extend(Self::by_field(object).0);
+        } else if forms.any(|form| form.is_other_object) {
+            self.0.extend(object.field("status").cloned());
+        }
+        self
+    }
+
+    /// Proposes a column for each of the object's fields.
+    pub(crate) fn by_field(object: &Object) -> Self {
+        let is_column = |name: &str| {
+            name != object.id
+                && normalize(name) != "id"
+                && !name.contains('.')
+                && check_name(name).is_ok()
+        };
+        Self(
+            object
+                .fields
+                .iter()
+                .filter(|field| is_column(&field.name))
+                .cloned()
+                .collect(),
+        )
+    }
+
+    /// Returns whether `table` has exactly these columns, as it does if an earlier `init` proposed it.
+    pub(crate) fn matches(&self, table: &Table) -> bool {
+        let own = std::iter::once("id").chain(self.0.iter().map(|column| &*column.name));
+        own.eq(table.columns.iter().map(|column| &*column.name))
+    }
+
+    pub(crate) fn map(&self, object: &Object) -> RowMap {
+        RowMap {
+            // No application stores ids in a new table yet, so its key is the entity id, unless several entities write one row.
+            key: vec![MappedColumn::new(
+                "id",
+                object
+                    .key
+                    .as_deref()
+                    .filter(|key| object.entity_template.is_none() && !key.starts_with('.'))
+                    .unwrap_or(ENTITY_ID),
+            )],
+            is_mirror: true,
+            columns: self
+                .0
+                .iter()
+                .map(|column| MappedColumn {
+                    is_minor: object.is_minor(column),
+                    replaced_by: object.replaced_by.get(&column.name).cloned(),
+                    ..MappedColumn::new(&column.name, &column.path)
+                })
+                .collect(),
+            ..RowMap::default()
+        }
+    }
+
+    pub(crate) fn sql(&self, database: &Database, name: &str, object: &Object) -> String {
+        let (id, json, number) = match database {
+            Database::Postgres(_) => ("text", "jsonb", "numeric"),
+            Database::MySql(_) => (EXACT_KEY, "json", "decimal(38, 10)"),
+            Database::Sqlite(_) => ("text", "text", "numeric"),
+        };
+        let quoted = |name: &str| identifier(database, name);
+        let mut sql = format!(
+            "create table if not exists {} (\n    id {id} primary key",
+            quoted(name)
+        );
+        for column in &self.0 {
+            let kind = match column.kind {
+                Some(FieldKind::Json) => json,
+                Some(FieldKind::Integer) if object.is_minor(column) => "bigint",
+                // An amount that is an integer in the sample may have a fraction in the next event.
+                Some(FieldKind::Integer | FieldKind::Decimal) => number,
+                Some(FieldKind::Boolean) => "boolean",
+                _ => "text",
+            };
+            let _ = write!(sql, ",\n    {} {kind}", quoted(&column.name));
+        }
+        sql + "\n);\n"
+    }
+}

@@ -1,0 +1,562 @@
+//! `sekali init --add`: writes the effects for more tables, or for handlers, into an existing file. Nothing else in it changes.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use sekali_db::is_same_table;
+use sekali_engine::sources::source::{SecretsQuery, SourceDefinition};
+use sekali_model::pattern::patterns_overlap;
+use sekali_node::config::Config;
+use sekali_node::config::args::note_env_file;
+use sekali_node::files;
+use sekali_terminal::output;
+use sekali_verify::{MapRule, Preset, Revision};
+
+use super::app::{self, Application, Framework, Project, Target};
+use super::edit::{self, UNUSUAL};
+use super::mirror::{self, Mirror};
+use super::{api, deploy, environment, file};
+use crate::init::decide::plan::InitPlan;
+use crate::init::read::finder::Finder;
+use crate::init::read::object::Object;
+use crate::init::report::trial;
+use crate::init::{Init, folder_of};
+
+/// A config file that is being extended.
+struct Draft {
+    /// The file as it is on disk.
+    config: Config,
+    stored_len: usize,
+    text: String,
+    /// The index of the source that gets the effects.
+    index: usize,
+    /// That source's preset, if the file did not have the source.
+    added: Option<&'static Preset>,
+    /// The file of `store.setup`, and the statements to append to it.
+    setup: Option<(PathBuf, String)>,
+}
+
+pub(crate) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
+    let draft = Draft::open(&init, path)?;
+    init.preset = init
+        .preset
+        .or_else(|| draft.existing_source()?.preset.clone());
+    if draft.added.is_some() {
+        init.use_default_key();
+    }
+    match (init.app, &init.table) {
+        (Some(framework), _) => draft.add_app(&init, framework),
+        (None, None) if init.mirror.is_some() => draft.add_only_mirror(&init),
+        (None, Some(table)) => draft.add_table(&init, table).await,
+        (None, None) => draft.add_only_api_key(&init, None),
+    }
+}
+
+impl Draft {
+    /// Reads the file, and appends the source if it is missing.
+    fn open(init: &Init, path: &Path) -> anyhow::Result<Self> {
+        let mut config = Config::load(Some(path)).inspect(note_env_file)?;
+        config.store.allow_unsafe_durability = true;
+        if init.store.is_some() {
+            config.store.url.clone_from(&init.store);
+        }
+        let text = files::read_to_string(path)?;
+        let mut draft = Self {
+            index: find_source(init, &config)?.unwrap_or(config.source.len()),
+            stored_len: text.len(),
+            added: None,
+            setup: None,
+            text,
+            config,
+        };
+        if draft.existing_source().is_none() {
+            draft.add_source(init)?;
+        }
+        Ok(draft)
+    }
+
+    fn existing_source(&self) -> Option<&SourceDefinition> {
+        self.config.source.get(self.index)
+    }
+
+    fn has_secrets_query(&self) -> bool {
+        self.existing_source()
+            .is_some_and(|source| source.secrets_query.is_some())
+    }
+
+    fn source_id<'s>(&'s self, init: &'s Init) -> &'s str {
+        self.existing_source()
+            .map_or(init.source_id(), |source| &source.id)
+    }
+
+    /// Lists the tables that the source wrote before.
+    fn written_tables(&self) -> Vec<&str> {
+        let effects = self
+            .existing_source()
+            .into_iter()
+            .flat_map(|source| &source.effect);
+        effects.filter_map(|effect| effect.table()).collect()
+    }
+
+    fn has_api_key(&self, init: &Init) -> bool {
+        init.api_key.is_some()
+            || self
+                .existing_source()
+                .is_some_and(|source| source.api.is_some())
+    }
+
+    /// Returns what the source does, with all that has been added so far.
+    fn source_use(&self, init: &Init) -> anyhow::Result<api::SourceUse<'static>> {
+        let config = Config::parse(&self.text, self.config.path()).context(UNUSUAL)?;
+        let source = config.source.get(self.index).context(UNUSUAL)?;
+        let preset = init.find_preset()?;
+        let tables = Vec::from_iter(source.effect.iter().filter_map(|effect| effect.table()));
+        let mut destinations = source
+            .effect
+            .iter()
+            .filter_map(|effect| effect.destination());
+        Ok(api::SourceUse {
+            unfinished: None,
+            writes_ids: api::writes_ids(&config, self.index),
+            writes_only_mirror: !tables.is_empty()
+                && tables
+                    .iter()
+                    .all(|table| mirror::has_table(&source.id, preset, table)),
+            has_handlers: destinations.any(|id| config.is_app(id)),
+        })
+    }
+
+    fn add_source(&mut self, init: &Init) -> anyhow::Result<()> {
+        let path = self.config.path().display();
+        let preset = init
+            .find_preset()?
+            .with_context(|| format!("{path} has no source; name a provider with --preset"))?;
+        let id = preset.name;
+        ensure!(
+            self.config.source.iter().all(|source| source.id != id),
+            "{path} has a source {id} without this preset; add to it with --source {id}"
+        );
+        let source = file::source(init, preset, &file::secret_name(id));
+        self.text = edit::append(&self.text, &source);
+        self.added = Some(preset);
+        Ok(())
+    }
+
+    /// Adds the tables for `--api-key`, if that is given.
+    fn add_api_key(&mut self, init: &Init, unfinished: Option<&str>) -> anyhow::Result<()> {
+        let Some(reference) = &init.api_key else {
+            return Ok(());
+        };
+        ensure!(
+            !self.has_secrets_query(),
+            "the file was not changed, because --api-key {}",
+            SecretsQuery::NO_API
+        );
+        let has_tables = self.existing_source().is_some_and(|source| {
+            source.api.is_some() || source.reconcile.is_some() || source.import.is_some()
+        });
+        ensure!(
+            !has_tables,
+            "the file was not changed, because the source already has api, reconcile or import; \
+             `sekali init - --preset NAME --api-key {reference}` prints settings to copy"
+        );
+        let source = api::SourceUse {
+            unfinished,
+            ..self.source_use(init)?
+        };
+        let tables = api::tables(init.find_preset()?, reference, source)?;
+        self.text = edit::add_effects(&self.text, self.index, false, &tables).context(UNUSUAL)?;
+        Ok(())
+    }
+
+    /// Saves the file with only the API key added. If none is given either, says why the file stays as it is.
+    fn add_only_api_key(mut self, init: &Init, unchanged: Option<&str>) -> anyhow::Result<()> {
+        if let (None, Some(why)) = (&init.api_key, unchanged) {
+            self.note(&format!("{why}, and was not changed"));
+            return Ok(());
+        }
+        self.add_api_key(init, None)?;
+        self.save()?;
+        self.note(&format!("was changed\n\n{}", self.next_steps(init, "")));
+        Ok(())
+    }
+
+    /// Adds the effects of a mirror, and the statements that create its tables.
+    fn add_mirror(&mut self, init: &Init, kind_of_app: Option<&str>) -> anyhow::Result<Mirror> {
+        let mirror = Mirror::plan(
+            init,
+            self.source_id(init),
+            kind_of_app,
+            &self.written_tables(),
+        )?;
+        if mirror.is_empty() {
+            return Ok(mirror);
+        }
+        ensure!(
+            !self.has_secrets_query(),
+            "the file was not changed, because the source has secrets_query, and a mirror has the objects of one account"
+        );
+        let has_mark = init.find_preset()?.and_then(environment::mark).is_some();
+        let runs_both = self
+            .existing_source()
+            .is_some_and(|source| has_mark && !source.has_one_environment());
+        ensure!(
+            !(runs_both && init.mirror.is_some()),
+            "the file was not changed, because a mirror keeps test and live objects apart; give the source environment = \"live\" or \"test\""
+        );
+
+        self.text =
+            edit::add_effects(&self.text, self.index, false, &mirror.effects()).context(UNUSUAL)?;
+        if let Some(sql) = mirror.sql(|| self.config.database())? {
+            self.add_setup(sql)?;
+        }
+        Ok(mirror)
+    }
+
+    fn add_only_mirror(mut self, init: &Init) -> anyhow::Result<()> {
+        let mirror = self.add_mirror(init, None)?;
+        if mirror.is_empty() {
+            return self.add_only_api_key(init, Some("already has these tables of the mirror"));
+        }
+        self.add_api_key(init, None)?;
+        self.save()?;
+
+        let has_key = self.has_api_key(init);
+        self.note(&format!(
+            "was changed\n\n{}{}{}",
+            mirror.summary(has_key),
+            self.next_steps(init, ""),
+            mirror.import_step(self.source_id(init), has_key)
+        ));
+        Ok(())
+    }
+
+    /// Has `store.setup` run more statements. If the file has no such key, they get a new file beside it.
+    fn add_setup(&mut self, sql: String) -> anyhow::Result<()> {
+        if let Some(path) = &self.config.store.setup {
+            // The last statement may lack its semicolon.
+            let earlier = self.config.setup()?.unwrap_or_default();
+            let is_ended = earlier.trim().is_empty() || earlier.trim_end().ends_with(';');
+            let gap = if is_ended { "\n" } else { "\n;\n" };
+            self.setup = Some((
+                folder_of(self.config.path()).join(path),
+                gap.to_owned() + &sql,
+            ));
+            return Ok(());
+        }
+
+        let path = self.config.path().with_extension("sql");
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        ensure!(
+            !path.exists(),
+            "the file was not changed, because the new tables belong in {}, which exists and is not store.setup; rename it",
+            path.display()
+        );
+        self.text = edit::add_to_store(&self.text, &file::setup_line(&name)).context(UNUSUAL)?;
+        self.setup = Some((path, sql));
+        Ok(())
+    }
+
+    /// Adds the keys that the handlers of a source need, if it had an API key before.
+    fn import_to_handlers(&mut self, init: &Init) -> anyhow::Result<()> {
+        let Some(source) = self.existing_source().filter(|source| source.api.is_some()) else {
+            return Ok(());
+        };
+        let import = source.import.clone().unwrap_or_default();
+        if import.handlers || !api::has_lists(init.find_preset()?) {
+            return Ok(());
+        }
+
+        // A source that had tables before keeps its choice between writing and reporting.
+        let is_new_mirror =
+            self.written_tables().is_empty() && self.source_use(init)?.writes_only_mirror;
+        let write = if is_new_mirror && !import.write {
+            api::WRITE
+        } else {
+            ""
+        };
+        let candidates = [
+            format!("{write}{}", api::HANDLERS),
+            api::HANDLERS.to_owned(),
+        ];
+        let mut edited = candidates
+            .iter()
+            .filter_map(|lines| edit::add_to_import(&self.text, self.index, lines));
+        match edited.find(|text| Config::parse(text, self.config.path()).is_ok()) {
+            Some(text) => self.text = text,
+            None => output::note(
+                "warning: write handlers = true into the source's import settings, so that imports reach your handlers",
+            ),
+        }
+        Ok(())
+    }
+
+    async fn add_table(mut self, init: &Init, table: &str) -> anyhow::Result<()> {
+        let effects = self
+            .existing_source()
+            .map_or(&[][..], |source| &source.effect);
+        if effects
+            .iter()
+            .filter_map(|effect| effect.table())
+            .any(|own| is_same_table(own, table))
+        {
+            return self.add_only_api_key(init, Some(&format!("already writes {table}")));
+        }
+
+        let (preset, sample) = init.payload()?;
+        let finder = Finder {
+            init,
+            preset,
+            sample: sample.as_ref(),
+        };
+        let mut plan = InitPlan::new(finder, &self.config).await?;
+        let guess = self.old_revision(preset, &plan.object);
+        plan.object.guesses.extend(guess);
+
+        // A row must be written before the same event looks it up.
+        let is_needed = effects
+            .iter()
+            .flat_map(|effect| effect.looked_up())
+            .any(|other| is_same_table(other, table));
+        self.text = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
+            .context(UNUSUAL)?;
+        if let Some(sql) = &plan.schema {
+            self.add_setup(sql.clone())?;
+        }
+        self.add_api_key(init, plan.unfinished_query.as_deref())?;
+        self.save()?;
+
+        let import = self
+            .existing_source()
+            .and_then(|source| source.import.as_ref());
+        if import.is_some_and(|import| import.write && import.every.is_some()) {
+            output::note(&format!(
+                "warning: the source has import.write = true, so its schedule will also correct the rows of {table}"
+            ));
+        }
+        if self.has_secrets_query() {
+            output::note(
+                "warning: the source has secrets_query, and the new effects do not choose their rows by the tenant. Add a column \
+                 such as shop_id = \"event:scope\" to each key, or one tenant can change another's rows",
+            );
+        }
+        let test = trial::next_step(init, self.config.path(), &plan).await;
+        self.note(&format!(
+            "was changed\n\n{}{}{}",
+            plan.report(finder, &self.text, self.config.path(), self.index)
+                .await,
+            self.next_steps(init, ""),
+            test.unwrap_or_default()
+        ));
+        Ok(())
+    }
+
+    /// Describes what an existing source lacks of the newest revision, whose types and entities the new effects assume.
+    fn old_revision(&self, preset: Option<&Preset>, object: &Object) -> Option<String> {
+        let changes = preset?.rules().revision_4.as_ref()?;
+        // A rule without types is about another form of payload.
+        let has_other_forms = object
+            .description
+            .as_ref()
+            .is_none_or(|known| !known.forms.is_empty());
+        let concerns_object = |rule: &MapRule| {
+            let is_own = |types: &String| {
+                object
+                    .changed
+                    .iter()
+                    .any(|own| patterns_overlap(own, types))
+            };
+            rule.revision == Revision::Fourth
+                && (rule.types.iter().any(is_own) || (rule.types.is_empty() && has_other_forms))
+        };
+        let is_older = self.existing_source()?.revision < Some(Revision::Fourth);
+        (is_older && preset?.rules().rules.iter().any(concerns_object)).then(|| {
+            format!("the effects assume revision = 4, which the source does not have: {changes}")
+        })
+    }
+
+    fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {
+        let id = self.source_id(init).to_owned();
+        ensure!(
+            !self.has_secrets_query(),
+            "the file was not changed, because source {id} has secrets_query. The handlers that init writes find an order by its id \
+             alone, so one tenant could pay another's; write them as in docs/use/tenants.md"
+        );
+
+        self.config.ignore_environments();
+        if self
+            .config
+            .sources_without_secrets()?
+            .get(&id)
+            .is_some_and(|source| source.feeds_app())
+        {
+            if init.mirror.is_some() {
+                return self.add_only_mirror(init);
+            }
+            return self.add_only_api_key(init, Some(&format!("already sends {id} to handlers")));
+        }
+
+        // A whole application brings its own models. They would be a second set beside the user's tables that the source writes.
+        let preset = init.find_preset()?;
+        let written = self.written_tables();
+        let has_own_tables = written
+            .iter()
+            .any(|table| !mirror::has_table(&id, preset, table));
+        let application = Application::of(init).filter(|_| !has_own_tables);
+        let kind_of_app = application.and_then(|application| application.mirrored_kind);
+        let mut summary = String::new();
+        if let Some(table) = kind_of_app.map(|kind| mirror::table_name(&id, kind))
+            && written.contains(&&*table)
+        {
+            summary += &format!(
+                "warning: the application's models declare {table}, which the source has already. Remove it from store.setup, \
+                 and mark its migration as applied if the table exists\n\n"
+            );
+        }
+        let mirror = self.add_mirror(init, kind_of_app)?;
+        let has_key = self.has_api_key(init);
+        summary += &mirror.summary(has_key);
+        if !mirror.is_empty() {
+            summary += "store.url must be your application's database, in which the handlers read the mirror\n\n";
+        }
+
+        let existing = find_app(&self.config)?;
+        summary += &app::add_effect(
+            &mut self.text,
+            self.index,
+            existing.unwrap_or(app::DESTINATION),
+        )?;
+        let target = if existing.is_some() {
+            Target::Existing
+        } else {
+            self.text = edit::append(&self.text, &framework.destination(false));
+            if self
+                .config
+                .listen()
+                .is_ok_and(|address| address.ip().is_unspecified())
+            {
+                summary += &deploy::loopback_warning(&self.text);
+            }
+            Target::New {
+                in_container: false,
+            }
+        };
+
+        let project = Project::new(
+            framework,
+            application,
+            &id,
+            target,
+            folder_of(self.config.path()),
+        )?;
+        self.import_to_handlers(init)?;
+        self.add_api_key(init, None)?;
+        self.save()?;
+        self.note("was changed");
+        let left = project.write(self.config.path());
+        output::notes(&format!(
+            "\n{summary}{left}{}{}",
+            self.next_steps(init, &project.steps()),
+            mirror.import_step(&id, has_key)
+        ));
+        Ok(())
+    }
+
+    /// Writes the file if it is valid, and no other source has gained an effect.
+    fn save(&self) -> anyhow::Result<()> {
+        let path = self.config.path();
+        let parsed = Config::parse(&self.text, path).context(UNUSUAL)?;
+        let mut sources = self.config.source.iter().zip(&parsed.source).enumerate();
+        ensure!(
+            sources
+                .all(|(index, (old, new))| index == self.index
+                    || old.effect.len() == new.effect.len()),
+            UNUSUAL
+        );
+        if let Some((setup, sql)) = &self.setup {
+            let opened = std::fs::File::options()
+                .append(true)
+                .create(true)
+                .open(setup);
+            opened
+                .and_then(|mut file| file.write_all(sql.as_bytes()))
+                .with_context(|| format!("could not write {}", setup.display()))?;
+            output::note(&format!("{} has the new tables", setup.display()));
+        }
+        edit::grow(path, self.stored_len, &self.text)
+            .with_context(|| format!("could not write {}", path.display()))
+    }
+
+    fn next_steps(&self, init: &Init, app_steps: &str) -> String {
+        let api_key = init.api_key.as_deref();
+        let known = init.preset.as_deref().and_then(Preset::find);
+        let app_steps = &(app_steps.to_owned() + &api::next_step(known, api_key));
+        let Some(preset) = self.added else {
+            let about_api = api::summary(api_key.and(known), api_key);
+            let migrate = if self.setup.is_some() {
+                "  sekali migrate               # create the tables\n"
+            } else {
+                ""
+            };
+            return format!("{about_api}next:\n{app_steps}{migrate}  sekali check --strict");
+        };
+        init.environment.unwrap_or_default().summary(self.added)
+            + &api::summary(self.added, api_key)
+            + &file::unsigned_fields(self.added, api_key)
+            + &file::next_steps(
+                preset.name,
+                self.added,
+                &file::secret_name(preset.name),
+                app_steps,
+            )
+    }
+
+    fn note(&self, about_file: &str) {
+        output::notes(&format!("{} {about_file}", self.config.path().display()));
+    }
+}
+
+/// Returns the index of the source to add to, or `None` if the file needs a new one.
+fn find_source(init: &Init, config: &Config) -> anyhow::Result<Option<usize>> {
+    let is_meant = |source: &SourceDefinition| match (&init.source, &init.preset) {
+        (Some(id), _) => source.id == *id,
+        (None, Some(_)) => source.preset == init.preset,
+        (None, None) => true,
+    };
+    let found: Vec<usize> = (0..config.source.len())
+        .filter(|index| is_meant(&config.source[*index]))
+        .collect();
+    let ids = || {
+        config
+            .source
+            .iter()
+            .map(|source| &*source.id)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    match (&found[..], &init.source) {
+        ([], Some(id)) => bail!("--source: there is no source {id}, only {}", ids()),
+        ([] | [_], _) => Ok(found.first().copied()),
+        _ => bail!("several sources fit; choose one of {} with --source", ids()),
+    }
+}
+
+/// Returns the id of the application's destination, or `None` if the file needs a new one.
+fn find_app(config: &Config) -> anyhow::Result<Option<&str>> {
+    let (apps, others): (Vec<&str>, Vec<&str>) = config
+        .destination
+        .iter()
+        .map(|to| &*to.id)
+        .partition(|id| config.is_app(id));
+    let obstacle = match apps[..] {
+        [] if others.contains(&app::DESTINATION) => {
+            format!("its destination {} is of another kind", app::DESTINATION)
+        }
+        [] | [_] => return Ok(apps.first().copied()),
+        _ => format!("it has several applications: {}", apps.join(", ")),
+    };
+    bail!(
+        "the file was not changed, because {obstacle}; `sekali init - --preset NAME --app FRAMEWORK` prints settings to copy"
+    )
+}

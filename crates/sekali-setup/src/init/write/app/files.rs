@@ -1,0 +1,350 @@
+//! The files of the application that `init --app` writes.
+//!
+//! `templates/FRAMEWORK/LAYER` has each file under its path in the user's project. An application is `base`, then `shop` for a
+//! payment gateway, and then the layer of its provider or `skeleton`. `scripts/lint.sh` stacks them the same way. To add a
+//! file, list it in [`TEMPLATES`]. Only the source's id is filled in, also in the name of a mirror's table.
+//!
+//! A project with Drizzle gets `drizzle/stripe` and the schema of its dialect, in place of its framework's layer for Stripe.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use sekali_model::clock::Clock;
+use sekali_terminal::output;
+
+use super::drizzle::Drizzle;
+use super::{Framework, migration};
+use crate::init::write::mirror::table_name;
+use crate::init::{Init, create};
+
+macro_rules! templates {
+    ($($path:literal),+ $(,)?) => {
+        &[$(($path, include_str!(concat!("../../../../templates/", $path)))),+]
+    };
+}
+
+static TEMPLATES: &[(&str, &str)] = templates![
+    "django/midtrans/shop/test_midtrans.py",
+    "django/midtrans/webhooks.py",
+    "django/shop/shop/__init__.py",
+    "django/shop/shop/models.py",
+    "django/shop/shop/orders.py",
+    "django/skeleton/webhooks.py",
+    "django/stripe/billing/__init__.py",
+    "django/stripe/billing/models.py",
+    "django/stripe/billing/test_stripe.py",
+    "django/stripe/mirror/__init__.py",
+    "django/stripe/mirror/models.py",
+    "django/stripe/mirror/plan.py",
+    "django/stripe/mirror/test_plan.py",
+    "django/stripe/webhooks.py",
+    "django/xendit/shop/test_xendit.py",
+    "django/xendit/webhooks.py",
+    "drizzle/mysql/lib/billing.ts",
+    "drizzle/mysql/lib/mirror.ts",
+    "drizzle/postgresql/lib/billing.ts",
+    "drizzle/postgresql/lib/mirror.ts",
+    "drizzle/sqlite/lib/billing.ts",
+    "drizzle/sqlite/lib/mirror.ts",
+    "drizzle/stripe/lib/stripe.test.ts",
+    "drizzle/stripe/lib/webhooks.ts",
+    "express/base/pool.mjs",
+    "express/midtrans/midtrans.test.mjs",
+    "express/midtrans/webhooks.mjs",
+    "express/shop/orders.mjs",
+    "express/skeleton/webhooks.mjs",
+    "express/stripe/plan.mjs",
+    "express/stripe/plan.test.mjs",
+    "express/stripe/stripe.test.mjs",
+    "express/stripe/webhooks.mjs",
+    "express/xendit/webhooks.mjs",
+    "express/xendit/xendit.test.mjs",
+    "fastapi/midtrans/shop/test_midtrans.py",
+    "fastapi/midtrans/webhooks.py",
+    "fastapi/shop/shop/__init__.py",
+    "fastapi/shop/shop/models.py",
+    "fastapi/shop/shop/orders.py",
+    "fastapi/skeleton/webhooks.py",
+    "fastapi/stripe/billing/__init__.py",
+    "fastapi/stripe/billing/mirror.py",
+    "fastapi/stripe/billing/models.py",
+    "fastapi/stripe/billing/plan.py",
+    "fastapi/stripe/billing/test_plan.py",
+    "fastapi/stripe/billing/test_stripe.py",
+    "fastapi/stripe/webhooks.py",
+    "fastapi/xendit/shop/test_xendit.py",
+    "fastapi/xendit/webhooks.py",
+    "go/skeleton/webhooks/webhooks.go",
+    "go/stripe/webhooks/plan.go",
+    "go/stripe/webhooks/plan_test.go",
+    "go/stripe/webhooks/stripe_test.go",
+    "go/stripe/webhooks/webhooks.go",
+    "laravel/base/config/sekali.php",
+    "laravel/midtrans/routes/sekali.php",
+    "laravel/midtrans/tests/Feature/MidtransTest.php",
+    "laravel/shop/app/Models/Order.php",
+    "laravel/shop/app/Models/Payment.php",
+    "laravel/shop/app/Models/Product.php",
+    "laravel/shop/app/Orders.php",
+    "laravel/shop/database/migrations/2026_01_01_000000_create_shop_tables.php",
+    "laravel/skeleton/routes/sekali.php",
+    "laravel/stripe/app/Models/CreditPack.php",
+    "laravel/stripe/app/Models/Customer.php",
+    "laravel/stripe/app/Models/StripeSubscription.php",
+    "laravel/stripe/app/Plan.php",
+    "laravel/stripe/database/migrations/2026_01_01_000000_create_billing_tables.php",
+    "laravel/stripe/database/migrations/2026_01_01_000001_create_mirror_table.php",
+    "laravel/stripe/routes/sekali.php",
+    "laravel/stripe/tests/Feature/StripeTest.php",
+    "laravel/stripe/tests/Unit/PlanTest.php",
+    "laravel/xendit/routes/sekali.php",
+    "laravel/xendit/tests/Feature/XenditTest.php",
+    "nextjs/base/app/api/sekali/route.ts",
+    "nextjs/midtrans/lib/midtrans.test.ts",
+    "nextjs/midtrans/lib/webhooks.ts",
+    "nextjs/plan/lib/plan.test.ts",
+    "nextjs/plan/lib/plan.ts",
+    "nextjs/shop/lib/orders.ts",
+    "nextjs/shop/prisma/shop.prisma",
+    "nextjs/skeleton/lib/webhooks.ts",
+    "nextjs/stripe/lib/stripe.test.ts",
+    "nextjs/stripe/lib/webhooks.ts",
+    "nextjs/stripe/prisma/billing.prisma",
+    "nextjs/stripe/prisma/mirror.prisma",
+    "nextjs/xendit/lib/webhooks.ts",
+    "nextjs/xendit/lib/xendit.test.ts",
+    "php/base/database.php",
+    "php/base/tests/checks.php",
+    "php/midtrans/sekali.php",
+    "php/midtrans/tests/midtrans.php",
+    "php/shop/orders.php",
+    "php/skeleton/sekali.php",
+    "php/stripe/Plan.php",
+    "php/stripe/sekali.php",
+    "php/stripe/tests/plan.php",
+    "php/stripe/tests/stripe.php",
+    "php/xendit/sekali.php",
+    "php/xendit/tests/xendit.php",
+    "rails/skeleton/app/handlers/webhook_handlers.rb",
+    "rails/stripe/app/handlers/webhook_handlers.rb",
+    "rails/stripe/app/models/credit_pack.rb",
+    "rails/stripe/app/models/customer.rb",
+    "rails/stripe/app/models/plan.rb",
+    "rails/stripe/app/models/stripe_subscription.rb",
+    "rails/stripe/config/initializers/sekali.rb",
+    "rails/stripe/db/migrate/20260101000000_create_billing_tables.rb",
+    "rails/stripe/db/migrate/20260101000001_create_mirror_table.rb",
+    "rails/stripe/test/handlers/stripe_test.rb",
+    "rails/stripe/test/models/plan_test.rb",
+    "sql/billing/billing.sql",
+    "sql/billing/mirror.sql",
+    "sql/shop/shop.sql",
+];
+
+/// A whole application, which only some providers have.
+#[derive(Clone, Copy)]
+pub(crate) struct Application {
+    pub(super) provider: &'static str,
+    /// The name of its Python package, and of the file with its tables.
+    pub(super) name: &'static str,
+    pub(super) test_class: &'static str,
+    /// The kind of object that its handlers read from a mirror. Its models declare that table.
+    pub(crate) mirrored_kind: Option<&'static str>,
+    /// What the user's own code has to do for it.
+    pub(super) to_adapt: &'static str,
+}
+
+impl Application {
+    /// Returns `None` without `--app`, or if the provider gets only a skeleton in that framework.
+    pub(crate) fn of(init: &Init) -> Option<Self> {
+        const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe\n\
+            # if a webhook handler of yours is live already, go on with docs/use/switch.md, since the two must never get events at the same time";
+        const SHOP: &str = "store each order before its payment, and give its id to the gateway";
+        let has_shop = !matches!(init.app?, Framework::Rails | Framework::Go);
+        let (provider, name, test_class, mirrored_kind, to_adapt) = match init.preset.as_deref()? {
+            "stripe" => (
+                "stripe",
+                "billing",
+                "StripeTest",
+                Some("subscription"),
+                BILLING,
+            ),
+            "midtrans" if has_shop => ("midtrans", "shop", "MidtransTest", None, SHOP),
+            "xendit" if has_shop => ("xendit", "shop", "XenditTest", None, SHOP),
+            _ => return None,
+        };
+        Some(Self {
+            provider,
+            name,
+            test_class,
+            mirrored_kind,
+            to_adapt,
+        })
+    }
+}
+
+pub(super) struct AppFile {
+    path: &'static str,
+    text: String,
+    /// Whether the user has this file already, though perhaps in another place.
+    is_addition: bool,
+}
+
+/// Lists the files of an application or of the skeleton. With `has_handlers`, the user's project has those of another source.
+pub(super) fn list(
+    framework: Framework,
+    application: Option<Application>,
+    source: &str,
+    has_handlers: bool,
+    drizzle: Option<Drizzle>,
+) -> Vec<AppFile> {
+    let starter = framework.starter(drizzle);
+    let layer = |name: &str| templates_in(starter.folder, name);
+    let file = |path, text| AppFile {
+        path,
+        text,
+        is_addition: has_handlers && path == starter.handlers,
+    };
+    let Some(Application {
+        provider,
+        name,
+        mirrored_kind,
+        ..
+    }) = application
+    else {
+        if has_handlers {
+            return layer("skeleton")
+                .map(|(path, text)| file(path, further_handlers(text, source)))
+                .collect();
+        }
+        return layer("base")
+            .filter(|(path, _)| !path.starts_with("tests/"))
+            .chain(layer("skeleton"))
+            .map(|(path, text)| file(path, text.replace("SOURCE", source)))
+            .collect();
+    };
+
+    let mut templates = Vec::new();
+    if let Some(drizzle) = drizzle {
+        if let Framework::Nextjs = framework {
+            templates.extend(layer("base"));
+        }
+        templates.extend(templates_in("drizzle", drizzle.dialect()));
+        templates.extend(templates_in("drizzle", provider));
+        templates.extend(templates_in("nextjs", "plan"));
+    } else {
+        templates.extend(layer("base"));
+        if starter.has_sql {
+            templates.extend(templates_in("sql", name));
+        }
+        templates.extend(layer(name).chain(layer(provider)));
+        if mirrored_kind.is_some() {
+            templates.extend(layer("plan"));
+        }
+    }
+
+    let for_source = |text: &str| {
+        let text = text
+            .replace(&format!("\"{provider}\""), &format!("\"{source}\""))
+            .replace(&format!("'{provider}'"), &format!("'{source}'"));
+        match mirrored_kind {
+            Some(kind) => text.replace(&table_name(provider, kind), &table_name(source, kind)),
+            None => text,
+        }
+    };
+    templates
+        .into_iter()
+        .map(|(path, text)| file(path, for_source(text)))
+        .collect()
+}
+
+/// Lists the templates of one layer, each with its path in the user's project.
+fn templates_in(
+    folder: &str,
+    layer: &str,
+) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+    let prefix = format!("{folder}/{layer}/");
+    TEMPLATES
+        .iter()
+        .filter_map(move |(path, text)| Some((path.strip_prefix(&prefix)?, *text)))
+}
+
+/// Returns only the skeleton's handlers, under names that differ from those of another source.
+fn further_handlers(skeleton: &str, source: &str) -> String {
+    let paragraphs = skeleton.split_inclusive("\n\n");
+    let mut handlers: String = paragraphs.filter(|text| text.contains("SOURCE")).collect();
+    for name in ["count", "keep_state", "keepState", "notify"] {
+        handlers = handlers.replace(name, &format!("{name}_SUFFIX"));
+    }
+    handlers
+        .replace("SUFFIX", &source.replace(['-', '.'], "_"))
+        .replace("SOURCE", source)
+}
+
+impl AppFile {
+    /// Returns the text below a line with its path.
+    pub(super) fn listing(&self) -> String {
+        format!("==> {} <==\n{}", self.path, self.text)
+    }
+
+    /// Creates the file in a project, or prints it if it cannot be created. Returns what is then left to do, if anything.
+    pub(super) fn write(&self, framework: Framework, project: &Path) -> Option<String> {
+        let path = place(framework, project, self.path);
+        let shown = path.display();
+        let step = if self.is_addition {
+            format!(
+                "add the printed handlers to those that you have, under your one Handlers, as in {shown}"
+            )
+        } else if fs::read_to_string(&path)
+            .is_ok_and(|text| text == self.text || self.text.is_empty())
+        {
+            return None;
+        } else {
+            match create_with_folder(&path, &self.text) {
+                Ok(()) => return None,
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                    format!("{shown} already exists and was not changed; add its printed text")
+                }
+                Err(error) => format!("could not write {shown}: {error}; save its printed text"),
+            }
+        };
+        output::lines(&self.listing());
+        Some(step)
+    }
+}
+
+/// Returns where a template's path is in a project.
+pub(super) fn place(framework: Framework, project: &Path, path: &str) -> PathBuf {
+    if let Framework::Rails = framework
+        && let Some(name) = path.strip_prefix("db/migrate/")
+    {
+        return migration::place(&project.join("db/migrate"), name, Clock::System.now_ms());
+    }
+
+    // Next.js would ignore all pages below `src` if there were a folder `app` beside it.
+    let is_in_src = matches!(framework, Framework::Nextjs)
+        && !path.starts_with("prisma/")
+        && ["src/app", "src/pages"]
+            .iter()
+            .any(|pages| project.join(pages).is_dir());
+    if is_in_src {
+        project.join("src").join(path)
+    } else {
+        project.join(path)
+    }
+}
+
+fn create_with_folder(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(folder) = path.parent() {
+        let module = folder.with_extension("py");
+        let is_python = path.extension().is_some_and(|extension| extension == "py");
+        if is_python && module.is_file() && !folder.exists() {
+            let cause = format!("its package would hide {}", module.display());
+            return Err(io::Error::other(cause));
+        }
+        // Its own error for a file in the folder's place would be "already exists".
+        fs::create_dir_all(folder).map_err(io::Error::other)?;
+    }
+    create(path, text)
+}

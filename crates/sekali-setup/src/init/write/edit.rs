@@ -1,0 +1,128 @@
+//! Inserts into the text of a config file, and keeps its comments, layout and line endings.
+
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use toml::de::DeTable;
+
+use crate::init::quoted;
+
+pub(crate) const UNUSUAL: &str = "the file was not changed, because its tables are not written as [[source]], [[source.effect]], \
+    [[destination]], [store] and [check]; `sekali init -` with --preset and without --add prints settings to copy";
+
+/// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
+/// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.
+pub(crate) fn grow(path: &Path, old_len: usize, text: &str) -> std::io::Result<()> {
+    let file = std::fs::File::options().write(true).open(path)?;
+    let (start, end) = text.as_bytes().split_at(old_len);
+    if let Err(error) = file.write_all_at(end, old_len as u64) {
+        file.set_len(old_len as u64)?;
+        return Err(error);
+    }
+    file.write_all_at(start, 0)
+}
+
+/// Adds effects to the source at `index`, before its others or after them.
+pub(crate) fn add_effects(
+    text: &str,
+    index: usize,
+    is_first: bool,
+    effects: &str,
+) -> Option<String> {
+    Some(insert(
+        text,
+        place_in_source(text, index, is_first)?,
+        effects,
+    ))
+}
+
+pub(crate) fn append(text: &str, lines: &str) -> String {
+    insert(text, text.len(), lines)
+}
+
+/// Adds lines at the start of `[store]`.
+pub(crate) fn add_to_store(text: &str, lines: &str) -> Option<String> {
+    let document = DeTable::parse(text).ok()?;
+    match document.get_ref().get("store") {
+        Some(store) => insert_below_header(text, store.span().start, lines),
+        None => Some(append(text, &format!("\n[store]\n{lines}"))),
+    }
+}
+
+/// Adds lines at the start of the `[source.import]` of the source at `index`, which may not have that table yet.
+pub(crate) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<String> {
+    let document = DeTable::parse(text).ok()?;
+    let source = document.get_ref().get("source")?.get_ref().get(index)?;
+    match source.get_ref().get("import") {
+        Some(import) => insert_below_header(text, import.span().start, lines),
+        None => add_effects(text, index, false, &format!("\n[source.import]\n{lines}")),
+    }
+}
+
+/// Inserts lines into the table that starts at an offset. Returns `None` if it has no header, as an inline table has none.
+fn insert_below_header(text: &str, start: usize, lines: &str) -> Option<String> {
+    let header = text[start..].split_inclusive('\n').next()?;
+    header
+        .starts_with('[')
+        .then(|| insert(text, start + header.len(), lines))
+}
+
+/// Adds an entry to `check.accept`.
+pub(crate) fn accept(text: &str, entry: &str) -> Option<String> {
+    let entry = quoted(entry);
+    let document = DeTable::parse(text).ok()?;
+    let Some(check) = document.get_ref().get("check") else {
+        return Some(append(text, &format!("\n[check]\naccept = [{entry}]\n")));
+    };
+    let Some(list) = check.get_ref().get("accept") else {
+        return insert_below_header(text, check.span().start, &format!("accept = [{entry}]\n"));
+    };
+    let (head, tail) = text.split_at(list.span().start + "[".len());
+    Some(format!("{head}{entry}, {tail}"))
+}
+
+/// Returns the offset after the last setting of a source, or after the last one before its first effect.
+fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
+    let (mut sources, mut offset, mut end) = (0, 0, None);
+    for line in text.split_inclusive('\n') {
+        offset += line.len();
+        let code: String = line
+            .split('#')
+            .next()?
+            .chars()
+            .filter(|character| !character.is_whitespace() && *character != '\u{feff}')
+            .collect();
+        let name = code.trim_matches(['[', ']']);
+        let is_header = code.starts_with('[')
+            && code.ends_with(']')
+            && name
+                .chars()
+                .all(|character| character.is_ascii_alphabetic() || "._".contains(character));
+        let is_inside = sources == index + 1;
+        if is_inside
+            && is_header
+            && (!name.starts_with("source.") || (is_first && name == "source.effect"))
+        {
+            break;
+        }
+        sources += usize::from(code == "[[source]]");
+        // A comment belongs to the setting above it, unless an empty line parts them.
+        let is_attached = end == Some(offset - line.len()) && !line.trim().is_empty();
+        if sources == index + 1 && (!code.is_empty() || is_attached) {
+            end = Some(offset);
+        }
+    }
+    end
+}
+
+/// Inserts lines, with the file's own line endings.
+fn insert(text: &str, at: usize, lines: &str) -> String {
+    let (head, tail) = text.split_at(at);
+    let lines = format!("{}{lines}", if head.ends_with('\n') { "" } else { "\n" });
+    let lines = if text.contains("\r\n") {
+        lines.replace('\n', "\r\n")
+    } else {
+        lines
+    };
+    format!("{head}{lines}{tail}")
+}

@@ -1,0 +1,297 @@
+//! Generates the config file for one provider, with effects if a table is given.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+use sekali_node::config::{Config, DEFAULT_FILE};
+use sekali_verify::{Preset, Revision, Scheme};
+
+use super::app::{self, Application, Project, Target};
+use super::mirror::Mirror;
+use super::{api, edit};
+use crate::init::decide::plan::InitPlan;
+use crate::init::read::finder::Finder;
+use crate::init::{Init, quoted};
+
+/// The generated files, and the notes to print after writing them.
+pub(crate) struct GeneratedConfig {
+    pub(crate) config: String,
+    /// The `create table` statement, if the table does not exist yet.
+    pub(crate) schema: Option<String>,
+    /// The application's files, if events go to one.
+    pub(crate) project: Option<Project>,
+    /// What events will do to the table.
+    pub(crate) summary: String,
+    pub(crate) next_steps: String,
+    /// How events will write the table, if there is one.
+    pub(crate) plan: Option<InitPlan>,
+}
+
+impl GeneratedConfig {
+    /// Wraps a config file that has no source yet.
+    pub(crate) fn template(text: &str) -> Self {
+        Self {
+            config: text.to_owned(),
+            schema: None,
+            project: None,
+            summary: String::new(),
+            plan: None,
+            next_steps:
+                "next: add a source, validate the file with `sekali check`, then run `sekali serve`"
+                    .to_owned(),
+        }
+    }
+}
+
+/// Generates a config file from the options. `setup` is the name of the SQL file for the schema, and `folder` the project's.
+pub(crate) async fn generate(
+    init: &Init,
+    setup: &str,
+    folder: &Path,
+) -> anyhow::Result<GeneratedConfig> {
+    let (preset, sample) = init.payload()?;
+    let finder = Finder {
+        init,
+        preset,
+        sample: sample.as_ref(),
+    };
+
+    let id = init.source_id();
+    let application = Application::of(init);
+    let kind_of_app = application.and_then(|application| application.mirrored_kind);
+    let mirror = Mirror::plan(init, id, kind_of_app, &[])?;
+
+    // Handlers can only read a mirror that is in their own database.
+    let mut database = Config::default();
+    database.store.url.clone_from(&init.store);
+    if init.app.is_some() && !mirror.is_empty() {
+        database
+            .store
+            .url
+            .get_or_insert_with(|| APP_DATABASE.to_owned());
+    }
+    // `init` only reads. `serve` reports unsafe durability settings later.
+    database.store.allow_unsafe_durability = true;
+    if let Some((cost, remedy)) = database.serverless_warning() {
+        sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
+    }
+    let mut store = store_table(&database).await;
+
+    let plan = match (&init.table, &sample, preset) {
+        (None, None, None) => {
+            let config = format!("{EDITION}{store}{}", footer(None));
+            return Ok(GeneratedConfig::template(&config));
+        }
+        (None, None, Some(_)) => None,
+        _ => Some(InitPlan::new(finder, &database).await?),
+    };
+    let schema = match &plan {
+        Some(plan) => plan.schema.clone(),
+        None => mirror.sql(|| database.database())?,
+    };
+    if schema.is_some() {
+        store += &setup_line(setup);
+    }
+
+    // The file starts with what its reader came for: the source, its secret and its effects.
+    let secret = secret_name(id);
+    let mut config = EDITION.to_owned();
+    config += &preset.map_or_else(
+        || custom_source(id, &secret),
+        |preset| source(init, preset, &secret),
+    );
+    config += "keep_rejected = 5     # how many requests with an invalid signature to keep for `sekali verify`\n";
+    if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
+        config += &sample.map(&plan.object);
+    }
+
+    config += &mirror.effects();
+    config += &match (init.app, &plan) {
+        (Some(framework), _) => framework.destination(init.docker),
+        (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
+        (None, None) if mirror.is_empty() => EXAMPLE.to_owned(),
+        (None, None) => String::new(),
+    };
+    config += &store;
+    config += &footer(preset);
+
+    let summary = match (init.app, &plan) {
+        (Some(_), _) => app::add_effect(&mut config, 0, app::DESTINATION)?,
+        (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
+        (None, None) => String::new(),
+    };
+
+    if let Some(reference) = &init.api_key {
+        let unfinished = plan.as_ref().and_then(|plan| plan.unfinished_query.clone());
+        let source = api::SourceUse {
+            unfinished: unfinished.as_deref(),
+            writes_ids: writes_ids(&config),
+            writes_only_mirror: !mirror.is_empty(),
+            has_handlers: init.app.is_some(),
+        };
+        let tables = api::tables(preset, reference, source)?;
+        config = edit::add_effects(&config, 0, false, &tables).context(edit::UNUSUAL)?;
+    }
+
+    let target = Target::New {
+        in_container: init.docker,
+    };
+    let project = init
+        .app
+        .map(|framework| Project::new(framework, application, id, target, folder))
+        .transpose()?;
+    let mut steps = project.as_ref().map(Project::steps).unwrap_or_default();
+    if init.store.is_none() && database.store.url.is_some() {
+        steps.insert_str(0, &app::database_steps(init.app));
+    }
+    steps += &api::next_step(preset, init.api_key.as_deref());
+    let has_key = init.api_key.is_some();
+
+    Ok(GeneratedConfig {
+        config,
+        summary: summary
+            + &mirror.summary(has_key)
+            + &init.environment.unwrap_or_default().summary(preset)
+            + &api::summary(preset, init.api_key.as_deref())
+            + &unsigned_fields(preset, init.api_key.as_deref()),
+        schema,
+        project,
+        plan,
+        next_steps: next_steps(id, preset, &secret, &steps) + &mirror.import_step(id, has_key),
+    })
+}
+
+const APP_DATABASE: &str = "env:DATABASE_URL";
+
+/// Returns the line of `[store]` that names the file with the new tables.
+pub(crate) fn setup_line(file: &str) -> String {
+    format!(
+        "setup = {}     # creates the tables that do not exist yet\n",
+        quoted(file)
+    )
+}
+
+const EDITION: &str = "edition = 2\n";
+
+const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
+    # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
+    # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
+
+async fn store_table(database: &Config) -> String {
+    format!(
+        "\n[store]\nurl = {}\ncompression = \"zstd\"\n{}",
+        quoted(database.store.url.as_deref().unwrap_or("sqlite:sekali.db")),
+        super::store_schema::line(database).await
+    )
+}
+
+/// Returns the comment that says where to learn more.
+fn footer(preset: Option<&Preset>) -> String {
+    let mut text =
+        "\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n"
+            .to_owned();
+    if let Some(Preset { name, .. }) = preset {
+        let _ = writeln!(
+            text,
+            "# `sekali providers {name}` shows what the preset sets, and which fields are personal."
+        );
+    }
+    text
+}
+
+fn custom_source(id: &str, secret: &str) -> String {
+    format!(
+        "\n# POST /hooks/{id}\n[[source]]\nid = \"{id}\"\n\
+         # A sample does not show how the provider signs. This scheme expects X-Signature: <hex HMAC-SHA256 of the body>.\n\
+         # docs/reference/own-provider.md describes others.\n\
+         scheme = \"body-hmac\"\nsecrets = [\"env:{secret}\"]\n\
+         unusable = \"store\"     # events of other shapes are stored, not refused\n"
+    )
+}
+
+pub(crate) fn secret_name(id: &str) -> String {
+    variable(id, "WEBHOOK_SECRET")
+}
+
+/// Returns the name of one of a source's environment variables.
+pub(crate) fn variable(id: &str, suffix: &str) -> String {
+    format!("{}_{suffix}", id.to_uppercase().replace('-', "_"))
+}
+
+pub(crate) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
+    let name = preset.name;
+    let mut text = format!(
+        "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\n",
+        preset.title
+    );
+    if !preset.schemes.iter().all(Scheme::has_outside_keys) {
+        let _ = writeln!(text, "secrets = [\"env:{secret}\"]     # {}", preset.secret);
+    }
+    for (name, rule) in &preset.settings {
+        if rule.default.is_none() && !rule.optional {
+            let value = if rule.secret {
+                format!("env:{}", name.to_uppercase())
+            } else {
+                "?".to_owned()
+            };
+            let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
+        }
+    }
+    text += &init.environment.unwrap_or_default().key(preset);
+    let _ = writeln!(
+        text,
+        "revision = {}     # the preset's version; an upgrade of Sekali never changes it",
+        Revision::NEWEST as u8
+    );
+    text
+}
+
+/// Says what the provider's signature does not protect, if anything.
+pub(crate) fn unsigned_fields(preset: Option<&'static Preset>, api_key: Option<&str>) -> String {
+    match preset {
+        _ if api::confirms_deliveries(preset, api_key) => String::new(),
+        Some(preset) if !preset.uncovered.is_empty() => format!(
+            "not signed by {}: {}\nAnyone who has seen one delivery can send it again with other unsigned values.\n\n",
+            preset.title,
+            preset.uncovered.join("; ")
+        ),
+        Some(preset)
+            if preset
+                .rules()
+                .rules
+                .iter()
+                .any(|rule| rule.delivery_id.is_some()) =>
+        {
+            format!(
+                "not signed by {}: the id and time of a delivery\n\
+             Some events differ only in these, so a captured one counts as new under another id. `sekali providers {}` says which.\n\n",
+                preset.title, preset.name
+            )
+        }
+        _ => String::new(),
+    }
+}
+
+pub(crate) fn next_steps(
+    id: &str,
+    preset: Option<&Preset>,
+    secret: &str,
+    app_steps: &str,
+) -> String {
+    let first = match preset {
+        Some(preset) if preset.schemes.iter().all(Scheme::has_outside_keys) => String::new(),
+        Some(preset) => format!("  export {secret}=…            # {}\n", preset.secret),
+        None => format!("  set `scheme` to how your provider signs\n  export {secret}=…\n"),
+    };
+    format!(
+        "next:\n{app_steps}{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \
+         send to https://YOUR-HOST/hooks/{id}",
+        preset.map_or("the provider", |preset| &preset.title)
+    )
+}
+
+/// Returns [`api::writes_ids`] for the source of a new file.
+fn writes_ids(text: &str) -> bool {
+    Config::parse(text, DEFAULT_FILE).is_ok_and(|config| api::writes_ids(&config, 0))
+}

@@ -1,0 +1,97 @@
+//! Writes the `states` of an effect, from those that the preset knows for its object.
+
+use std::fmt::Write as _;
+
+use sekali_verify::{PayloadForm, PayloadObject, PayloadStates};
+
+use super::effects::{list, source};
+use crate::init::decide::columns::{MappedColumn, RowMap, is_filter};
+use crate::init::read::object::Object;
+
+/// Returns the value source of a payment attempt's id, if rows with this key can have several.
+pub(crate) fn attempt<'o>(object: &'o Object, key: &[MappedColumn]) -> Option<&'o str> {
+    let attempt = object.states.as_ref()?.attempt.as_deref()?;
+    key.iter()
+        .all(|part| object.path_of(&part.from) != attempt)
+        .then_some(attempt)
+}
+
+/// Returns the rule as TOML. `known` has the states of the object or of one of its forms, and `map` is the object's own.
+pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> String {
+    let state = match &known.state[..] {
+        [one] => source(one),
+        several => list(several),
+    };
+
+    // The column's default, such as `unpaid`, goes first in `order`. If the shop resets an order to it, the next payment then replaces it.
+    let state_column = state_columns(map).next();
+    let open = state_column
+        .and_then(|mapped| mapped.default.as_ref())
+        .filter(|word| {
+            let mut states = known.order.iter();
+            object.has_paid_states()
+                && !states.any(|state| state.trim_end_matches('*').eq_ignore_ascii_case(word))
+        });
+    let order: Vec<String> = open.into_iter().chain(&known.order).cloned().collect();
+    let mut text = format!(
+        "# If times are equal or absent, the state that is later in `order` wins.\nstates.state = {state}\nstates.order = {}\n",
+        list(&order)
+    );
+    if let Some(own) = attempt(object, &map.key).and(known.attempt.as_ref()) {
+        text += "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\n";
+        let _ = writeln!(text, "states.attempt = {}", source(own));
+    } else if object.has_paid_states() && can_guard(object, map) {
+        text += "# A late event does not undo a payment that the row had before Sekali.\n";
+    } else {
+        return text;
+    }
+
+    for (name, states) in [
+        ("paid", &known.paid),
+        ("refunded", &known.refunded),
+        ("failed", &known.failed),
+    ] {
+        if !states.is_empty() {
+            let _ = writeln!(text, "states.{name} = {}", list(states));
+        }
+    }
+    if state_column.is_some() {
+        text += "# After a payment, a value of your own in the state's column stays, until a refund, a chargeback or a void.\n";
+        text += "states.keep_after_payment = true\n";
+        text += "# For rows that were paid before Sekali, list those values.\n# states.keep = [\"SHIPPED\"]\n";
+    }
+    text
+}
+
+/// Returns an object's states with the one that its refund's form adds.
+pub(crate) fn with_refund(form: &PayloadForm, object: &PayloadObject) -> Option<PayloadStates> {
+    let mut states = form.states(object)?;
+    let refunded = form.state.as_ref()?.strip_prefix("literal:")?;
+    states.order.push(refunded.to_owned());
+    states.refunded.push(refunded.to_owned());
+    Some(states)
+}
+
+/// Returns whether a column has enough of the state to tell a payment from its refund.
+fn can_guard(object: &Object, map: &RowMap) -> bool {
+    let state = object.states.iter().flat_map(|known| &known.state);
+    let is_whole = |mapped: &MappedColumn| {
+        state
+            .clone()
+            .all(|from| !is_filter(from) || *from == mapped.from)
+    };
+    state_columns(map).any(is_whole)
+}
+
+/// Lists the columns for the state. One that waits for the user's translation counts, so that it is protected once it is written.
+fn state_columns(map: &RowMap) -> impl Iterator<Item = &MappedColumn> {
+    let offered = map
+        .questions()
+        .into_iter()
+        .filter(|(_, question)| !question.word_table.is_empty())
+        .flat_map(|(_, question)| &question.answers);
+    map.columns
+        .iter()
+        .chain(offered)
+        .filter(|mapped| mapped.is_state)
+}
