@@ -17,7 +17,7 @@ use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderName, HeaderValue, header};
 use sekali_engine::engine::Engine;
-use sekali_engine::sources::outbox::Destination;
+use sekali_sources::outbox::Destination;
 use sekali_status::watch::last_hour::LastHour;
 
 mod actions;

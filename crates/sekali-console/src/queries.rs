@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use sekali_access::actor::Actor;
-use sekali_engine::sources::outbox::Destination;
-use sekali_engine::sources::source::SecretRef;
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::{
     PausedDestinations, ReadWrongSignatures, Stall, WrongSignatures, read_stalls,
 };
 use sekali_model::event::EntityKey;
+use sekali_sources::outbox::Destination;
+use sekali_sources::source::SecretRef;
+use sekali_sources::source::Source;
 use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{
     AnswerLatency, ColumnChange, Completeness, CountStatuses, EntityHistory, ListEntities,

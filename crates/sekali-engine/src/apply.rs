@@ -37,8 +37,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::queue::claims::{ERROR_BACKOFF, LeasedJob, SourceQueue, lock_leases};
-use crate::sources::source::{Sources, Work};
 use crate::store::{LeasedRows, Leases};
+use sekali_sources::source::{Sources, Work};
 
 mod awaited;
 mod batch;

@@ -3,26 +3,15 @@
 //! Only the crate that defines a type can give it methods. So these methods, and the types that they take or return,
 //! cannot live in the facade crate `sekali`. They only convert and delegate, and only the facade imports them.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_model::event::Receipt;
-use sekali_verify::{Verifier, Verify};
 
 use crate::engine::{AlertEmitter, Engine};
-use crate::sources::source::Source;
 
-mod effect;
 mod events;
-mod predecessor;
-mod source;
 
-pub use effect::{
-    ColumnConfig, ColumnSettings, EffectConfig, EffectKind, EffectSettings, ParameterConfig,
-};
 pub use events::{Delivery, Entry, Held, NewEvent};
-pub use source::{SourceConfig, SourceSettings};
 
 impl Engine {
     /// The former name of [`Self::emitter`].
@@ -43,19 +32,5 @@ impl AlertEmitter {
     #[deprecated(note = "use `emit`")]
     pub async fn tell(&self, body: &Bytes) -> Result<Receipt> {
         self.emit(body).await
-    }
-}
-
-impl Source {
-    /// The former name of [`Self::verified_by`].
-    #[deprecated(note = "use `verified_by`")]
-    pub fn proven_by(self, verify: Arc<dyn Verify>) -> Self {
-        self.verified_by(verify)
-    }
-
-    /// The former name of [`Self::verifier`].
-    #[deprecated(note = "use `verifier`")]
-    pub fn prover(&self) -> Option<&Verifier> {
-        self.verifier()
     }
 }

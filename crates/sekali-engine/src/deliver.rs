@@ -22,10 +22,10 @@ use crate::queue::claims::{
     ERROR_BACKOFF, HandedMessages, LeasedJob, QueueConsumer, SlotGuard, SourceQueue,
 };
 use crate::queue::wake::WakeSignal;
-use crate::sources::app::AppAnswer;
-use crate::sources::outbox::{Answer, Destination};
-use crate::sources::source::Sources;
 use crate::store::{LeasedMessage, Leases, PausedDestinations, ReadMessages, SettledMessage};
+use sekali_sources::app::AppAnswer;
+use sekali_sources::outbox::{Answer, Destination};
+use sekali_sources::source::Sources;
 
 mod chains;
 mod health;

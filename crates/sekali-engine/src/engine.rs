@@ -27,13 +27,13 @@ use crate::queue::claims::{
 use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::WakeSignal;
-use crate::sources::forward::Forwarder;
-use crate::sources::outbox::Destination;
-use crate::sources::source::{Entrance, Sources};
 use crate::store::{
     EVENTS, Grants, MESSAGES, PendingDestinations, PendingSources, ReadGrants, WorkKind,
     expire_all_leases,
 };
+use sekali_sources::forward::Forwarder;
+use sekali_sources::outbox::Destination;
+use sekali_sources::source::{Entrance, Sources};
 
 mod emitter;
 mod stepper;
@@ -239,7 +239,7 @@ impl Engine {
         &self.applier
     }
 
-    /// Returns the emitter of an internal source. See [`inside`](crate::sources::source::Source::inside).
+    /// Returns the emitter of an internal source. See [`inside`](sekali_sources::source::Source::inside).
     pub fn emitter(&self, source: &str) -> Option<AlertEmitter> {
         self.sources
             .get(source)

@@ -1,7 +1,7 @@
 //! The path of a webhook through the database: [`admit`] stores it once, [`queue`] hands it to a worker, [`apply`] runs its
 //! effects, and [`deliver`] sends it onward. `sekali_http` puts HTTP in front, and [`engine`] starts and stops all of it.
 //!
-//! [`sources`] holds what users configure, and [`store`] the statements about Sekali's tables. What only operators need
+//! [`store`] holds the statements about Sekali's tables. What users configure is in `sekali_sources`. What only operators need
 //! is in `sekali_status`, `sekali_repair` and `sekali_provider`.
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
@@ -16,7 +16,7 @@
 //! engine
 //! apply deliver
 //! admit
-//! queue sources
+//! queue
 //! store
 //! ```
 
@@ -26,5 +26,4 @@ pub mod compat;
 pub mod deliver;
 pub mod engine;
 pub mod queue;
-pub mod sources;
 pub mod store;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use sekali_db::error::Result;
-use sekali_engine::sources::forward::{Call, Calling, Forwarder};
 use sekali_model::event::StoredAnswer;
 use sekali_model::request_error::RequestError;
+use sekali_sources::forward::{Call, Calling, Forwarder};
 
 use crate::client::{FetchClient, FetchLimits, FetchPolicy};
 

@@ -21,9 +21,9 @@ use axum::Router;
 use sekali_engine::admit::admission::Admission;
 use sekali_engine::apply::Applier;
 use sekali_engine::engine::Engine;
-use sekali_engine::sources::source::{Addresses, Entrance, RateLimit, Sources};
 use sekali_engine::store::Ping;
 use sekali_model::timings::Timeout;
+use sekali_sources::source::{Addresses, Entrance, RateLimit, Sources};
 
 use axum::response::Response;
 use axum::routing::any;
@@ -37,7 +37,7 @@ use tokio::sync::watch;
 #[cfg(feature = "redis-lock")]
 use sekali_engine::queue::lock::Lock;
 #[cfg(doc)]
-use sekali_engine::sources::source::Source;
+use sekali_sources::source::Source;
 
 mod answer;
 mod body;

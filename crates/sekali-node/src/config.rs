@@ -11,13 +11,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use sekali_db::error::Error;
 use sekali_engine::queue::lock::Lock;
-use sekali_engine::sources::effect::FilterSandbox;
-use sekali_engine::sources::source::{
-    Addresses, RateLimit, Source, SourceDefinition, Sources, Span, hide_body_secret,
-};
 use sekali_http::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
+use sekali_sources::effect::FilterSandbox;
+use sekali_sources::source::{
+    Addresses, RateLimit, Source, SourceDefinition, Sources, Span, hide_body_secret,
+};
 use sekali_status::display::body::without_private;
 use sekali_status::health::ALERTS;
 use sekali_verify::Pointer;

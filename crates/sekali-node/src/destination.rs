@@ -1,11 +1,11 @@
-//! The publishers for brokers, files and standard output. The HTTP publisher is in `sekali_engine::sources::outbox`.
+//! The publishers for brokers, files and standard output. The HTTP publisher is in `sekali_sources::outbox`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use sekali_engine::sources::outbox::{Answer, Message};
 use sekali_http::client::tls_connector;
+use sekali_sources::outbox::{Answer, Message};
 
 mod json;
 mod lines;

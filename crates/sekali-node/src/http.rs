@@ -8,9 +8,9 @@ use axum::Router;
 use axum::routing::get;
 use sekali_db::Store;
 use sekali_engine::engine::Engine;
-use sekali_engine::sources::source::Sources;
 use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
+use sekali_sources::source::Sources;
 use sekali_status::health::HealthSettings;
 
 use crate::telemetry::Metrics;

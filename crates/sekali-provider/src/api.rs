@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use http::Uri;
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::objects::{FetchRules, ThinEvents};
-use sekali_engine::sources::source::{ApiSettings, SecretsQuery, Source, SourceDefinition};
 use sekali_http::client::{FetchClient, FetchLimits, FetchPolicy, tls_connector};
+use sekali_sources::objects::{FetchRules, ThinEvents};
+use sekali_sources::source::{ApiSettings, SecretsQuery, Source, SourceDefinition};
 use sekali_verify::api::{Api, Auth, Call, RateHeaders};
 use sekali_verify::{Settings, Span};
 use tokio::time::Instant;

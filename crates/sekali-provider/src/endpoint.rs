@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::{EndpointsApi, FetchRules};
-use sekali_engine::sources::source::Source;
 use sekali_model::error::chain;
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_order::RowChange;
+use sekali_sources::objects::{EndpointsApi, FetchRules};
+use sekali_sources::source::Source;
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_status::health::set_to_test;

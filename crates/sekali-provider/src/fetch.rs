@@ -21,13 +21,15 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{FetchResult, Fetcher};
 use sekali_engine::apply::side_paths::import::Candidate;
+use sekali_engine::apply::side_paths::import::keep_incidental;
 use sekali_engine::apply::side_paths::stored::OwnerCache;
-use sekali_engine::sources::effect::ImportWriteMask;
-use sekali_engine::sources::objects::FetchRules;
-use sekali_engine::sources::source::{Notice, Source, Sources};
+use sekali_engine::store::IsStored;
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::reason::Outcome;
+use sekali_sources::effect::ImportWriteMask;
+use sekali_sources::objects::FetchRules;
+use sekali_sources::source::{Notice, Source, Sources};
 use sekali_verify::Environment;
 use tokio::time::{Instant, timeout};
 
@@ -183,7 +185,7 @@ impl ObjectFetch<'_> {
                 _ => FetchResult::Ignored(why),
             }));
         }
-        let is_stored = notice.is_stored(source, &event.scope);
+        let is_stored = IsStored::announced_by(notice, &source.sender, &event.scope);
         match fetch {
             FetchRules::Bare(_) => Ok(None),
             _ if self.store.read(is_stored).await? => Ok(Some(FetchResult::Done(
@@ -314,7 +316,7 @@ impl ObjectFetch<'_> {
             }
             classified.push((row, outcome.needs_all_columns));
         }
-        narrowing.keep_incidental(&classified);
+        keep_incidental(&mut narrowing, &classified);
         event.context = narrowing.to_context();
         Ok(Ok(ComparedObject { event, has_changes }))
     }

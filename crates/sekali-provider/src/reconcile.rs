@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::source::{ReconcileSettings, Source};
 use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::pattern::matches_pattern;
+use sekali_sources::source::{ReconcileSettings, Source};
 use sekali_verify::api::Api;
 use tokio::time::sleep;
 

@@ -13,11 +13,11 @@
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{EventFilter, WithoutOvertaken};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
+use sekali_sources::source::Sources;
 use sekali_status::reports::messages::ListMessages;
 use sekali_status::reports::{
     EventRow, FindEvents, ListEvents, NextRetryable, ResultKind, RetryBounds, Retryable, ShowEvent,

@@ -11,9 +11,9 @@ use std::time::Duration;
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::source::Sources;
 use sekali_model::erased::mentions;
 use sekali_model::event::EntityKey;
+use sekali_sources::source::Sources;
 use sekali_status::reports::{EventRow, ReadClock};
 use serde::Serialize;
 

@@ -17,11 +17,11 @@ use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
 use sekali_engine::apply::side_paths::resend::{PrepareResend, ResendObstacle, ResendableEvent};
-use sekali_engine::sources::app::{AppEvent, LibraryAction, TooOld};
-use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{EventFilter, ReadPast, UnleasedEvent};
 use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::reason::Reason;
+use sekali_sources::app::{AppEvent, LibraryAction, TooOld};
+use sekali_sources::source::Sources;
 use sekali_status::handlers::{
     HandlerLog, MissedPeriod, SettleMissed, missed_periods, record_listing,
 };

@@ -31,11 +31,11 @@ use sekali_db::{
     TableCopy, TableWriter, Transaction, WriteKind, WritePolicy, WrittenColumns,
 };
 use sekali_engine::apply::side_paths::stored::{OwnerCache, may_write};
-use sekali_engine::sources::effect::{
+use sekali_order::Origin;
+use sekali_sources::effect::{
     Effect, OrderedTable, RowEffect, WrittenTable, check_name, table_identity,
 };
-use sekali_engine::sources::source::{Source, Sources};
-use sekali_order::Origin;
+use sekali_sources::source::{Source, Sources};
 
 mod build;
 mod clear;

@@ -9,10 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_engine::sources::app::FORWARD;
-use sekali_engine::sources::source::Source;
 use sekali_model::clock::Clock;
 use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
+use sekali_sources::app::FORWARD;
+use sekali_sources::source::Source;
 
 mod memory;
 mod missed;

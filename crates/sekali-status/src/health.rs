@@ -17,8 +17,8 @@ use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_model::clock::millis;
+use sekali_sources::source::{Source, SourceDefinition};
 use tokio::sync::watch;
 
 use crate::findings::ProviderJob;

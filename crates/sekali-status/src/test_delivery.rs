@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use sekali_engine::sources::app::AppReply;
-use sekali_engine::sources::outbox::{Answer, Destination, Handlers, Message};
 use sekali_model::clock::Clock;
 use sekali_model::handled::{HandlerReport, Registration};
+use sekali_sources::app::AppReply;
+use sekali_sources::outbox::{Answer, Destination, Handlers, Message};
 use serde::{Deserialize, Serialize};
 
 use crate::handlers::ConfiguredApplication;

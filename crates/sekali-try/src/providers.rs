@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use sekali_db::error::Error;
-use sekali_engine::sources::objects::{FetchRules, ObjectApi};
+use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use sekali_verify::api::Api;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use clap::Args;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use sekali_engine::admit::identify::{Arrival, identify_sample};
-use sekali_engine::sources::source::Source;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::reason::Reason;
+use sekali_sources::source::Source;
 use sekali_verify::{Json, Preset, Verified};
 
 mod assign;

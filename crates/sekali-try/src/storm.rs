@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use clap::{ArgGroup, Args};
-use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_model::clock::Clock;
 use sekali_model::event::NewEvent;
 use sekali_model::text::counted;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{resolve_secret, resolve_url};
+use sekali_sources::source::{Source, SourceDefinition};
 use sekali_verify::Span;
 use serde_json::json;
 

@@ -30,4 +30,4 @@
 //! handler must return every database error, since the transaction is unusable after one. On SQLite it should await
 //! nothing but the transaction, because it blocks all other writers.
 
-pub use sekali_engine::sources::handler::{Event, Handled, Handler, HandlerError, Tx};
+pub use sekali_sources::handler::{Event, Handled, Handler, HandlerError, Tx};

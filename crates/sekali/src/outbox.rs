@@ -1,6 +1,6 @@
 //! Destinations and the messages that they receive.
 
-pub use sekali_engine::sources::outbox::{
+pub use sekali_sources::outbox::{
     Answer, Destination, Edit, Endpoint, Message, Publisher, Sending,
 };
 

@@ -19,8 +19,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::queue::claims::QueueConsumer;
-use crate::sources::source::Sources;
 use crate::store::{Grants, payloads};
+use sekali_sources::source::Sources;
 
 mod batch;
 mod rejected;

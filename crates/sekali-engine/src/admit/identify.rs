@@ -28,11 +28,11 @@ use sekali_verify::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::sources::mapping::{
+use crate::store::VariantRow;
+use sekali_sources::mapping::{
     FieldReader, IdGenerator, MappedFields, MappedKey, Mapping, MatchedRules, traceparent,
 };
-use crate::sources::source::Source;
-use crate::store::VariantRow;
+use sekali_sources::source::Source;
 
 mod side_paths;
 mod usable;

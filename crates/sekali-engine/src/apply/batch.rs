@@ -44,11 +44,11 @@ use super::write::messages::{MessageBuffer, PendingMessage, derives_ids};
 use super::write::{
     EffectResult, EventEffect, RowsChanged, WriteBuffer, WriteStep, steps, take_transition,
 };
-use crate::sources::handler::Event;
 use crate::store::{
     Attempt, PositionRow, StatusUpdate, conflicting, record_positions, settle, wake_followers,
     wake_transition_and_row_waits,
 };
+use sekali_sources::handler::Event;
 
 mod answers;
 pub(super) mod outcome;

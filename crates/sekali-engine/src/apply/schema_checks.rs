@@ -44,9 +44,9 @@ use tokio::sync::Notify;
 
 use super::prepare::MatchedEvent;
 use crate::queue::wake::WakeSignal;
-use crate::sources::effect::Effect;
-use crate::sources::source::{Source, Sources};
 use crate::store::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
+use sekali_sources::effect::Effect;
+use sekali_sources::source::{Source, Sources};
 
 mod locked_rows;
 

@@ -15,9 +15,9 @@ use super::side_paths::fetcher::Fetchers;
 use super::side_paths::forward::groups::AllForwardGroups;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::WakeSignal;
-use crate::sources::forward::Forwarder;
-use crate::sources::source::Sources;
 use crate::store::Grants;
+use sekali_sources::forward::Forwarder;
+use sekali_sources::source::Sources;
 
 pub(super) mod fail;
 pub(super) mod filtering;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sekali_model::backoff::Backoff;
 use sekali_model::reason::Reason;
 
-use crate::sources::outbox::Answer;
+use sekali_sources::outbox::Answer;
 
 /// The number of consecutive failures that starts a pause.
 const FAILURE_THRESHOLD: u32 = 5;

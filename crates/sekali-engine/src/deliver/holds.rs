@@ -12,11 +12,11 @@ use tokio::sync::RwLock;
 
 use super::Relay;
 use super::judge::unattempted;
-use crate::sources::source::{Source, Sources};
 use crate::store::{
     FirstImport, LeasedMessage, Leases, NextAttempt, ReadFirstImport, SettledMessage, held_message,
     wake_held_messages,
 };
+use sekali_sources::source::{Source, Sources};
 
 /// When a held message is looked at again if nothing wakes it. That happens only if a node stops for good just after putting it aside.
 const RECHECK_MS: i64 = 3_600_000;

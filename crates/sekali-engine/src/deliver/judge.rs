@@ -9,8 +9,8 @@ use sekali_model::retry::{WAIT_FOR_ROW, pause_before_next_check};
 
 use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
-use crate::sources::outbox::{Answer, Destination};
 use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
+use sekali_sources::outbox::{Answer, Destination};
 
 impl Relay {
     /// Returns a message's status update, and reports the attempt to the circuit breaker and the observer. Returns `None`

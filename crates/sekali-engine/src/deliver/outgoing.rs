@@ -9,10 +9,10 @@ use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 use sekali_verify::Environment;
 
-use crate::sources::app::{AppAnswer, AppEvent};
-use crate::sources::outbox::{Answer, Destination, Message, Publisher};
-use crate::sources::source::Sources;
 use crate::store::LeasedMessage;
+use sekali_sources::app::{AppAnswer, AppEvent};
+use sekali_sources::outbox::{Answer, Destination, Message, Publisher};
+use sekali_sources::source::Sources;
 
 /// Returns a failure's text without the private values that it may quote.
 pub(super) fn redacted_error(

@@ -11,8 +11,8 @@ use super::chains::{Chain, ChainState, ChainTails};
 use super::outgoing::send;
 use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::lock_leases;
-use crate::sources::outbox::Answer;
 use crate::store::{LeaseDeadline, LeasedMessage, Leases, SettledMessage};
+use sekali_sources::outbox::Answer;
 
 /// How long results accumulate, so that one transaction records many. After a crash in that time, their messages are sent again.
 const GATHER: Duration = Duration::from_millis(100);

@@ -14,7 +14,7 @@ use sekali_verify::{NoDocuments, Request};
 use crate::admit::admission::Admission;
 use crate::admit::identify::{Arrival, identify};
 use crate::apply::side_paths::unstored::{self, UnstoredMessages};
-use crate::sources::source::Source;
+use sekali_sources::source::Source;
 
 /// Admits the events of an internal source. Like an [`Admission`], it must be dropped before the engine stops.
 #[derive(Clone)]

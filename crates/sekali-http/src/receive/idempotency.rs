@@ -2,7 +2,7 @@
 //! answer.
 //!
 //! The first request and its response pass through unchanged, with all headers. The response is stored by the rules of
-//! [`sekali_engine::sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
+//! [`sekali_sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
 //! attempt.
 //!
 //! Example: a client sends `POST /payments` with the key `k`, and the route answers 201. The same request again gets that stored
@@ -23,10 +23,10 @@ use http::{HeaderName, Request};
 use http_body_util::BodyExt as _;
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_engine::apply::LeasedEvent;
-use sekali_engine::sources::forward::{FinalAnswers, judge};
-use sekali_engine::sources::source::Source;
 use sekali_model::event::{Delivery, NewEvent, Receipt, StoredAnswer};
 use sekali_model::reason::{Outcome, Reason};
+use sekali_sources::forward::{FinalAnswers, judge};
+use sekali_sources::source::Source;
 use sekali_verify::NoDocuments;
 use sha2::{Digest as _, Sha256};
 use tower::{Layer, Service};

@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 
 use sekali_db::{QueryFailure, Store};
 use sekali_engine::admit::tenant_secrets::{SecretsError, TenantSecrets};
-use sekali_engine::sources::source::{SecretsQuery, Source, Sources};
 use sekali_model::reason::Reason;
 use sekali_model::tenants::TenantReport;
+use sekali_sources::source::{SecretsQuery, Source, Sources};
 use tokio::sync::{mpsc, watch};
 
 mod activity;

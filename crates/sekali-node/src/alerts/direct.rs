@@ -12,10 +12,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::outbox::Message;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::timings;
+use sekali_sources::outbox::Message;
 use sekali_status::health::{ALERTS, HealthProblem, ProblemKind, store_failure};
 
 use super::{Alert, AlertState, Alerts, ConditionKey, SentAlerts, alert, is_active, time};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::effect::EffectDefinition;
-use sekali_engine::sources::source::{Source, SourceDefinition, Span};
+use sekali_sources::effect::EffectDefinition;
+use sekali_sources::source::{Source, SourceDefinition, Span};
 use sekali_status::health::{ALERTS, HealthSettings, WatchedOrder};
 use sekali_status::incidents::units::UnitWatch;
 use serde::Deserialize;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::forward::{Forwarder, HeaderEncoding};
-use sekali_engine::sources::outbox::{Destination, Edit};
-use sekali_engine::sources::source::{RetryConfig, Span};
 use sekali_model::retry::Retry;
+use sekali_sources::forward::{Forwarder, HeaderEncoding};
+use sekali_sources::outbox::{Destination, Edit};
+use sekali_sources::source::{RetryConfig, Span};
 use sekali_status::display::body::without_private;
 use serde::Deserialize;
 

@@ -1,10 +1,10 @@
 //! The line `edition = 2`: the defaults that it fills in, and what it would change for a file without it.
 
-use sekali_engine::sources::effect::{Effect, EffectAction};
-use sekali_engine::sources::source::{Source, SourceDefinition, Sources};
 use sekali_model::edition::Edition;
 use sekali_model::order::EffectOrder;
 use sekali_model::warning::WarningCode;
+use sekali_sources::effect::{Effect, EffectAction};
+use sekali_sources::source::{Source, SourceDefinition, Sources};
 use sekali_verify::Preset;
 
 use super::Config;

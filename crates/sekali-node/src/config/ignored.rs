@@ -4,8 +4,8 @@
 //! the file, so a key that comes from a preset or a default is never reported.
 
 use sekali_db::Database;
-use sekali_engine::sources::source::{Addresses, Sources};
 use sekali_model::warning::{Warning, WarningCode};
+use sekali_sources::source::{Addresses, Sources};
 use sekali_verify::IgnoredKey;
 
 use super::Config;

@@ -8,12 +8,12 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{Fetcher, Fetchers};
 use sekali_engine::engine::EngineOptions;
-use sekali_engine::sources::source::{Source, SourceDefinition, Sources};
 use sekali_provider::api::{ObjectSample, ProviderApi, ReadSecret};
 use sekali_provider::endpoint::EndpointCheck;
 use sekali_provider::fetch::NoticeFetcher;
 use sekali_provider::import::Importer;
 use sekali_provider::reconcile::Reconciler;
+use sekali_sources::source::{Source, SourceDefinition, Sources};
 use sekali_status::findings::ProviderJob;
 
 use super::Config;

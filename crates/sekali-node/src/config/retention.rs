@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use anyhow::bail;
-use sekali_engine::sources::source::SourceDefinition;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_repair::prune::Retention;
+use sekali_sources::source::SourceDefinition;
 use sekali_status::health::ALERTS;
 use serde::Deserialize;
 

@@ -2,8 +2,8 @@
 //!
 //! What a preset leaves unsigned is the provider's choice, and its page says so.
 
-use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_model::warning::{Warning, WarningCode};
+use sekali_sources::source::{Source, SourceDefinition};
 use sekali_verify::{Scheme, ValueSource, signs_values};
 
 pub(super) fn unsigned_values(written: &SourceDefinition, source: &Source) -> Vec<Warning> {

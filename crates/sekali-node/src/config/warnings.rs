@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sekali_engine::sources::effect::{Effect, EffectAction};
-use sekali_engine::sources::forward::IdempotencyKey;
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::machine::Machine;
+use sekali_sources::effect::{Effect, EffectAction};
+use sekali_sources::forward::IdempotencyKey;
+use sekali_sources::source::{Source, Sources};
 use sekali_status::health::ALERTS;
 
 use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use sekali_engine::sources::outbox::Message;
+use sekali_sources::outbox::Message;
 use sekali_verify::Json;
 use serde::Serialize;
 use serde_json::value::RawValue;

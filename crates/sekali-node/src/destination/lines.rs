@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_engine::sources::outbox::{Answer, Message, Publisher, Sending};
+use sekali_sources::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::Mutex;
 
 use super::{MessageJson, with_timeout};

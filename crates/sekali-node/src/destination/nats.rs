@@ -7,8 +7,8 @@ use async_nats::jetstream::Context;
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::{ConnectOptions, HeaderMap, ServerAddr};
-use sekali_engine::sources::outbox::{Answer, Message, Publisher, Sending};
 use sekali_model::error::chain;
+use sekali_sources::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::OnceCell;
 
 use super::{CaFile, decoded, metadata, with_timeout};

@@ -19,7 +19,7 @@ use amqprs::error::Error;
 use amqprs::security::SecurityCredentials;
 use amqprs::tls::TlsAdaptor;
 use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldTable, FieldValue, Nack, Return};
-use sekali_engine::sources::outbox::{Answer, Message, Publisher, Sending};
+use sekali_sources::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 

@@ -6,7 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ErrorKind, RedisError, ServerErrorKind, TlsCertificates,
 };
-use sekali_engine::sources::outbox::{Answer, Message, Publisher, Sending};
+use sekali_sources::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::Mutex;
 
 use super::{CaFile, metadata, with_timeout};

@@ -18,8 +18,8 @@ use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use sekali_engine::sources::outbox::{Answer, Message, Publisher, Sending};
 use sekali_model::error::chain;
+use sekali_sources::outbox::{Answer, Message, Publisher, Sending};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OnceCell;
 

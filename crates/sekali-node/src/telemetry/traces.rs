@@ -20,12 +20,12 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{
     BatchSpanProcessor, SpanData, SpanEvents, SpanLinks, SpanProcessor as _,
 };
-use sekali_engine::sources::forward::{Call, Forwarder as _};
 use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::Status;
 use sekali_model::timings::Timeout;
+use sekali_sources::forward::{Call, Forwarder as _};
 use tokio::runtime::Handle;
 
 use super::floods::should_log;

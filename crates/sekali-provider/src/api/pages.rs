@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use http::{HeaderMap, StatusCode};
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::ListFormat;
 use sekali_model::event::Hash;
+use sekali_sources::objects::ListFormat;
 use sekali_verify::api::Paging;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -8,10 +8,10 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::import::{Candidate, ComparedRow, compare};
 use sekali_engine::apply::side_paths::stored::OwnerCache;
-use sekali_engine::sources::objects::ObjectDescription;
-use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_engine::store::{ReadPast, erased_at};
 use sekali_model::event::{ClaimedEvent, Delivery};
+use sekali_sources::objects::ObjectDescription;
+use sekali_sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_status::reports::GetsLiveEvents;
 use sekali_verify::Environment;
 

@@ -12,13 +12,13 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, from_row};
 use sekali_engine::admit::identify::{ObjectEvent, ObjectPurpose};
 use sekali_engine::apply::side_paths::fetcher::FetchResult;
-use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::store::entities::columns;
 use sekali_engine::store::{ReadPast, record_positions};
 use sekali_model::event::{EntityKey, NewEvent, Receipt};
 use sekali_model::order::IMPORT_PREFIX;
 use sekali_model::reason::Outcome;
+use sekali_sources::effect::Effect;
+use sekali_sources::objects::FetchRules;
 use sekali_verify::Settings;
 use sha2::{Digest as _, Sha256};
 

@@ -4,9 +4,9 @@
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::announced_event;
 use sekali_engine::apply::side_paths::fetcher::FetchResult;
-use sekali_engine::sources::objects::Confirmation;
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::pattern::matches_pattern;
+use sekali_sources::objects::Confirmation;
 use sekali_verify::Settings;
 use serde_json::Value;
 

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::apply::side_paths::fetcher::FetchResult;
-use sekali_engine::sources::objects::ThinEvents;
-use sekali_engine::sources::source::Notice;
 use sekali_engine::store::IsStored;
 use sekali_model::event::{ClaimedEvent, Delivery, NewEvent};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_repair::import_keys::{ImportKeys, ImportedKey};
+use sekali_sources::objects::ThinEvents;
+use sekali_sources::source::Notice;
 
 use super::{ObjectFetch, admitted};
 use crate::api::envelope::to_store;

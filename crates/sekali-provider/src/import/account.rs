@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::FetchRules;
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::pattern::matches_pattern;
+use sekali_sources::objects::FetchRules;
 use sekali_status::health::set_to_test;
 
 use super::kinds::{self, IdColumn};

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::import::ComparedRow;
-use sekali_engine::sources::effect::Effect;
 use sekali_model::event::NewEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
+use sekali_sources::effect::Effect;
 
 use super::by_id::LISTED_WITHIN_MS;
 use super::checkpoint::Round;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::{ObjectDescription, WebhookEnvelope};
-use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
+use sekali_sources::objects::{ObjectDescription, WebhookEnvelope};
+use sekali_sources::source::Source;
 use sekali_verify::ValueSource;
 use serde_json::value::RawValue;
 use tokio::sync::mpsc::Receiver;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::objects::{FetchRules, ObjectState};
 use sekali_engine::store::ReadPast;
 use sekali_model::clock::millis;
 use sekali_model::reason::Status;
+use sekali_sources::objects::{FetchRules, ObjectState};
 use sekali_status::findings::sent::{ReadSentOrQueued, SentEvent};
 use sekali_status::findings::unhandled::{LostEvents, SaveUnhandled, UnhandledFinding};
 use sekali_verify::Settings;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::{Cell, RowFinder, is_same_table};
-use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::objects::ObjectDescription;
-use sekali_engine::sources::source::{Source, UnfinishedSettings};
 use sekali_model::pattern::patterns_overlap;
 use sekali_order::RowChange;
+use sekali_sources::effect::Effect;
+use sekali_sources::objects::ObjectDescription;
+use sekali_sources::source::{Source, UnfinishedSettings};
 
 use super::ImportOptions;
 use crate::api::envelope::{FetchedObject, SourceObjectKind};

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::is_same_table;
-use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow, Comparison};
-use sekali_engine::sources::effect::{Effect, RowEffect};
-use sekali_engine::sources::source::Source;
+use sekali_engine::apply::side_paths::import::{
+    ColumnDifference, ComparedRow, Comparison, keep_incidental,
+};
 use sekali_order::RowChange;
+use sekali_sources::effect::{Effect, RowEffect};
+use sekali_sources::source::Source;
 
 use super::claims::{Claims, merit_of};
 use super::narrowed::{Narrowed, TableUse};
@@ -115,7 +117,7 @@ impl<'n> Narrower<'n> {
         if !narrowed.is_blocked {
             let mask = &mut narrowed.narrowing;
             mask.skipped_tables.clone_from(&self.pass.skipped);
-            mask.keep_incidental(&classified);
+            keep_incidental(mask, &classified);
             for (name, table) in tables {
                 narrowed.add(name, table);
             }

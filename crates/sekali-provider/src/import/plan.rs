@@ -9,12 +9,12 @@ use std::sync::Arc;
 use sekali_db::error::Error;
 use sekali_engine::admit::identify::ObjectEvent;
 use sekali_engine::apply::side_paths::import::Candidate;
-use sekali_engine::sources::effect::{Effect, ImportWriteMask, RowEffect, ValueDefinition};
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::event::{EntityKey, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
+use sekali_sources::effect::{Effect, ImportWriteMask, RowEffect, ValueDefinition};
+use sekali_sources::source::{Source, Sources};
 
 use super::own_events::MissingOwnEvent;
 use super::writers::value_of;

@@ -9,10 +9,10 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::engine::Stepper;
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadGrants;
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
+use sekali_sources::source::Source;
 use sekali_status::findings::rows::DifferingRows;
 use sekali_status::nodes::RequireNewNodes;
 

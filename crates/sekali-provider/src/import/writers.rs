@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sekali_db::is_same_table;
-use sekali_engine::sources::effect::{Effect, RowEffect, ValueDefinition};
-use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
+use sekali_sources::effect::{Effect, RowEffect, ValueDefinition};
+use sekali_sources::source::Source;
 
 use super::kinds::effects_of;
 use crate::api::envelope::SourceObjectKind;

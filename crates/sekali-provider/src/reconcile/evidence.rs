@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::source::{NOTICE_TYPE, Notice};
 use sekali_engine::store::{EventFilter, ReadPast};
 use sekali_model::facts::EventOrigin;
 use sekali_model::text::counted;
+use sekali_sources::source::{NOTICE_TYPE, Notice};
 use sekali_status::health::set_to_test;
 use sekali_status::reports::{EventRow, GetsLiveEvents, ListEvents};
 use sekali_verify::Environment;

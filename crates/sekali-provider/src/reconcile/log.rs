@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::ListFormat;
+use sekali_sources::objects::ListFormat;
 use sekali_verify::api::Log;
 use sekali_verify::{NumberUnit, Settings, parse_any};
 use serde_json::value::RawValue;

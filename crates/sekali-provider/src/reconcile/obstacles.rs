@@ -2,10 +2,10 @@
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::effect::Effect;
 use sekali_model::clock::millis;
 use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_model::headers;
+use sekali_sources::effect::Effect;
 use sekali_status::findings::unhandled::UnhandledObject;
 use sekali_verify::api::LogKind;
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Store, Transaction, Value};
-use sekali_engine::sources::source::Sources;
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_sources::source::Sources;
 pub(in crate::erasure::customer) use sekali_status::customers::bodies::{
     BodyScan, EventBody, ScanBudget, ScannedEvents,
 };

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Store, Transaction, Value, from_row};
-use sekali_engine::sources::source::Sources;
 use sekali_engine::store::entities::{columns, read_entity};
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
+use sekali_sources::source::Sources;
 pub(in crate::erasure::plan) use sekali_status::matching::{MatchMode, SearchHits};
 
 use super::SCAN_TIMEOUT;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::sources::source::hide_body_secret;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
+use sekali_sources::source::hide_body_secret;
 use sekali_status::matching::SearchHits;
 
 use super::SCAN_TIMEOUT;

@@ -2,12 +2,12 @@
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::sources::app::{missed_in, summarize};
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::operator_attempt;
 use sekali_model::error::storable;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::{Reason, Status};
+use sekali_sources::app::{missed_in, summarize};
 
 /// Writes a note, and corrects the messages whose summary lists the handler as not run.
 pub(super) struct NoteRun {

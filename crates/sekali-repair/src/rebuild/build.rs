@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_engine::apply::side_paths::stored::{ChangedRows, OpaqueWrite, SnapshotLoader};
-use sekali_engine::sources::effect::{RowEffect, RowId, TableWrite};
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::decode_origins;
 use sekali_model::event::EntityKey;
 use sekali_model::order::EffectOrder;
@@ -16,6 +14,8 @@ use sekali_order::rebuild::{WriteWithoutValues, fold};
 use sekali_order::{
     ListId, ListPosition, Origin, PaymentHistory, RowChange, RowOrigins, SharedRow,
 };
+use sekali_sources::effect::{RowEffect, RowId, TableWrite};
+use sekali_sources::source::Source;
 
 use super::clear::ListClearer;
 use super::guards::GuardedColumns;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
 use sekali_engine::apply::side_paths::stored::{SnapshotLoader, TableEvent, may_write};
-use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::{EventSummary, ReadAppliedEffects, find_entity};
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use sekali_order::rebuild::{EventRanks, RankedEvent, has_had_its_turn, rank};
 use sekali_order::{Origin, Snapshot};
+use sekali_sources::effect::Effect;
+use sekali_sources::source::Source;
 
 use super::RebuildJob;
 

@@ -12,9 +12,9 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::{
     ChangedRows, OpaqueWrite, SnapshotLoader, TableEvent,
 };
-use sekali_engine::sources::source::Source;
 use sekali_model::reason::Status;
 use sekali_order::Origin;
+use sekali_sources::source::Source;
 
 use super::RebuildJob;
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use sekali_db::error::{DbError, Result};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder};
 use sekali_engine::apply::side_paths::stored::SnapshotLoader;
-use sekali_engine::sources::effect::{ColumnLookup, KeyShape, RowId, table_identity};
+use sekali_sources::effect::{ColumnLookup, KeyShape, RowId, table_identity};
 
 use super::write::{BaseWrite, RowWriteFailure, RowWriter};
 use super::{RebuildMode, RebuildScope};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use sekali_db::error::{Error, Result};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::apply::side_paths::stored::{ChangedRows, TableEvent};
-use sekali_engine::sources::effect::{Effect, RowId, WrittenTable};
 use sekali_engine::store::origins::may_order_rows;
 use sekali_model::order::EffectOrder;
+use sekali_sources::effect::{Effect, RowId, WrittenTable};
 
 use super::values::{RebuiltValues, StoredRowEvent};
 

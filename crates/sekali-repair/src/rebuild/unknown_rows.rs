@@ -12,12 +12,12 @@ use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::{
     OwnerCache, PlannedEvent, SnapshotLoader, TableEvent,
 };
-use sekali_engine::sources::effect::{EffectPlan, ListEffect, ListReader, RowId, table_identity};
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::{find_entity, find_event};
 use sekali_model::private::HIDDEN;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::rebuild::has_had_its_turn;
+use sekali_sources::effect::{EffectPlan, ListEffect, ListReader, RowId, table_identity};
+use sekali_sources::source::{Source, Sources};
 use serde::Serialize;
 
 use super::RebuildJob;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
-use sekali_engine::sources::forward::Forwarder;
 use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
@@ -15,6 +14,7 @@ use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::actions;
+use sekali_sources::forward::Forwarder;
 use sekali_status::handlers::{ApplicationId, DismissHandlers, record_listing};
 use sekali_status::health::{Health, unreachable_since};
 use sekali_status::test_delivery::TestDelivery;

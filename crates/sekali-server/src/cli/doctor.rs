@@ -12,7 +12,6 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 use sekali_db::Store;
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
@@ -22,6 +21,7 @@ use sekali_model::warning::WarningCommand;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
 use sekali_node::run;
+use sekali_sources::source::{Source, Sources};
 use sekali_status::health::{self, ALERTS, Health, ProblemKind, Verdict};
 use sekali_status::reports::{
     DatabaseWarning, ReadClock, ReadDatabaseWarnings, recent_environments,

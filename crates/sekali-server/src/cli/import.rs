@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::handled::HandlerKind;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line, Scope};
+use sekali_sources::source::Sources;
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_try::samples::input::EventInput;

@@ -6,7 +6,6 @@ use anyhow::ensure;
 use clap::Args;
 use indicatif::ProgressBar;
 use sekali_db::{Database, ReadTable, Store, is_same_table};
-use sekali_engine::sources::source::Sources;
 use sekali_model::text::counted;
 use sekali_node::config::LogConfig;
 use sekali_node::config::args::ConfigArgs;
@@ -15,6 +14,7 @@ use sekali_node::telemetry::start_logs;
 use sekali_repair::rebuild::{
     CheckSwap, Rebuild, RebuildReport, RebuildScope, Rebuilt, SwapTables,
 };
+use sekali_sources::source::Sources;
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;

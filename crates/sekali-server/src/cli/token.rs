@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 use sekali_access::tokens::new_token;
 use sekali_access::{ListTokens, RevokeToken, TokenRow};
-use sekali_engine::sources::source::Span;
 use sekali_model::reason::Role;
 use sekali_model::text::{or_dash, time};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
+use sekali_sources::source::Span;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 

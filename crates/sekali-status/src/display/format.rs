@@ -1,8 +1,8 @@
 //! Parses times, and describes events and decisions, for both the command line and the console.
 
-use sekali_engine::sources::source::Span;
 use sekali_model::clock::Clock;
 use sekali_model::facts::EventOrigin;
+use sekali_sources::source::Span;
 use serde_json::Value;
 
 use crate::reports::EventRow;

@@ -10,11 +10,11 @@ use std::collections::HashMap;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value, from_row};
-use sekali_engine::sources::source::Notice;
 use sekali_engine::store::chunks::parse_seqs;
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
+use sekali_sources::source::Notice;
 
 use super::notices::notices_of;
 

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sekali_engine::sources::app::similar_pattern;
 use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::timings;
+use sekali_sources::app::similar_pattern;
 use serde::{Deserialize, Serialize};
 
 use super::missed::{Additions, MissedPeriod};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use sekali_db::Store;
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::store::FirstImport;
 use sekali_model::text::{counted, shell_word};
+use sekali_sources::objects::FetchRules;
 
 use super::{
     DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, WatchedSource,

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::source::Source;
 use sekali_model::reason::Detail;
 use sekali_model::text::{counted, shell_word, time};
+use sekali_sources::source::Source;
 use sekali_verify::Environment;
 
 use super::{DetectedProblem, HealthProblem, ProblemKind};

@@ -5,8 +5,8 @@
 
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Store, Transaction, Value};
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::timings;
+use sekali_sources::source::{Source, Sources};
 use serde::{Deserialize, Serialize};
 
 use crate::nodes::{NodeReport, SettingName, SharedSetting};

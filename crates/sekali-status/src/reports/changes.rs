@@ -9,11 +9,11 @@ use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_db::{Cell, Store};
 use sekali_engine::apply::side_paths::stored::plan_rows;
-use sekali_engine::sources::effect::{PlannedRow, RowEffect};
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::{AppliedEffects, ReadAppliedEffects, ReadPast};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::private::HIDDEN;
+use sekali_sources::effect::{PlannedRow, RowEffect};
+use sekali_sources::source::Source;
 use serde::Serialize;
 
 /// A change that an event made to a column.

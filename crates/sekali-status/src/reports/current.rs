@@ -8,11 +8,6 @@ use std::collections::HashMap;
 use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
 use sekali_engine::apply::side_paths::stored::plan_rows;
-use sekali_engine::sources::effect::{
-    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition, ValueDefinition,
-    ValuePath, WrittenTables,
-};
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::{ReadPast, decode_origins};
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
@@ -20,6 +15,11 @@ use sekali_model::order::Position;
 use sekali_model::private::{HIDDEN, Private};
 use sekali_model::timings::Timeout;
 use sekali_order::RowOrigins;
+use sekali_sources::effect::{
+    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition, ValueDefinition,
+    ValuePath, WrittenTables,
+};
+use sekali_sources::source::Source;
 use sekali_verify::ValueSource;
 
 use crate::reports::ReadOrigins;

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::PlannedEvent;
-use sekali_engine::sources::effect::{Effect, EffectPlan, RowEffect};
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::read_event;
 use sekali_model::warning::{Warning, WarningCode};
+use sekali_sources::effect::{Effect, EffectPlan, RowEffect};
+use sekali_sources::source::{Source, Sources};
 
 /// How many events an effect needs before its columns are checked.
 const MIN_EVENTS: usize = 100;

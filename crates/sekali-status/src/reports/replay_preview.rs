@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::stored::would_deliver;
-use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{
     ChooseReplayed, EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast,
 };
+use sekali_sources::source::Sources;
 
 /// Counting stops after this time.
 const BUDGET: Duration = Duration::from_secs(10);

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::sources::effect::{Effect, ListEffect, ParentRow};
-use sekali_engine::sources::source::Sources;
 use sekali_engine::store::origins::may_order_rows;
 use sekali_engine::store::{Grants, ReadGrants};
 use sekali_model::warning::{Warning, WarningCode};
+use sekali_sources::effect::{Effect, ListEffect, ParentRow};
+use sekali_sources::source::Sources;
 
 /// Warns of a missing grant, and of lists whose rows would outlive their parent.
 ///

@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sekali_engine::sources::app::late_in;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::request_error::RequestError;
 use sekali_model::text::counted;
+use sekali_sources::app::late_in;
 use sekali_status::reports::failed_calls::FailedCall;
 use sekali_status::reports::messages::MessageRow;
 use tokio::time::{Instant, sleep};

@@ -9,16 +9,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use sekali_engine::sources::app::{AppEvent, AppReply, LibraryAction, TooOld};
-use sekali_engine::sources::forward::{Call, Calling, Forwarder};
-use sekali_engine::sources::outbox::{Edit, Handlers, Message};
-use sekali_engine::sources::source::Source;
 use sekali_model::clock::Clock;
 use sekali_model::event::{NewEvent, StoredAnswer};
 use sekali_model::headers;
 use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 use sekali_order::{SortKey, TiePlace};
+use sekali_sources::app::{AppEvent, AppReply, LibraryAction, TooOld};
+use sekali_sources::forward::{Call, Calling, Forwarder};
+use sekali_sources::outbox::{Edit, Handlers, Message};
+use sekali_sources::source::Source;
 use sekali_verify::Outgoing;
 
 use super::endpoint::{Answer, Endpoint, SendMode};

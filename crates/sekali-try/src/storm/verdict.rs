@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sekali_engine::sources::app::AppReply;
 use sekali_model::text::counted;
+use sekali_sources::app::AppReply;
 use serde_json::json;
 
 use super::cases::{DeliveryPattern, Kind, StormCase};

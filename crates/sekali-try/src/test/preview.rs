@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use sekali_db::{Database, Sandbox, is_same_table};
-use sekali_engine::sources::effect::{Effect, NeededRow, ValuePath};
 use sekali_model::clock::Clock;
 use sekali_node::config::Config;
+use sekali_sources::effect::{Effect, NeededRow, ValuePath};
 
 use super::runner::Runner;
 use super::search::LossKind;

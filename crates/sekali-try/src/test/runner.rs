@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use sekali_db::{Database, ReadTable, Sandbox, TableName, TextRows};
 use sekali_engine::engine::{EngineOptions, Stepper};
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::results::{EventState, ReadEventResults, ReadQueuedMessages};
 use sekali_model::clock::Clock;
 use sekali_model::event::Delivery;
 use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_sources::source::{Source, Sources};
 use serde::Serialize;
 
 use super::rows::{MESSAGES, Normalizer, RawTables};

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_engine::engine::EngineOptions;
-use sekali_engine::sources::effect::{EffectDefinition, EffectValues};
-use sekali_engine::sources::forward::{Call, Calling, Forwarder};
-use sekali_engine::sources::objects::FetchRules;
-use sekali_engine::sources::outbox::Destination;
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::Clock;
 use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
 use sekali_model::pattern::matches_pattern;
 use sekali_node::config::Config;
+use sekali_sources::effect::{EffectDefinition, EffectValues};
+use sekali_sources::forward::{Call, Calling, Forwarder};
+use sekali_sources::objects::FetchRules;
+use sekali_sources::outbox::Destination;
+use sekali_sources::source::{Source, Sources};
 
 use super::{TestArgs, read_text};
 use crate::samples::scenarios::FinalState;

@@ -12,8 +12,8 @@ use sekali_model::event::Rejected;
 use sekali_model::reason::Outcome;
 use tokio::sync::mpsc;
 
-use crate::sources::source::Sources;
 use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
+use sekali_sources::source::Sources;
 
 /// How many rows one transaction writes.
 const BATCH_LEN: usize = 128;

@@ -8,9 +8,9 @@ use sekali_model::limits::MAX_HOLD_MS;
 use sekali_model::reason::{Reason, Status};
 use sekali_verify::Unusable;
 
-use crate::sources::effect::{Effect, EventField};
-use crate::sources::mapping::{MappedFields, MappedKey, UnusableField};
-use crate::sources::source::Source;
+use sekali_sources::effect::{Effect, EventField};
+use sekali_sources::mapping::{MappedFields, MappedKey, UnusableField};
+use sekali_sources::source::Source;
 
 /// What an event must have to be usable.
 #[derive(Clone, Copy)]

@@ -18,9 +18,9 @@ use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader, readable_a
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::schema_checks::SchemaChecks;
 use crate::apply::write::steps;
-use crate::sources::effect::EffectPlan;
-use crate::sources::source::Sources;
 use crate::store::{ReadWaits, RowWait};
+use sekali_sources::effect::EffectPlan;
+use sekali_sources::source::Sources;
 
 /// The read-only transaction that finds those of one source's waiting events whose row is still absent.
 pub(crate) struct FindAwaited {

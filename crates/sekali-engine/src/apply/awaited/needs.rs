@@ -16,7 +16,7 @@ use crate::apply::load::lookups::PendingLookup;
 use crate::apply::missing_row::MissingRow;
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::write::{ConvertedWrite, StatementsRun, WriteStep, absent_row, incomplete_row};
-use crate::sources::effect::{EffectPlan, RowKey};
+use sekali_sources::effect::{EffectPlan, RowKey};
 
 /// A row that an event needs.
 pub(super) struct AwaitedRow<'a> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::{Cell, RowFinder, is_same_table};
 
-use crate::sources::effect::{EffectPlan, RowEffect};
+use sekali_sources::effect::{EffectPlan, RowEffect};
 
 /// How long an event is remembered. An event that still waits is retried, and so added again, well within this time.
 const KEEP_FOR: Duration = Duration::from_secs(120);

@@ -16,7 +16,7 @@ use crate::apply::decide::decide;
 use crate::apply::load::EventWithValues;
 use crate::apply::prepare::prepare_stored;
 use crate::apply::write::{EventEffect, WriteStep, steps};
-use crate::sources::effect::Effect;
+use sekali_sources::effect::Effect;
 
 impl Batch<'_> {
     /// Writes the rows of a finished event again, as far as it is newer than their origins. Its other effects are not repeated.

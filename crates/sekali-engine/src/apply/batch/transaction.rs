@@ -43,9 +43,9 @@ use crate::apply::schema_checks::SchemaChecks;
 use crate::apply::side_paths::closed::mark_closed_by_other;
 use crate::apply::write::APPLY_STEP;
 use crate::queue::claims::{RelayHandover, RelayReservation};
-use crate::sources::effect::Effect;
-use crate::sources::source::Sources;
 use crate::store::{AttemptResults, LeasedMessage, Leases, write_messages};
+use sekali_sources::effect::Effect;
+use sekali_sources::source::Sources;
 
 /// The time allowed for Sekali's own statements in one transaction, including lock waits.
 const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,8 +10,8 @@ use sekali_db::{Conn, Transaction};
 
 use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::apply::prepare::MatchedEvent;
-use crate::sources::effect::EffectPlan;
-use crate::sources::source::Sources;
+use sekali_sources::effect::EffectPlan;
+use sekali_sources::source::Sources;
 
 /// How many waiting events a row remembers. The oldest are forgotten first.
 const MAX_WAITING: usize = 64;

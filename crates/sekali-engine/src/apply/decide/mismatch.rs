@@ -7,8 +7,8 @@ use sekali_model::reason::Detail;
 use sekali_verify::{Json, ValueSource};
 
 use crate::apply::prepare::MatchedEvent;
-use crate::sources::effect::{clearly_matches, payment_fields, row_mismatch};
-use crate::sources::mapping::FieldReader;
+use sekali_sources::effect::{clearly_matches, payment_fields, row_mismatch};
+use sekali_sources::mapping::FieldReader;
 
 /// A body without a type and an entity is a ping if it has at most this many values.
 const MAX_PING_VALUES: usize = 6;

@@ -11,8 +11,8 @@ use sekali_verify::Environment;
 
 use super::mismatch::mismatch;
 use crate::apply::prepare::{Exclusion, MatchedEvent};
-use crate::sources::source::Source;
 use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, StatusUpdate};
+use sekali_sources::source::Source;
 
 /// Returns the status of an event whose effects have run.
 ///

@@ -14,12 +14,12 @@ use sekali_order::{
 use super::loader::SnapshotLoader;
 use super::plans::describe;
 use crate::apply::prepare::prepare_stored;
-use crate::sources::effect::Effect;
 use crate::store::origins::{find_admission, was_requeued};
 use crate::store::{
     ReadAppliedEffects, find_entity, find_event, history, is_any_waiting, is_other_held,
     missing_versions, read_attempts, read_entity, recent_events, undecodable, waiting_since,
 };
+use sekali_sources::effect::Effect;
 
 impl<'s> SnapshotLoader<'s> {
     /// Locks all that a batch is likely to need, with a fixed number of statements.

@@ -12,7 +12,7 @@ use sekali_order::{GuardedValues, PlanAction, RowChange};
 use super::loader::SnapshotLoader;
 use super::lookups::{resolve, unresolved};
 use super::plans::EventWithValues;
-use crate::sources::effect::{Effect, EffectAction, RowEffect};
+use sekali_sources::effect::{Effect, EffectAction, RowEffect};
 
 /// The plans of one effect whose guarded values can be read together, each as its event's index in the batch and the plan's index.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;

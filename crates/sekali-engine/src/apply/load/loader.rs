@@ -10,9 +10,9 @@ use sekali_order::{GuardedValues, Snapshot, TableOwners};
 
 use super::plans::LookedUp;
 use crate::apply::prepare::MatchedEvent;
-use crate::sources::source::Sources;
 use crate::store::origins::{self, ChangedOrigins};
 use crate::store::save_entities;
+use sekali_sources::source::Sources;
 
 /// How long new loaders reuse the table owners that an earlier one has read. An owner never changes, but grants do, and a database
 /// may be restored from a backup.

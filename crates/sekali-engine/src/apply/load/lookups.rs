@@ -10,7 +10,7 @@ use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
 
 use crate::apply::missing_row::MissingRow;
-use crate::sources::effect::{ColumnLookup, ColumnLookups};
+use sekali_sources::effect::{ColumnLookup, ColumnLookups};
 
 /// A value of a row or a parameter that has to be looked up.
 #[derive(Clone)]

@@ -18,12 +18,12 @@ use sekali_order::{
 
 use super::lookups::{PendingLookup, unresolved};
 use crate::apply::prepare::MatchedEvent;
-use crate::sources::effect::{
+use sekali_sources::effect::{
     ColumnLookups, Effect, EffectAction, EffectPlan, ImportWriteMask, ListEffect, NoRow,
     PlannedList, PlannedRow, PlannedStatements, PlannedTransition, RowEffect, RowKey, Statements,
     Transition, WrittenTables, column_signature,
 };
-use crate::sources::source::Source;
+use sekali_sources::source::Source;
 
 /// For each row that an event looks up, one of the lookups that search for it.
 pub(crate) type LookedUp = HashMap<RowId, PendingLookup>;

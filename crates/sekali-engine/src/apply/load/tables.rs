@@ -9,7 +9,7 @@ use sekali_order::{ListId, MissingTableFact, RowId};
 use super::loader::SnapshotLoader;
 use super::lookups::{LookupFailure, LookupResults, resolve, unresolved};
 use super::plans::EventWithValues;
-use crate::sources::effect::{EffectPlan, PlannedList, PlannedTransition, RowEffect};
+use sekali_sources::effect::{EffectPlan, PlannedList, PlannedTransition, RowEffect};
 
 impl<'s> SnapshotLoader<'s> {
     /// Reads a fact that the event's plan with this index needs, and adds it to the snapshot.

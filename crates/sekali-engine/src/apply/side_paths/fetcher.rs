@@ -8,7 +8,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
 
-use crate::sources::source::Notice;
+use sekali_sources::source::Notice;
 
 /// The fetcher of each source that has `fetch = true`, by the source's id.
 pub type Fetchers = Arc<HashMap<String, Box<dyn Fetcher>>>;

@@ -12,10 +12,10 @@ use sekali_model::event::EntityKey;
 use sekali_order::{EntryKey, LockedEntries, SharedRow};
 
 use crate::apply::prepare::prepare_stored;
-use crate::sources::effect::Effect;
-use crate::sources::source::Source;
 use crate::store::origins::{self, lock_origins};
 use crate::store::undecodable;
+use sekali_sources::effect::Effect;
+use sekali_sources::source::Source;
 
 /// Clears the payment histories of the orders that some stored events belong to.
 ///

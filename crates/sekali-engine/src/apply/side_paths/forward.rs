@@ -15,9 +15,9 @@ use sekali_model::reason::Reason;
 
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::worker::Worker;
-use crate::sources::app::AppAnswer;
-use crate::sources::forward::{Forward, Forwarder, forward_failed, judge};
 use crate::store::{Leases, StoreAnswers};
+use sekali_sources::app::AppAnswer;
+use sekali_sources::forward::{Forward, Forwarder, forward_failed, judge};
 
 pub(in crate::apply) mod groups;
 mod handlers;

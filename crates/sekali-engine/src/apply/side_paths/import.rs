@@ -11,8 +11,8 @@ use sekali_model::event::{ClaimedEvent, NewEvent};
 
 use crate::apply::load::{EventWithValues, OwnerCache};
 use crate::apply::prepare::{MatchedEvent, prepare};
-use crate::sources::effect::ObjectForm;
-use crate::sources::source::Sources;
+use sekali_sources::effect::ObjectForm;
+use sekali_sources::source::Sources;
 
 mod facts;
 mod forecast;
@@ -22,7 +22,7 @@ mod values;
 pub use facts::{
     AttemptFacts, ColumnDifference, Comparison, PredictedWrite, RowFacts, WriteObstacle,
 };
-pub use row::ComparedRow;
+pub use row::{ComparedRow, keep_incidental};
 
 /// An event that is not stored, with the plans of its effects.
 pub struct Candidate {

@@ -18,10 +18,11 @@ use crate::apply::side_paths::fetcher::FetchResult;
 use crate::apply::worker::Worker;
 use crate::apply::worker::fail::{NextState, age, retry_or_give_up};
 use crate::apply::worker::filtering::WorkerTurn;
-use crate::sources::objects::FetchRules;
-use crate::sources::source::Notice;
+use crate::store::IsStored;
 use crate::store::readmit::as_delivery;
 use crate::store::{Admit, Leases, StallMessage};
+use sekali_sources::objects::FetchRules;
+use sekali_sources::source::Notice;
 
 /// How many objects one claim reads at once.
 const READS_AT_ONCE: usize = 4;
@@ -138,7 +139,7 @@ impl Worker {
                 Reason::SourceRetired.sentence().to_owned(),
             ));
         };
-        let is_stored_query = notice.is_stored(source, &event.scope);
+        let is_stored_query = IsStored::announced_by(notice, &source.sender, &event.scope);
         if self.claims.store.read(is_stored_query).await? {
             return Ok(FetchResult::Done("its event is stored already".to_owned()));
         }

@@ -20,13 +20,13 @@ use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::apply::worker::Worker;
 use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned_messages};
 use crate::queue::wake::WakeSignal;
-use crate::sources::effect::Filter;
-use crate::sources::source::Sources;
 use crate::store::{
     ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, NextOfTenant, ReadPast,
     ReadReplayTenant, ReplayProgress, ReplayRow, UnleasedEvent, advance_replay, count_replayed,
     deliver_again,
 };
+use sekali_sources::effect::Filter;
+use sekali_sources::source::Sources;
 
 /// The pause after another process committed the batch first.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(100);

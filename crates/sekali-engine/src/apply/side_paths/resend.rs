@@ -14,10 +14,10 @@ use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{Exclusion, MatchedEvent, prepare};
 use crate::apply::write::messages::planned_messages;
-use crate::sources::app::{AppEvent, FORWARD, read_summary};
-use crate::sources::outbox::Destination;
-use crate::sources::source::{ORIGIN_HEADER, Sources};
 use crate::store::{UnleasedEvent, has_pending_message, read_attempts, read_handler_positions};
+use sekali_sources::app::{AppEvent, FORWARD, read_summary};
+use sekali_sources::outbox::Destination;
+use sekali_sources::source::{ORIGIN_HEADER, Sources};
 
 /// A stored event, ready to be sent.
 pub struct ResendableEvent {

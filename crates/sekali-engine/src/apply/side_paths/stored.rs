@@ -11,9 +11,9 @@ use sekali_model::headers;
 use super::replay::plan_delivery;
 pub use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{MatchedEvent, plans, prepare};
-use crate::sources::effect::{EffectPlan, PlannedRow, ValueDefinition};
-use crate::sources::source::{Source, Sources};
 use crate::store::UnleasedEvent;
+use sekali_sources::effect::{EffectPlan, PlannedRow, ValueDefinition};
+use sekali_sources::source::{Source, Sources};
 
 mod writes;
 

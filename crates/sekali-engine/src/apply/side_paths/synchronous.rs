@@ -20,8 +20,8 @@ use tokio::task::JoinHandle;
 
 use crate::apply::worker::Worker;
 use crate::queue::claims::lock_leases;
-use crate::sources::source::Source;
 use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};
+use sekali_sources::source::Source;
 
 mod routes;
 

@@ -11,8 +11,8 @@ use sekali_model::event::{ClaimedEvent, NewEvent};
 
 use crate::apply::prepare::prepare_for;
 use crate::apply::write::messages::planned_messages;
-use crate::sources::outbox::Message;
-use crate::sources::source::Source;
+use sekali_sources::outbox::Message;
+use sekali_sources::source::Source;
 
 /// What the effects of an event would do.
 #[derive(Debug, Default)]

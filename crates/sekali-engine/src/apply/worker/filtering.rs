@@ -16,8 +16,8 @@ use super::Worker;
 use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::queue::claims::{FairScheduler, SlotGuard};
 
-use crate::sources::effect::Effect;
-use crate::sources::source::Sources;
+use sekali_sources::effect::Effect;
+use sekali_sources::source::Sources;
 
 /// How long a worker waits for filters before it moves the claim to a background task.
 const SLOW_AFTER: Duration = Duration::from_millis(250);

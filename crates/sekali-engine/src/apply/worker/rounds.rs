@@ -29,8 +29,8 @@ use crate::apply::schema_checks::RefreshTables;
 use crate::apply::write::{blame_deferred_constraint, time_limit};
 use crate::queue::claims::{ERROR_BACKOFF, RelayHandover, lock_leases};
 use crate::queue::wake::WakeSignal;
-use crate::sources::effect::{Effect, EffectPlan};
 use crate::store::{Leases, ReadLeasedEvents};
+use sekali_sources::effect::{Effect, EffectPlan};
 
 /// How a transaction ended.
 enum RoundOutcome {
@@ -368,7 +368,10 @@ impl Worker {
             .filter_map(Effect::timeout)
             .fold(limits.effect_timeout, Duration::max);
         let plans = batch.iter().flat_map(|matched| &matched.plans);
-        let row_count = plans.flat_map(|(_, plan)| plan).map(EffectPlan::len).sum();
+        let row_count = plans
+            .flat_map(|(_, plan)| plan)
+            .map(EffectPlan::row_count)
+            .sum();
 
         Apply {
             events: events.clone(),

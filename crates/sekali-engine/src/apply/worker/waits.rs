@@ -16,8 +16,8 @@ use super::Worker;
 use crate::apply::awaited::{FindAwaited, StillWaitingEvent};
 use crate::apply::batch::outcome::{EventOutcome, RolledBack};
 use crate::apply::prepare::{MatchedEvent, source_of};
-use crate::sources::effect::Effect;
 use crate::store::{Leases, WakeEvents};
+use sekali_sources::effect::Effect;
 
 /// This many waiting events of one source are a crowd. Fewer are cheap enough to try whenever the result is not certain.
 const CROWD: usize = 16;

@@ -22,8 +22,8 @@ use super::rows::run_rows;
 use super::statements::run_statements;
 use super::steps::{ConvertedWrite, StatementsRun};
 use crate::apply::load::lookups::LookupFailure;
-use crate::sources::effect::{Effect, RowId};
-use crate::sources::handler::{ErasedHandler, Event, HandlerOutcome, run};
+use sekali_sources::effect::{Effect, RowId};
+use sekali_sources::handler::{ErasedHandler, Event, HandlerOutcome, run};
 
 /// Buffered writes and statements.
 pub(crate) struct WriteBuffer<'e> {

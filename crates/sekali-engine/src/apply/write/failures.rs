@@ -8,7 +8,7 @@ use sekali_model::reason::Reason;
 use super::outcome::GroupError;
 use crate::apply::load::lookups::LookupFailure;
 use crate::apply::missing_row::waiting_error;
-use crate::sources::effect::Effect;
+use sekali_sources::effect::Effect;
 
 /// The name of the apply transaction in errors.
 pub(crate) const APPLY_STEP: &str = "apply events";

@@ -15,11 +15,11 @@ use sekali_order::{LatestResend, Placement, StatePlacement};
 use sha2::{Digest as _, Sha256};
 
 use crate::apply::prepare::{MatchedEvent, is_first_attempt, prepare_stored};
-use crate::sources::effect::{Effect, PlannedMessage};
 use crate::store::{
     EventSummary, LeasedMessage, NewMessage, PastAttempt, WrittenMessages, has_message,
     read_attempts,
 };
+use sekali_sources::effect::{Effect, PlannedMessage};
 
 /// A message that is not yet in the outbox.
 pub(crate) struct PendingMessage<'e> {

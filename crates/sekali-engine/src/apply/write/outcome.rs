@@ -5,7 +5,7 @@ use sekali_order::IfAbsent;
 
 use crate::apply::load::lookups::LookupFailure;
 use crate::apply::prepare::MatchedEvent;
-use crate::sources::effect::Effect;
+use sekali_sources::effect::Effect;
 
 /// One effect of one event. Identifies the owner of a write, so that a failure can be attributed.
 #[derive(Clone, Copy)]

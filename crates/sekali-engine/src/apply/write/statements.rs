@@ -1,13 +1,12 @@
 //! Runs the buffered statements of one effect, and counts the rows that they change.
 
-use sekali_db::{Cell, Conn};
+use sekali_db::{Cell, Conn, Value};
 use sekali_order::IfAbsent;
 
 use super::outcome::{EffectResult, EventEffect, GroupError, RowsChanged};
 use super::steps::StatementsRun;
 use crate::apply::load::lookups::{LookupFailure, LookupResults, resolve, unresolved};
 use crate::apply::missing_row::MissingRow;
-use crate::sources::effect::values;
 
 /// Runs one effect's statements for each of some events, in order, and adds the numbers of changed rows to `results`.
 pub(super) async fn run_statements(
@@ -129,4 +128,9 @@ fn classify_changes(
         _ => RowsChanged::Unknown,
     };
     Ok(EffectResult::new(*owner, rows))
+}
+
+/// Borrows cells as bind values.
+fn values(cells: &[Cell]) -> Vec<Value<'_>> {
+    cells.iter().map(Cell::as_value).collect()
 }

@@ -13,10 +13,10 @@ use super::failures::refused;
 use super::unlocked::UnlockedPlan;
 use crate::apply::load::lookups::{PendingLookup, unresolved};
 use crate::apply::load::{EventWithValues, SnapshotLoader};
-use crate::sources::effect::{
+use sekali_sources::effect::{
     EffectPlan, PlannedMessage, PlannedStatements, PlannedTransition, Statements,
 };
-use crate::sources::handler::ErasedHandler;
+use sekali_sources::handler::ErasedHandler;
 
 const STEP: &str = "read the types of columns";
 

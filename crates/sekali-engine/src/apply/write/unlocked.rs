@@ -11,7 +11,7 @@ use sekali_db::error::DbError;
 use sekali_db::{Conn, ConvertedRow, TableWriter};
 use sekali_order::RowPlan;
 
-use crate::sources::effect::{RowEffect, WrittenTables};
+use sekali_sources::effect::{RowEffect, WrittenTables};
 
 /// A plan that was decided while its row was absent.
 #[derive(Clone, Copy)]

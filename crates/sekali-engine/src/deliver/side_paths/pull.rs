@@ -20,11 +20,11 @@ use crate::deliver::outgoing::build_message;
 use crate::deliver::{DestinationState, Relay, SendResult};
 use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, lock_leases};
 use crate::queue::wake::WakeSignal;
-use crate::sources::outbox::{Answer, Message};
 use crate::store::{
     ExtendLease, LeaseToPuller, LeasedMessage, Leases, MessageToLease, PausedDestinations,
     ReadAttemptStatus, SettleMessages, SettledMessage,
 };
+use sekali_sources::outbox::{Answer, Message};
 
 /// The parameters of a fetch.
 #[derive(Clone, Copy, Debug)]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_model::event::{Delivery, NewEvent, Sender};
+use sekali_sources::source::Notice;
 
 use crate::store::erasures::ErasureKey;
 
@@ -39,10 +40,10 @@ pub(super) async fn adopt_stored_ids(
 
 /// Reads whether the inbox has an event: under its id, under that id's mask, or under the same id with another code.
 pub struct IsStored {
-    pub(crate) source: Arc<Sender>,
-    pub(crate) scope: String,
-    pub(crate) event_type: String,
-    pub(crate) event_id: String,
+    source: Arc<Sender>,
+    scope: String,
+    event_type: String,
+    event_id: String,
 }
 
 impl IsStored {
@@ -53,6 +54,16 @@ impl IsStored {
             scope: event.scope.clone(),
             event_type: event.event_type.clone(),
             event_id: event.event_id.clone(),
+        }
+    }
+
+    /// Creates the query for the event that a notice announces.
+    pub fn announced_by(notice: &Notice, source: &Arc<Sender>, scope: &str) -> Self {
+        Self {
+            source: source.clone(),
+            scope: scope.to_owned(),
+            event_type: notice.event_type.clone(),
+            event_id: notice.event_id.clone(),
         }
     }
 }

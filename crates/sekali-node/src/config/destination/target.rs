@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::Error;
-use sekali_engine::sources::forward::{FixedHeaders, ForwardConfig, Forwarder, HeaderEncoding};
-use sekali_engine::sources::outbox::{Destination, Endpoint, Handlers, Publisher};
-use sekali_engine::sources::source::Span;
 use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
+use sekali_sources::forward::{FixedHeaders, ForwardConfig, Forwarder, HeaderEncoding};
+use sekali_sources::outbox::{Destination, Endpoint, Handlers, Publisher};
+use sekali_sources::source::Span;
 use serde::Deserialize;
 
 use super::DestinationConfig;

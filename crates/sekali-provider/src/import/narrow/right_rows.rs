@@ -12,8 +12,8 @@
 //! still being retried. The payment does not record the column, or the refund would be skipped as late.
 
 use sekali_engine::apply::side_paths::import::{ComparedRow, Comparison};
-use sekali_engine::sources::effect::{Effect, RowEffect};
 use sekali_order::{RowChange, UnrecordedPart};
+use sekali_sources::effect::{Effect, RowEffect};
 
 use super::Narrower;
 use crate::import::narrowed::{Narrowed, TableUse};

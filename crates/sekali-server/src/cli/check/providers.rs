@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use sekali_db::Store;
-use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_node::config::{ProviderSchedule, ProviderSource};
 use sekali_provider::import::ProbeTables;
+use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_status::findings::ProviderJob;
 use sekali_status::handlers::registrations;
 use sekali_status::nodes::RequireNewNodes;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use sekali_db::Store;
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
-use sekali_engine::sources::source::{FindListsWithoutTenant, Source};
 use sekali_model::text::counted;
 use sekali_node::config::Config;
+use sekali_sources::source::{FindListsWithoutTenant, Source};
 
 use super::CheckReport;
 

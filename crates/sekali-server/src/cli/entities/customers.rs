@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use sekali_db::Store;
-use sekali_engine::sources::source::Sources;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_repair::erasure::{EventToErase, HasTenants};
+use sekali_sources::source::Sources;
 use sekali_terminal::output;
 use serde_json::{Value, json};
 

@@ -4,7 +4,6 @@ use anyhow::bail;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use sekali_db::Store;
-use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
 use sekali_node::config::args::ConfigArgs;
@@ -13,6 +12,7 @@ use sekali_repair::erasure;
 use sekali_repair::erasure::{
     ErasurePlan, ErasureResult, ErasureSelection, FindEntities, HasTenants, MatchMode, TextMatches,
 };
+use sekali_sources::source::Sources;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use serde_json::{Value, json};

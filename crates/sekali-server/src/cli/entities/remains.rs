@@ -1,13 +1,13 @@
 //! Reports the data of a person that `entities erase` leaves behind.
 
 use sekali_db::Store;
-use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
 use sekali_repair::erasure;
 use sekali_repair::erasure::{
     CountForgotten, CountUnreadable, ErasurePlan, ErasureSelection, FindEntities,
 };
+use sekali_sources::source::Sources;
 use sekali_terminal::output;
 use serde_json::Value;
 

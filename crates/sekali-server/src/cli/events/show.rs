@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use sekali_engine::sources::app::missed_in;
 use sekali_model::reason::Detail;
 use sekali_model::text::{or_dash, shell_word, time, time_ns};
+use sekali_sources::app::missed_in;
 use sekali_status::display::format::{columns_note, decision_text, signature};
 use sekali_status::display::redact::redact_history;
 use sekali_status::reports::EventHistory;

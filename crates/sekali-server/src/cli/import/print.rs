@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::source::Source;
 use sekali_model::text::{counted, time};
 use sekali_model::warning::Warning;
 use sekali_provider::import::{Difference, DifferenceKind, Progress, Report, Scope};
+use sekali_sources::effect::Effect;
+use sekali_sources::source::Source;
 use sekali_status::display::format::size;
 use sekali_status::findings::NO_ROW_ADVICE;
 use sekali_terminal::output;

@@ -1,10 +1,10 @@
 //! What a preset reads from a sample: its type, its entity, and whether it can be ordered.
 
 use http::HeaderValue;
-use sekali_engine::sources::source::Source;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::reason::Reason;
 use sekali_node::config::{Config, DEFAULT_FILE};
+use sekali_sources::source::Source;
 use sekali_verify::{Preset, ValueSource, ValueSources};
 
 use super::object::Object;

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::is_same_table;
-use sekali_engine::sources::source::{SecretsQuery, SourceDefinition};
 use sekali_model::pattern::patterns_overlap;
 use sekali_node::config::Config;
 use sekali_node::config::args::note_env_file;
 use sekali_node::files;
+use sekali_sources::source::{SecretsQuery, SourceDefinition};
 use sekali_terminal::output;
 use sekali_verify::{MapRule, Preset, Revision};
 

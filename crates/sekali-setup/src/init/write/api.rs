@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, ensure};
 use sekali_db::{ColumnType, Database, Table};
-use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_model::clock::Clock;
 use sekali_model::text::time;
 use sekali_node::config::Config;
+use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_terminal::output;
 use sekali_verify::api::Api;
 use sekali_verify::{Preset, Settings};

@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::{Database, is_same_table};
-use sekali_engine::sources::objects::{ObjectApi, ObjectDescription};
 use sekali_model::text::shell_word;
+use sekali_sources::objects::{ObjectApi, ObjectDescription};
 use sekali_verify::{FieldKind, PayloadObject, Payloads, Preset};
 
 use super::effects::{filter, list};

@@ -3,8 +3,8 @@
 //! Handlers choose their own types, so the file cannot leave out those that may run twice. The effect gets a name of its
 //! own, so that the warning stays on for every other effect.
 
-use sekali_engine::sources::source::Source;
 use sekali_model::warning::WarningCode;
+use sekali_sources::source::Source;
 
 use crate::init::quoted;
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, has_values};
-use sekali_engine::sources::effect::{Effect, RowKey};
-use sekali_engine::sources::source::Source;
 use sekali_engine::store::origins::read_owner;
+use sekali_sources::effect::{Effect, RowKey};
+use sekali_sources::source::Source;
 
 use super::candidates::sample;
 use super::probe::{MissingOrderPart, OrderPart};

@@ -8,12 +8,12 @@ use sekali_db::{Cell, Conn, Store, Transaction};
 use sekali_engine::apply::side_paths::stored::{
     ChangedRows, ComputedWrite, OwnerCache, SnapshotLoader, TableEvent,
 };
-use sekali_engine::sources::effect::{Effect, RowId, RowKey, WrittenTable};
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Status;
 use sekali_order::RowChange;
 use sekali_order::{Origin, SharedRow};
+use sekali_sources::effect::{Effect, RowId, RowKey, WrittenTable};
+use sekali_sources::source::{Source, Sources};
 
 use super::candidates::RenameCandidate;
 

@@ -10,9 +10,9 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::{
     ChangedRows, OwnerCache, SnapshotLoader, TableEvent,
 };
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::ReadAppliedEffects;
 use sekali_model::order::EffectOrder;
+use sekali_sources::source::{Source, Sources};
 
 use super::candidates::{EVENTS, RenameCandidate};
 

@@ -2,13 +2,13 @@
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
-use sekali_engine::sources::source::{NOTICE_TYPE, Notice};
 use sekali_engine::store::VariantRow;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
+use sekali_sources::source::{NOTICE_TYPE, Notice};
 use serde::Serialize;
 
 use super::notices::{self, IdMatch, ReadNotice};

@@ -8,9 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use sekali_engine::sources::app::{read_summary, summary_parts};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Detail, Reason, Status};
+use sekali_sources::app::{read_summary, summary_parts};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

@@ -8,10 +8,10 @@ use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value, from_row};
 use sekali_engine::detail_columns;
-use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::details;
 use sekali_model::clock::millis;
 use sekali_model::reason::Status;
+use sekali_sources::source::{Source, Sources};
 use serde::de::DeserializeOwned;
 
 use super::marks::may_run;

@@ -5,10 +5,10 @@
 
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
-use sekali_engine::sources::app::similar_pattern;
-use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::source::Source;
 use sekali_model::pattern::matches_pattern;
+use sekali_sources::app::similar_pattern;
+use sekali_sources::effect::Effect;
+use sekali_sources::source::Source;
 use serde::{Deserialize, Serialize};
 
 use super::{Dismissal, Dismissals, EventTypeStats, IdleCause};

@@ -11,9 +11,9 @@ use sekali_model::order::Position;
 use sekali_model::reason::{Detail, Reason, Status};
 
 use crate::admit::identify::{Arrival, EventBytes, Refusal, map_event};
-use crate::sources::mapping::{FieldReader, IdGenerator};
-use crate::sources::objects::FetchRules;
-use crate::sources::source::{NOTICE_TYPE, Notice, NoticeKind, Source};
+use sekali_sources::mapping::{FieldReader, IdGenerator};
+use sekali_sources::objects::FetchRules;
+use sekali_sources::source::{NOTICE_TYPE, Notice, NoticeKind, Source};
 
 /// Maps one event of a delivery, which may be a notice.
 pub(in crate::admit::identify) fn map_event_or_notice(

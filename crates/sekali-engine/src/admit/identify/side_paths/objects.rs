@@ -8,8 +8,8 @@ use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 
 use crate::admit::identify::{Arrival, EventBytes, map_event};
-use crate::sources::mapping::MappedFields;
-use crate::sources::source::{
+use sekali_sources::mapping::MappedFields;
+use sekali_sources::source::{
     CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source,
 };
 

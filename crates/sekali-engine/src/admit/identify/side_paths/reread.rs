@@ -6,7 +6,7 @@ use sekali_model::headers;
 use sekali_verify::{EventIds, Request, View};
 
 use crate::admit::identify::{Arrival, EventBytes, NoticeHandling, ParsedDelivery, Refusal};
-use crate::sources::source::{NoticeKind, Source};
+use sekali_sources::source::{NoticeKind, Source};
 
 /// What a stored body is under the current configuration.
 pub(crate) enum RereadResult {

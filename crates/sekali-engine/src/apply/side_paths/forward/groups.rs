@@ -11,8 +11,8 @@ use sekali_model::placed::HandlerPosition;
 
 use crate::apply::prepare::MatchedEvent;
 use crate::queue::group::TaskGroup;
-use crate::sources::source::Sources;
 use crate::store::Leases;
+use sekali_sources::source::Sources;
 
 /// How many groups of one kind may run at once for a source, if the first is slow.
 const AT_ONCE: usize = 4;

@@ -11,9 +11,9 @@ use super::ForwardResult;
 use super::groups::ForwardOrder;
 use crate::apply::prepare::{MatchedEvent, is_first_attempt};
 use crate::apply::worker::Worker;
-use crate::sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
-use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 use crate::store::ReadFirstWait;
+use sekali_sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
+use sekali_sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 
 impl Worker {
     /// Calls the handlers for an event. Then calls them again for each event that it reveals to be newer than its sort key said.

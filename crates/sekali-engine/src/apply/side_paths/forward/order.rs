@@ -16,9 +16,9 @@ use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{MatchedEvent, prepare_stored};
 use crate::apply::worker::Worker;
 use crate::apply::write::messages::forced_replay;
-use crate::sources::source::Sources;
 use crate::store::entities::read_entities;
 use crate::store::{lock_entities, record_positions};
+use sekali_sources::source::Sources;
 
 impl Worker {
     /// Compares an event with its entity, and gives it a sort key if it goes to an application's handlers.

@@ -7,7 +7,7 @@ use sekali_order::{PaymentRank, PlanAction, RowChange, RowId, UnrecordedPart};
 
 use super::facts::RowFacts;
 use crate::apply::load::EventWithValues;
-use crate::sources::effect::{ImportWriteMask, ObjectForm, RowEffect};
+use sekali_sources::effect::{ImportWriteMask, ObjectForm, RowEffect};
 
 /// A row that an event names.
 #[derive(Clone, Debug)]
@@ -75,27 +75,24 @@ impl ComparedRow {
     }
 }
 
-impl ImportWriteMask {
-    /// Keeps the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
-    ///
-    /// Each row comes with whether it needs all columns, because it has no values to keep.
-    pub fn keep_incidental(&mut self, rows: &[(&ComparedRow, bool)]) {
-        let created = rows.iter().filter(|(_, needs_all)| *needs_all);
-        let created = BTreeSet::from_iter(created.map(|(row, _)| &row.table));
-        let rows = || rows.iter().map(|(row, _)| row);
+/// Makes `mask` keep the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
+///
+/// Each row comes with whether it needs all columns, because it has no values to keep.
+pub fn keep_incidental(mask: &mut ImportWriteMask, rows: &[(&ComparedRow, bool)]) {
+    let created = rows.iter().filter(|(_, needs_all)| *needs_all);
+    let created = BTreeSet::from_iter(created.map(|(row, _)| &row.table));
+    let rows = || rows.iter().map(|(row, _)| row);
 
-        let is_new =
-            |table: &&&String| rows().all(|row| row.table != ***table || !row.facts.exists);
-        self.new_tables
-            .extend(created.iter().filter(is_new).map(|table| (*table).clone()));
-        for row in rows().filter(|row| !created.contains(&row.table)) {
-            self.kept_columns.extend(
-                row.incidental
-                    .iter()
-                    .filter(|column| !row.empty.contains(column))
-                    .map(|column| (row.table.clone(), column.clone())),
-            );
-        }
+    let is_new = |table: &&&String| rows().all(|row| row.table != ***table || !row.facts.exists);
+    mask.new_tables
+        .extend(created.iter().filter(is_new).map(|table| (*table).clone()));
+    for row in rows().filter(|row| !created.contains(&row.table)) {
+        mask.kept_columns.extend(
+            row.incidental
+                .iter()
+                .filter(|column| !row.empty.contains(column))
+                .map(|column| (row.table.clone(), column.clone())),
+        );
     }
 }
 
@@ -117,7 +114,11 @@ pub(super) fn slots<'e>(
     let mut slots: Vec<Slot<'e>> = Vec::new();
     for (index, plan) in planned.for_order.plans.iter().enumerate() {
         let of_earlier_plans = slots.len();
-        for element in 0..planned.matched.plan(index).map_or(0, |plan| plan.len()) {
+        for element in 0..planned
+            .matched
+            .plan(index)
+            .map_or(0, |plan| plan.row_count())
+        {
             let (Some(id), Some((effect, cells))) =
                 (plan.row(element), planned.row(index, element))
             else {

@@ -15,8 +15,8 @@ use super::facts::{ColumnDifference, Comparison, PredictedWrite, RowFacts};
 use super::row::{ComparedRow, Slot};
 use crate::apply::load::EventWithValues;
 use crate::apply::load::lookups::{LookupResults, unresolved};
-use crate::sources::effect::{NoRow, ObjectForm};
-use crate::sources::source::Source;
+use sekali_sources::effect::{NoRow, ObjectForm};
+use sekali_sources::source::Source;
 
 /// Compares each slot with its table, and adds the rows that have left a list. `forms` has one form for each event.
 pub(super) async fn compare<'e>(

@@ -14,11 +14,11 @@ use sekali_order::{
 
 use crate::apply::load::{EventWithValues, SnapshotLoader};
 use crate::apply::prepare::{Exclusion, MatchedEvent, prepare_stored};
-use crate::sources::effect::{
+use sekali_sources::effect::{
     Effect, EffectPlan, PlannedList, PlannedStatements, RowEffect, RowId, TableWrite, WrittenTable,
     table_identity,
 };
-use crate::sources::source::Source;
+use sekali_sources::source::Source;
 
 /// What one stored event does to a table.
 pub struct TableEvent {

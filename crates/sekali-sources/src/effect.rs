@@ -1,0 +1,747 @@
+//! Effects: what applying an event does to the user's tables, declared in the configuration.
+//!
+//! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
+//! from the payload and needs no database. The worker runs the plan in the apply transaction.
+//!
+//! To add a kind, add it to `definition::EffectKindName` and fix the compiler's errors. No `match` that decides by kind has a
+//! wildcard, so the compiler finds every place that has to handle the new kind.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::{Cell, SchemaCheckTarget, StatementBatch};
+use sekali_model::edition::Edition;
+use sekali_model::error::Failure;
+use sekali_model::event::ClaimedEvent;
+use sekali_model::machine::Machine;
+use sekali_model::order::EffectOrder;
+use sekali_model::pattern::patterns_overlap;
+use sekali_model::reason::Reason;
+use sekali_verify::{Payloads, Preset, ValueSource, View};
+
+use crate::handler::ErasedHandler;
+use crate::mapping::{ActiveRules, FieldReader, Mapping};
+
+mod column;
+mod computed;
+pub(crate) mod context;
+mod definition;
+mod field;
+mod filter;
+mod follow;
+mod footprint;
+mod imports;
+mod key;
+mod list;
+mod message;
+mod mismatch;
+pub(crate) mod money;
+mod needs;
+mod object_risks;
+mod parameter;
+mod path;
+mod plan;
+mod privacy;
+mod readable;
+mod reading;
+mod remedy;
+mod risks;
+mod row;
+mod samples;
+mod shape;
+mod source_risks;
+mod spelling;
+mod state_column;
+mod statements;
+mod states;
+mod stored_rows;
+mod tables;
+mod tenant;
+mod transition;
+mod value;
+
+pub(crate) use column::ParameterDefinition;
+pub use column::{ColumnDefinition, ValueDefinition};
+pub(crate) use context::ContextPaths;
+use definition::ActionSettings;
+pub use definition::EffectDefinition;
+pub(crate) use definition::EffectKindName;
+pub use field::{EventField, FieldRef, FieldRefs};
+pub use filter::{Filter, FilterSandbox};
+pub use footprint::{ColumnValue, GivenColumn};
+pub use imports::{ImportWriteMask, ObjectForm};
+pub use key::{ColumnLookup, RowKey};
+pub use key::{ColumnLookups, column_signature};
+pub use list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
+pub use message::{MessageEffect, PlannedMessage};
+pub use mismatch::{clearly_matches, payment_fields, row_mismatch};
+pub(crate) use needs::{SourceEffects, check_row_dependencies};
+pub use path::{ValuePath, ValuePaths};
+pub use plan::EffectPlan;
+pub use reading::{EffectValues, NeededRow};
+pub use remedy::OrderDifference;
+pub(crate) use risks::between as risk_between;
+pub use row::{NoRow, PlannedRow, RowEffect};
+pub use sekali_db::ParameterKind;
+pub use sekali_model::pattern::matches_pattern;
+pub use sekali_order::{KeyShape, OrderedTable, RowId, TableWrite, table_identity};
+pub use sekali_verify::Missing;
+pub use shape::ValueShape;
+pub use spelling::UnknownName;
+pub use statements::{PlannedStatements, Statements};
+pub use states::StateRule;
+pub use stored_rows::{ListReader, StoredChild};
+pub(crate) use tables::ordered_tables;
+pub use tables::{WrittenTable, WrittenTables};
+pub use transition::{PlannedTransition, Transition};
+use value::ValueReader;
+
+/// A validated effect with its SQL statements.
+#[derive(Clone, Debug)]
+pub struct Effect {
+    name: String,
+    when: Vec<String>,
+    condition: Option<Filter>,
+    order: EffectOrder,
+    /// Whether the configuration sets `order` explicitly.
+    has_written_order: bool,
+    /// Whether the effect has `accept_fetched`. An effect that runs for each event then also runs for a thin event, although the
+    /// object that was fetched for it may show a later state than the event did.
+    pub(crate) accepts_fetched: bool,
+    timeout: Option<Duration>,
+    act: EffectAction,
+}
+
+/// The part of an effect that depends on its kind.
+#[derive(Clone, Debug)]
+pub enum EffectAction {
+    /// Upserts, updates or deletes a row.
+    Row(Arc<RowEffect>),
+    /// Keeps the rows of a list.
+    List(Arc<ListEffect>),
+    /// Runs the user's SQL.
+    Statements(Arc<Statements>),
+    /// Advances a state machine.
+    Transition(Arc<Transition>),
+    /// Queues a message for a destination.
+    Message(Box<MessageEffect>),
+    /// Runs a Rust handler.
+    Handler(Arc<dyn ErasedHandler>),
+}
+
+impl Effect {
+    /// Returns whether the effect may run SQL or Rust code that a user wrote.
+    #[doc(hidden)]
+    pub fn runs_user_code(&self) -> bool {
+        match self.action() {
+            EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Message(_) => false,
+            EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Handler(_) => true,
+        }
+    }
+
+    /// Validates a definition and creates the effect. The caller prefixes the error with the effect's configuration
+    /// path.
+    pub(crate) fn from_definition(
+        config: &EffectDefinition,
+        edition: Edition,
+    ) -> Result<Self, String> {
+        let settings = config.action()?;
+        if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
+            return Err("timeout must be greater than 0".into());
+        }
+
+        let act = match settings {
+            ActionSettings::Row(settings) => {
+                EffectAction::Row(RowEffect::build(&settings, false, edition)?.into())
+            }
+            ActionSettings::List(settings) => {
+                EffectAction::List(ListEffect::build(&settings, edition)?.into())
+            }
+            ActionSettings::Sql(settings) => {
+                EffectAction::Statements(Statements::build(&settings, edition)?.into())
+            }
+            ActionSettings::Transition(settings) => {
+                EffectAction::Transition(Transition::build(&settings)?.into())
+            }
+            ActionSettings::Message(settings) => {
+                EffectAction::Message(MessageEffect::build(&settings)?.into())
+            }
+        };
+
+        // By default, only row effects skip what a newer event has written. All other kinds run for every event.
+        let order = config.order.unwrap_or(match act {
+            EffectAction::Row(_) | EffectAction::List(_) => EffectOrder::LatestWins,
+            EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Message(_)
+            | EffectAction::Handler(_) => EffectOrder::None,
+        });
+        if order == EffectOrder::None && config.version_column.is_some() {
+            return Err(
+                "version_column cannot be used with order = \"none\"; remove one of them".into(),
+            );
+        }
+        if order == EffectOrder::None && config.states.is_some() {
+            return Err(
+                "states decides which event wins, so it cannot be used with order = \"none\""
+                    .into(),
+            );
+        }
+
+        let effect = Self {
+            has_written_order: config.order.is_some(),
+            accepts_fetched: config.accept_fetched,
+            name: config.name.clone().unwrap_or_else(|| config.default_name()),
+            when: config.when.clone(),
+            condition: config.condition.as_deref().map(Filter::parse).transpose()?,
+            order,
+            timeout: config.timeout.map(Duration::from),
+            act,
+        };
+        effect.check_items()?;
+        if edition >= Edition::Second {
+            effect.check_explicit()?;
+        }
+        Ok(effect)
+    }
+
+    /// Refuses a path into an element if there is no list.
+    fn check_items(&self) -> Result<(), String> {
+        match self.paths().into_iter().find(|path| path.reads_item()) {
+            Some(path) if self.list().is_none() => Err(format!(
+                "{path} reads an element of a list, so the effect needs each, which is the path of \
+                 that list"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an `sql` effect that does not set `order`, or that needs `no_row` and does not set it.
+    fn check_explicit(&self) -> Result<(), String> {
+        let Some(statements) = self.statements() else {
+            return Ok(());
+        };
+
+        let mut problems = Vec::new();
+        if !self.has_written_order {
+            problems.push(format!("order is missing; {}", risks::ORDER_ADVICE));
+        }
+        if statements.lacks_no_row() {
+            problems.push(format!("no_row is missing; {}", risks::NO_ROW_ADVICE));
+        }
+
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(problems.join(". Also, "))
+        }
+    }
+
+    /// Wraps a handler in an effect, which also runs for stale events.
+    pub(crate) fn from_handler(when: Vec<String>, handler: Arc<dyn ErasedHandler>) -> Self {
+        Self {
+            name: "handler".to_owned(),
+            when,
+            condition: None,
+            order: EffectOrder::None,
+            has_written_order: true,
+            accepts_fetched: false,
+            timeout: None,
+            act: EffectAction::Handler(handler),
+        }
+    }
+
+    /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have actions.
+    pub(crate) fn with_preset_rules(mut self, rules: &ActiveRules) -> Self {
+        self.when = rules.with_actions(&self.when);
+        self
+    }
+
+    /// Returns whether the effect applies to any event type that matches the pattern.
+    #[doc(hidden)]
+    pub fn may_match(&self, types: &str) -> bool {
+        self.when.is_empty()
+            || self
+                .when
+                .iter()
+                .any(|pattern| patterns_overlap(pattern, types))
+    }
+
+    /// Returns the effect's name in decisions and logs.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the ordering rule, which decides whether the effect runs for stale events.
+    pub fn order(&self) -> EffectOrder {
+        self.order
+    }
+
+    /// Returns the effect's own statement timeout, if it has one.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.timeout
+    }
+
+    /// Returns the state machine of a transition effect.
+    pub fn machine(&self) -> Option<&Machine> {
+        self.transition().map(|transition| &transition.machine)
+    }
+
+    /// Returns the destination of a message effect.
+    pub fn destination(&self) -> Option<&str> {
+        self.message().map(|message| &*message.to)
+    }
+
+    /// Returns whether the effect sends a message to an application's handlers.
+    #[doc(hidden)]
+    pub fn is_for_app(&self) -> bool {
+        self.message().is_some_and(|message| message.is_for_app)
+    }
+
+    /// Records that the effect's destination has `kind = "app"`.
+    /// The error is the name of a key that does not apply to such a destination.
+    pub(crate) fn send_to_app(&mut self) -> Result<(), &'static str> {
+        let EffectAction::Message(message) = &mut self.act else {
+            return Ok(());
+        };
+        message.is_for_app = true;
+        message.key_unsupported_by_app().map_or(Ok(()), Err)
+    }
+
+    /// Finds the objects of the source's preset that `follow_states` applies to. Call [`Self::send_to_app`] first.
+    pub(crate) fn follow_states(
+        &mut self,
+        preset: Option<&Preset>,
+        mapping: &Mapping,
+    ) -> Result<(), String> {
+        let Some(definition) = self
+            .message()
+            .and_then(|message| message.follow_states.as_ref())
+        else {
+            return Ok(());
+        };
+        if !self.is_for_app() {
+            return Err("applies only to a destination with kind = \"app\"".into());
+        }
+
+        let payloads = mapping.payloads(preset);
+        let mut objects =
+            definition.objects(&payloads, |object| !self.types_of(object).is_empty())?;
+        if self.is_ordered() && !objects.is_empty() {
+            return Err("also needs the events that arrive late, so remove order = \
+                \"latest_wins\""
+                .into());
+        }
+
+        // An object is left out if the usual sort keys already order its events correctly.
+        objects.retain(|object| object.is_needed(mapping));
+        if let EffectAction::Message(message) = &mut self.act {
+            message.followed = objects;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the effect sends a message to handlers that follow states.
+    #[doc(hidden)]
+    pub fn follows_states(&self) -> bool {
+        self.message()
+            .is_some_and(|message| !message.followed.is_empty())
+    }
+
+    /// Returns whether the effect copies payload values into a message's topic or transformed body.
+    pub(crate) fn copies_payload(&self) -> bool {
+        self.message().is_some_and(MessageEffect::copies_payload)
+    }
+
+    /// Returns whether this is a transition that stores its state with the entity's position instead of in a user's
+    /// column.
+    pub(crate) fn keeps_state(&self) -> bool {
+        self.transition()
+            .is_some_and(|transition| transition.column.is_none())
+    }
+
+    /// Returns whether the effect writes rows in the order of events. Running such an effect again is harmless.
+    #[doc(hidden)]
+    pub fn is_ordered_row(&self) -> bool {
+        self.any_row().is_some() && self.order == EffectOrder::LatestWins
+    }
+
+    /// Returns whether the effect has `order = "latest_wins"`.
+    #[doc(hidden)]
+    pub fn is_ordered(&self) -> bool {
+        self.order == EffectOrder::LatestWins
+    }
+
+    /// Returns the effect's `states`, if it has any.
+    #[doc(hidden)]
+    pub fn states(&self) -> Option<&StateRule> {
+        self.row()?.states.as_ref()
+    }
+
+    /// Returns whether the effect needs events to have a version or a time. An effect with `states` can order them without either.
+    #[doc(hidden)]
+    pub fn needs_position(&self) -> bool {
+        self.is_ordered() && self.states().is_none()
+    }
+
+    /// Returns whether the effect needs events to have an entity.
+    #[doc(hidden)]
+    pub fn needs_entity(&self) -> bool {
+        self.is_ordered() || self.keeps_state() || self.reads(EventField::EntityId)
+    }
+
+    /// Returns whether one of the effect's values is this field of the event.
+    #[doc(hidden)]
+    pub fn reads(&self, field: EventField) -> bool {
+        self.paths()
+            .contains(&&ValuePath::Field(FieldRef::Event(field)))
+    }
+
+    /// Returns whether the effect reads the body as JSON.
+    #[doc(hidden)]
+    pub fn reads_json(&self) -> bool {
+        let is_json = |place: &ValueSource| {
+            matches!(
+                place,
+                ValueSource::Body(_) | ValueSource::Inner(_) | ValueSource::Key(_)
+            )
+        };
+        self.has_filter()
+            || self
+                .paths()
+                .iter()
+                .any(|path| path.places().iter().any(is_json))
+    }
+
+    /// Returns whether the effect may read or pass on a value that contains `text`.
+    ///
+    /// Messages, handlers and filters get the whole body, so the answer is always true for them.
+    pub(crate) fn may_read_text(&self, lookup: &FieldReader<'_>, text: &str) -> bool {
+        let has_text = |place: &ValueSource| matches!(lookup.view.json_at(place), Ok(Some(json)) if json.to_string().contains(text));
+        self.is_handler()
+            || self.message().is_some()
+            || self.has_filter()
+            || self
+                .paths()
+                .iter()
+                .any(|path| path.places().iter().any(has_text))
+    }
+
+    /// Returns the jq text of the effect's condition.
+    #[doc(hidden)]
+    pub fn condition(&self) -> Option<&str> {
+        self.condition.as_ref().map(Filter::text)
+    }
+
+    /// Returns the part of the effect that depends on its kind.
+    #[doc(hidden)]
+    pub fn action(&self) -> &EffectAction {
+        &self.act
+    }
+
+    /// Returns the row that the effect upserts, updates or deletes. Returns `None` for a list.
+    #[doc(hidden)]
+    pub fn row(&self) -> Option<&RowEffect> {
+        if self.list().is_some() {
+            return None;
+        }
+        self.any_row().map(Arc::as_ref)
+    }
+
+    /// Like [`Self::row`], but for a list, returns the upsert of each element.
+    #[doc(hidden)]
+    pub fn any_row(&self) -> Option<&Arc<RowEffect>> {
+        match &self.act {
+            EffectAction::Row(row) => Some(row),
+            EffectAction::List(list) => Some(list.row()),
+            EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Message(_)
+            | EffectAction::Handler(_) => None,
+        }
+    }
+
+    /// Returns the list of an upsert with `each`.
+    #[doc(hidden)]
+    pub fn list(&self) -> Option<&Arc<ListEffect>> {
+        if let EffectAction::List(list) = &self.act {
+            Some(list)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the statements of an `sql` effect.
+    #[doc(hidden)]
+    pub fn statements(&self) -> Option<&Statements> {
+        if let EffectAction::Statements(statements) = &self.act {
+            Some(statements)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the settings of a `transition` effect.
+    #[doc(hidden)]
+    pub fn transition(&self) -> Option<&Transition> {
+        if let EffectAction::Transition(transition) = &self.act {
+            Some(transition)
+        } else {
+            None
+        }
+    }
+
+    fn message(&self) -> Option<&MessageEffect> {
+        if let EffectAction::Message(message) = &self.act {
+            Some(message)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the effect runs Rust code, which gets the raw payload and may write any table.
+    #[doc(hidden)]
+    pub fn is_handler(&self) -> bool {
+        matches!(self.act, EffectAction::Handler(_))
+    }
+
+    /// Returns the key by which the effect identifies rows.
+    #[doc(hidden)]
+    pub fn key(&self) -> Option<&RowKey> {
+        match &self.act {
+            EffectAction::Row(row) => Some(&row.key),
+            EffectAction::List(list) => Some(&list.row().key),
+            EffectAction::Statements(statements) => statements.row.as_ref().map(|(key, _)| key),
+            EffectAction::Transition(transition) => transition.key.as_ref(),
+            EffectAction::Message(_) | EffectAction::Handler(_) => None,
+        }
+    }
+
+    /// Lists the user-written SQL that the effect may run.
+    #[doc(hidden)]
+    pub fn all_statements(&self) -> impl Iterator<Item = &Statements> {
+        let steps = self
+            .transition()
+            .into_iter()
+            .flat_map(Transition::statements);
+        self.statements().into_iter().chain(steps)
+    }
+
+    #[doc(hidden)]
+    pub fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
+        self.all_statements()
+            .map(|statements| &statements.statement_batch)
+    }
+
+    /// Lists every value that the effect reads.
+    fn values(&self) -> Vec<&ValueDefinition> {
+        match &self.act {
+            EffectAction::Row(row) => row
+                .columns()
+                .chain(row.states.iter().flat_map(StateRule::values))
+                .collect(),
+            EffectAction::List(list) => list.row().columns().chain([list.from()]).collect(),
+            EffectAction::Statements(statements) => statements.columns().collect(),
+            EffectAction::Transition(transition) => {
+                transition.columns().chain([&transition.state]).collect()
+            }
+            EffectAction::Message(message) => message.values().collect(),
+            EffectAction::Handler(_) => Vec::new(),
+        }
+    }
+
+    fn paths(&self) -> Vec<&ValuePath> {
+        self.values()
+            .into_iter()
+            .flat_map(ValueDefinition::paths)
+            .collect()
+    }
+
+    /// Returns the checks to run against the schema, each with the path of its setting.
+    pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+        match &self.act {
+            EffectAction::Row(row) => {
+                let write =
+                    SchemaCheckTarget::Write(Box::new(row.write.clone()), row.samples(payloads));
+                [(String::new(), write)]
+                    .into_iter()
+                    .chain(row.lookup_checks())
+                    .collect()
+            }
+            EffectAction::List(list) => list.checks(payloads),
+            EffectAction::Statements(statements) => statements.checks(),
+            EffectAction::Transition(transition) => transition.checks(),
+            EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
+        }
+    }
+
+    /// Returns the patterns of `when`. If there are none, the effect applies to all event types.
+    #[doc(hidden)]
+    pub fn type_patterns(&self) -> &[String] {
+        &self.when
+    }
+
+    /// Returns whether the effect applies to an event type.
+    pub fn matches(&self, event_type: &str) -> bool {
+        self.when.is_empty()
+            || self
+                .when
+                .iter()
+                .any(|pattern| matches_pattern(pattern, event_type))
+    }
+
+    /// Evaluates the effect's condition. Returns true if it has none.
+    #[doc(hidden)]
+    pub fn matches_condition(&self, view: &View<'_>) -> Result<bool, Failure> {
+        let Some(condition) = &self.condition else {
+            return Ok(true);
+        };
+        match view.json().and_then(|json| condition.test_parsed(json)) {
+            Some(holds) => Ok(holds),
+            None => condition
+                .test(view.document())
+                .map_err(|error| error.of(&self.name)),
+        }
+    }
+
+    /// Returns whether planning the effect runs a jq filter.
+    fn has_filter(&self) -> bool {
+        self.condition.is_some() || self.needs_filter_helper()
+    }
+
+    /// Returns whether planning the effect usually runs a jq filter in a helper process.
+    #[doc(hidden)]
+    pub fn needs_filter_helper(&self) -> bool {
+        self.condition.as_ref().is_some_and(Filter::needs_helper)
+            || self.list().is_some_and(|list| list.incomplete_if.is_some())
+            || self
+                .paths()
+                .iter()
+                .any(|path| matches!(path, ValuePath::Jq(_)))
+            || self
+                .message()
+                .is_some_and(|message| message.transform.is_some())
+    }
+
+    /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
+    #[doc(hidden)]
+    pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
+        self.configured_values()
+            .into_iter()
+            .filter(|value| value.reads_body())
+            .map(|value| (value.from.to_string(), value))
+            .collect()
+    }
+
+    /// Reads the effect's values from an event.
+    #[doc(hidden)]
+    pub fn plan(
+        &self,
+        event: &ClaimedEvent,
+        lookup: &FieldReader<'_>,
+    ) -> Result<EffectPlan, Failure> {
+        if let Some(reason) = self.why_unorderable(event) {
+            let message = format!("{}: {}", self.name, reason.sentence());
+            return Err(Failure {
+                reason,
+                message,
+                is_permanent: true,
+                retry_after: None,
+            });
+        }
+
+        let reader = &ValueReader::new(event, lookup);
+        let planned = match &self.act {
+            EffectAction::Row(row) => row.plan(reader).map(EffectPlan::Row),
+            EffectAction::List(list) => list.plan(reader).map(EffectPlan::List),
+            EffectAction::Statements(statements) => {
+                statements.plan(reader).map(EffectPlan::Statements)
+            }
+            EffectAction::Transition(transition) => {
+                transition.plan(reader).map(EffectPlan::Transition)
+            }
+            EffectAction::Message(message) => {
+                let planned = message.plan(reader).map_err(|error| error.of(&self.name))?;
+                message.payment_update(reader).map(|followed| {
+                    EffectPlan::Message(PlannedMessage {
+                        followed,
+                        ..planned
+                    })
+                })
+            }
+            EffectAction::Handler(handler) => Ok(EffectPlan::Handler(handler.clone())),
+        };
+
+        planned.map_err(|failure| Failure {
+            message: format!("{}: {}", self.name, failure.message),
+            ..failure
+        })
+    }
+}
+
+/// Validates the name of a user's table or column.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_word = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            && part
+                .bytes()
+                .next()
+                .is_some_and(|first| !first.is_ascii_digit())
+    };
+    let is_reserved = name.to_ascii_lowercase().starts_with("webhook_");
+
+    if name.contains(['"', '`']) {
+        return Err(format!(
+            "write {name} without SQL quotes; Sekali quotes names and keeps their case"
+        ));
+    }
+    if name.split('.').count() > 2 || !name.split('.').all(is_word) {
+        return Err(format!(
+            "{name} is not a valid table or column name; use letters, digits and _"
+        ));
+    }
+    if is_reserved {
+        return Err(format!(
+            "{name} starts with webhook_, which is reserved for Sekali"
+        ));
+    }
+    Ok(())
+}
+
+impl Effect {
+    /// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
+    fn why_unorderable(&self, event: &ClaimedEvent) -> Option<Reason> {
+        if self.is_ordered() && event.entity_id.is_empty() {
+            Some(Reason::EntityMissing)
+        } else if self.needs_position() && !event.position.is_placed() {
+            Some(Reason::PositionMissing)
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_smuggle_sql() {
+        for name in [
+            "a;drop",
+            "a\"b",
+            "",
+            "1a",
+            "a.b.c",
+            "a b",
+            "webhook_inbox",
+            "main.é",
+        ] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+        assert!(check_name("main.research_documents").is_ok());
+    }
+}

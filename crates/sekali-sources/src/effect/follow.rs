@@ -1,0 +1,288 @@
+//! The `follow_states` of a message effect, which orders the events for an application's `latest` handlers by their states.
+//!
+//! The source's preset says which objects have states and payment attempts, and where an event has them. This module reads those
+//! values from each event. `sekali_order` then decides which event the handlers end with, by the same rules as for a row with `states`.
+//!
+//! Example: attempt `a` of an order is paid, and a day later its attempt `b` expires. By time alone, a `latest` handler would end with
+//! the expiry. With `follow_states`, the paid attempt wins, so the handler ends with the payment.
+
+use std::sync::Arc;
+
+use sekali_model::error::Failure;
+use sekali_model::event::EntityKey;
+use sekali_model::pattern::matches_pattern;
+use sekali_order::{HandlerStateUpdate, States};
+use sekali_verify::{PayloadForm, PayloadObject, PayloadStates, Payloads};
+use serde::Deserialize;
+
+use super::computed::ComputedValue;
+use super::states::{attempt_digest, planned_state};
+use super::value::ValueReader;
+use super::{EventField, FieldRef, ValueDefinition, ValuePath, ValuePaths};
+use crate::mapping::Mapping;
+
+/// The value of `follow_states` in the config file.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "write true, false, or { order_id = \"/path/of/the/id\" }"
+)]
+pub(crate) enum FollowDefinition {
+    /// `true` follows states, with the preset's id of the order. `false` does not, and silences the warning of `check`.
+    Switch(bool),
+    /// Follows states, and says where events have the id of the order that their payment attempt belongs to.
+    ByOrder { order_id: ValueDefinition },
+}
+
+/// An object of the preset that has states, with the paths at which its events have them.
+#[derive(Clone, Debug)]
+pub(super) struct FollowedObject {
+    name: String,
+    /// The patterns of the event types that carry the object. Empty if all do.
+    changed: Vec<String>,
+    /// The patterns of the event types that delete the object.
+    ended: Vec<String>,
+    /// Distinguishes the object from others that the same event types carry. It has a value only for this object.
+    condition: Option<ValueDefinition>,
+    state: ValueDefinition,
+    attempt: Option<ValueDefinition>,
+    /// Where an event has the id of its order. `None` if the event's entity is the order.
+    order_id: Option<ValueDefinition>,
+    states: Arc<States>,
+}
+
+impl FollowDefinition {
+    /// Lists the objects to follow. `is_sent` returns whether the effect sends any of an object's events.
+    pub(super) fn objects(
+        &self,
+        payloads: &Payloads,
+        is_sent: impl Fn(&PayloadObject) -> bool,
+    ) -> Result<Vec<FollowedObject>, String> {
+        let order_id = match self {
+            Self::Switch(false) => return Ok(Vec::new()),
+            Self::Switch(true) => None,
+            Self::ByOrder { order_id } => Some(order_id),
+        };
+        if order_id.is_some_and(|id| id.lookup.is_some() || id.minor_units.is_some()) {
+            return Err("order_id cannot have a lookup or minor_units".into());
+        }
+
+        let mut objects = Vec::new();
+        for (name, object) in &payloads.objects {
+            if let Some(states) = &object.states
+                && is_sent(object)
+            {
+                objects.push(FollowedObject::build(name, object, states, order_id)?);
+                for form in &object.forms {
+                    objects.extend(FollowedObject::of_form(name, object, form, order_id)?);
+                }
+            }
+        }
+
+        if objects.is_empty() {
+            return Err(
+                "the source has no preset that defines states for the events that this effect \
+                 sends; remove the key"
+                    .into(),
+            );
+        }
+        let has_attempts = objects.iter().any(|object| object.attempt.is_some());
+        if order_id.is_some() && !has_attempts {
+            return Err(
+                "order_id needs payment attempts, and these events have none; \
+                 write follow_states = true"
+                    .into(),
+            );
+        }
+        Ok(objects)
+    }
+}
+
+/// Creates an optional value from paths as a preset writes them. There, a path that starts with a dot is a jq filter.
+fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
+    let parse = |path: &String| {
+        if path.starts_with('.') {
+            ComputedValue::parse(path).map(ValuePath::Jq)
+        } else {
+            path.parse()
+        }
+    };
+    let paths = paths.iter().map(parse).collect::<Result<_, _>>()?;
+    Ok(ValueDefinition::new(ValuePaths(paths), true))
+}
+
+/// Like [`preset_value`], for a single path that the preset may lack.
+fn optional_preset_value(path: Option<&String>) -> Result<Option<ValueDefinition>, String> {
+    path.map(|path| preset_value(std::slice::from_ref(path)))
+        .transpose()
+}
+
+impl FollowedObject {
+    fn build(
+        name: &str,
+        object: &PayloadObject,
+        states: &PayloadStates,
+        configured_order_id: Option<&ValueDefinition>,
+    ) -> Result<Self, String> {
+        // The user's `order_id` says which payment attempts belong together, so it replaces the preset's only for an object that
+        // has attempts.
+        //
+        // Example: with `{ order_id = "/metadata/order" }`, two payments that have the same value there are attempts at one order.
+        // If one is paid and the other fails later, the handlers end with the paid one.
+        let entity_id = [ValuePath::Field(FieldRef::Event(EventField::EntityId))];
+        let order_id = match configured_order_id {
+            Some(configured) if states.attempt.is_some() => {
+                let entity_is_order = configured.from.0 == entity_id;
+                if entity_is_order {
+                    None
+                } else {
+                    Some(configured.clone())
+                }
+            }
+            _ => optional_preset_value(states.order_id.as_ref().or(object.key.as_ref()))?,
+        };
+
+        // `select` has no output if the condition is false, so the value is missing for any other object.
+        let condition = object
+            .condition
+            .as_ref()
+            .map(|filter| format!(". | select({filter}) | true"));
+
+        Ok(Self {
+            name: name.to_owned(),
+            changed: object.changed.clone(),
+            ended: object.ended.clone(),
+            condition: optional_preset_value(condition.as_ref())?,
+            state: preset_value(&states.state)?,
+            attempt: optional_preset_value(states.attempt.as_ref())?,
+            order_id,
+            states: Arc::new(States {
+                order: states.order.clone(),
+                paid: states.paid.clone(),
+                refunded: states.refunded.clone(),
+                failed: states.failed.clone(),
+            }),
+        })
+    }
+
+    /// Like [`Self::build`], for the event types that report the object in another form, with their own paths.
+    ///
+    /// Returns `None` if the form is another object, or lacks the id of the order. Its events would then not reach the same
+    /// handlers and the same order.
+    fn of_form(
+        name: &str,
+        object: &PayloadObject,
+        form: &PayloadForm,
+        configured_order_id: Option<&ValueDefinition>,
+    ) -> Result<Option<Self>, String> {
+        if form.is_other_object {
+            return Ok(None);
+        }
+        let usual_order_id = object
+            .states
+            .as_ref()
+            .and_then(|states| states.order_id.as_ref());
+        let lacks_order_id = usual_order_id.is_some_and(|path| form.place(object, path).is_none());
+        if lacks_order_id {
+            return Ok(None);
+        }
+        let Some(states) = form.states(object) else {
+            return Ok(None);
+        };
+
+        let mut object_in_form = object.clone();
+        object_in_form.changed.clone_from(&form.changed);
+        object_in_form.condition.clone_from(&form.condition);
+        Self::build(name, &object_in_form, &states, configured_order_id).map(Some)
+    }
+
+    /// Returns whether the object's events need more than their usual sort keys.
+    ///
+    /// They do not if there are no payment attempts to choose from, and the source already breaks ties by the object's state.
+    pub(super) fn is_needed(&self, mapping: &Mapping) -> bool {
+        self.attempt.is_some() || !mapping.orders_ties_by_state(&self.name)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
+        self.attempt
+            .iter()
+            .chain(&self.order_id)
+            .chain(&self.condition)
+            .chain([&self.state])
+    }
+
+    /// Reads the payment update that an event has for the destination `to`. Returns `None` if the event does not carry this object.
+    pub(super) fn plan(
+        &self,
+        reader: &ValueReader<'_, '_>,
+        to: &Arc<str>,
+    ) -> Result<Option<HandlerStateUpdate>, Failure> {
+        let event = reader.event;
+        let has_type = |types: &[String]| {
+            types
+                .iter()
+                .any(|pattern| matches_pattern(pattern, &event.event_type))
+        };
+        let is_deletion = has_type(&self.ended);
+        let type_carries_object = is_deletion || self.changed.is_empty() || has_type(&self.changed);
+        if !type_carries_object {
+            return Ok(None);
+        }
+
+        let read = |name, value: Option<&ValueDefinition>| match value {
+            Some(value) => Ok::<_, Failure>(reader.setting(name, value)?.into_text()),
+            None => Ok(None),
+        };
+        if let Some(condition) = &self.condition
+            && read("the kind of object", Some(condition))?.is_none()
+        {
+            return Ok(None);
+        }
+
+        // A deletion is ordered by its time alone, as for a row, so the state in its payload is not read.
+        //
+        // Example: a subscription is deleted at 10:05, and its update of 10:00 arrives afterwards. The handlers end with the
+        // deletion, whichever states the two payloads have.
+        let state = if is_deletion {
+            None
+        } else {
+            read("the state", Some(&self.state))?
+        };
+        let attempt_id = read("the payment attempt", self.attempt.as_ref())?;
+
+        // An event with neither an attempt nor a state says nothing about a payment.
+        let has_attempts = self.attempt.is_some();
+        if has_attempts && attempt_id.is_none() && state.is_none() {
+            return Ok(None);
+        }
+
+        let order_id = read("follow_states.order_id", self.order_id.as_ref())?;
+        let attempt = match attempt_id {
+            Some(id) => attempt_digest(reader, Some(&id)),
+            None => String::new(),
+        };
+        let planned = planned_state(&self.states, attempt, state);
+
+        let entity = EntityKey {
+            source: event.source.as_str().into(),
+            scope: event.scope.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+        };
+
+        // An empty id counts as none, and the event's entity is then the order. Otherwise all events without an id would be
+        // attempts at one order.
+        //
+        // Example: two buyers' payments both have "" as their order's id. One is paid, and the other fails. As one order, the paid
+        // one would win, and the `latest` handlers would skip the failure.
+        let order_id = order_id.as_deref().filter(|id| !id.is_empty());
+        Ok(HandlerStateUpdate::new(
+            to.clone(),
+            &entity,
+            order_id.map(|id| (&*self.name, id)),
+            self.states.clone(),
+            planned,
+        ))
+    }
+}

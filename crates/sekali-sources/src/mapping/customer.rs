@@ -1,0 +1,65 @@
+//! Reads the id of the customer whom an event concerns.
+//!
+//! A missing or unusable id is never an error, because nothing that is applied depends on it.
+
+use bytes::Bytes;
+use sekali_model::headers;
+use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_model::pattern::matches_pattern;
+use sekali_verify::ValueSource;
+
+use super::{FieldReader, Mapping};
+
+/// The id that shops give to every guest.
+const GUEST_ID: &str = "0";
+
+impl Mapping {
+    /// Returns whether events may name a customer.
+    pub fn has_customers(&self) -> bool {
+        !self.customers.id.0.is_empty()
+    }
+
+    /// Iterates over the value sources that may hold a customer's id.
+    pub(crate) fn customer_places(&self) -> impl Iterator<Item = &ValueSource> {
+        self.customers.id.all().chain(self.customers.own_id.all())
+    }
+
+    /// Returns the first value that is a usable id, and not a guest's.
+    ///
+    /// With `["/customer", "/customer/id"]`, both `{"customer": 7}` and `{"customer": {"id": "7"}}` give `7`.
+    #[doc(hidden)]
+    pub fn customer_id(&self, lookup: &FieldReader<'_>) -> Option<String> {
+        let customers = &self.customers;
+        let text =
+            |places: &[ValueSource]| lookup.borrow_text(places, MAX_KEY_BYTES).ok().flatten();
+        let is_among = |patterns: &[String], text: &str| {
+            patterns
+                .iter()
+                .any(|pattern| matches_pattern(pattern, text))
+        };
+
+        // An event about the customer itself, such as `customers/update`, has the id in another place than an order does.
+        let is_about_customer = !customers.own_types.is_empty()
+            && text(&self.rules.type_places)
+                .is_some_and(|event_type| is_among(&customers.own_types, &event_type));
+        let places = if is_about_customer {
+            &customers.own_id
+        } else {
+            &customers.id
+        };
+
+        places
+            .0
+            .chunks(1)
+            .filter_map(text)
+            .map(|id| id.trim_start_matches(&customers.prefix).to_owned())
+            .find(|id| !id.is_empty() && id != GUEST_ID && !is_among(&customers.guests, id))
+    }
+
+    /// Reads the customer's id from a stored event's headers and body.
+    pub fn stored_customer_id(&self, headers: &str, body: &Bytes) -> Option<String> {
+        self.look(&headers::read(headers), body, |lookup| {
+            self.customer_id(&lookup)
+        })
+    }
+}

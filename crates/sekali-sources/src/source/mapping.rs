@@ -1,0 +1,118 @@
+//! Builds a source's mapping from its settings.
+
+use sekali_db::error::Result;
+use sekali_model::event::Sender;
+use sekali_model::fingerprint::Fingerprinter;
+use sekali_verify::{Customers, Preset, Scheme, ValueSources};
+
+use super::SourceDefinition;
+use crate::mapping::{ActiveRules, Mapping, TimeFormats};
+use crate::objects::ObjectApi;
+
+impl<E> SourceDefinition<E> {
+    /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
+    pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<ActiveRules> {
+        match (preset, self.revision) {
+            (Some(preset), revision) => {
+                let mut rules = ActiveRules::new(preset, &self.map, revision.unwrap_or_default());
+                // A configured `tie` replaces the preset's states.
+                // A configured `rank` need not, because it is compared before states anyway.
+                rules.progress.take_if(|_| self.tie.is_some());
+                Ok(rules)
+            }
+            (None, None) => Ok(ActiveRules::default()),
+            (None, Some(_)) => {
+                Err(self.error("revision", "applies only to a source with a preset"))
+            }
+        }
+    }
+
+    pub(super) fn mapping(
+        &self,
+        rules: ActiveRules,
+        preset: Option<&Preset>,
+        schemes: &[Scheme],
+    ) -> Mapping {
+        let map = self.map.clone();
+        let places = |places: Option<ValueSources>| places.unwrap_or_default().0;
+        let max_future = self
+            .max_future
+            .map_or(std::time::Duration::from_secs(300), Into::into);
+
+        Mapping {
+            rules,
+            decode: map.decode(),
+            signed_payload: schemes.iter().find_map(Scheme::signed_payload),
+            event_id: map.event_id.unwrap_or_default(),
+            event_id_same_as: places(map.event_id_same_as),
+            scope: places(map.scope),
+            event_type: places(map.event_type),
+            entity_type: places(map.entity_type),
+            entity_id: places(map.entity_id),
+            customers: self.customers(preset),
+            version: places(map.version),
+            occurred_at: places(map.occurred_at),
+            sequence: map.sequence,
+            delivered_at: places(map.delivered_at),
+            producer: places(map.producer),
+            source_url: places(map.source_url),
+            content_hash: places(map.content_hash),
+            times: TimeFormats {
+                unit: map.time_unit.unwrap_or_default(),
+                offset: map.time_offset.map(|offset| offset.as_str().to_owned()),
+                version_is: map.version_is.unwrap_or_default(),
+            },
+            currency_exponents: preset
+                .map(|preset| preset.payloads().currency_exponents)
+                .unwrap_or_default(),
+            may_have_replacements: self.api.is_some() || self.log_api().is_some(),
+            environment_mark: self.environment_mark.clone(),
+            any_body: preset.map(|preset| preset.rules().any_body),
+            batch: self.batch.clone().unwrap_or_default(),
+            batch_when: self.batch_when.clone().unwrap_or_default(),
+            rank: self.rank.clone().unwrap_or_default(),
+            max_future_ms: i64::try_from(max_future.as_millis()).unwrap_or(i64::MAX),
+        }
+    }
+
+    /// Returns how the preset names customers. The source's own `map.customer_id` replaces that for all events.
+    fn customers(&self, preset: Option<&Preset>) -> Customers {
+        let mut customers = preset
+            .map(|preset| preset.rules().customers.clone())
+            .unwrap_or_default();
+        if let Some(customer_id) = &self.customer_id {
+            customers.id = customer_id.clone();
+            customers.own_types.clear();
+            customers.own_id = ValueSources::default();
+        }
+        customers
+    }
+
+    /// Collects the settings that admission needs.
+    pub(super) fn sender(
+        &self,
+        preset: Option<&Preset>,
+        mapping: &Mapping,
+        objects: &ObjectApi,
+    ) -> Result<Sender> {
+        let rules = mapping.rules.all.iter();
+        let own_events = self.api.as_ref().and(objects.own_events.as_ref());
+        let mut fingerprinter = self.fingerprinter();
+        fingerprinter.coded_types = own_events.and_then(|events| events.coded_types.clone());
+        Ok(Sender {
+            id: self.id.as_str().into(),
+            answers: self.answers(preset)?,
+            fingerprinter,
+            id_rules: rules
+                .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
+                .cloned()
+                .collect(),
+            has_api: self.api.is_some(),
+        })
+    }
+
+    fn fingerprinter(&self) -> Fingerprinter {
+        let volatile = self.volatile.clone().unwrap_or_default();
+        Fingerprinter::new(self.fingerprint, volatile)
+    }
+}
