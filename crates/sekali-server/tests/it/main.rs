@@ -7,7 +7,6 @@
 
 mod alerts;
 mod applications;
-mod benchmark;
 mod cli;
 mod compression;
 mod console;

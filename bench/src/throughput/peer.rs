@@ -11,7 +11,7 @@ use crate::quiet::Usage;
 use crate::request::{Connection, SECRET};
 use crate::servers::{BenchDatabase, Servers, Store};
 
-const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/peers");
+const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/peers");
 /// How long a peer may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a peer may take to shut down.

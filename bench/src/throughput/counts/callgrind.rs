@@ -6,8 +6,8 @@ use std::process::Command;
 use sekali_testkit::{program, run};
 
 use super::cost::{Cost, Count};
-use crate::disk::scratch_file;
 use crate::error::Result;
+use crate::paths::scratch_folder;
 
 /// What SQLite's log adds to each page.
 const FRAME_HEADER_BYTES: i64 = 24;
@@ -22,7 +22,7 @@ pub(super) struct Callgrind {
 impl Callgrind {
     pub(super) fn new() -> Self {
         Self {
-            file: scratch_file("callgrind.out"),
+            file: scratch_folder().join("callgrind.out"),
             dumps: 0,
         }
     }

@@ -15,9 +15,9 @@ use tokio::time::sleep;
 use super::callgrind::Callgrind;
 use super::cost::{Cost, Count};
 use super::database::{self, LogMark};
-use crate::disk::scratch_file;
 use crate::error::Result;
 use crate::event::{ENTITIES, Event, Ids, Shape};
+use crate::paths::scratch_folder;
 use crate::processes::wait_until_idle;
 use crate::product::{Mode, Product, WORKERS};
 use crate::request::{Connection, Signer};
@@ -241,7 +241,7 @@ impl<'c> Subject<'c> {
         cost.add(Count::RoundTrips, transcript.round_trips.try_into()?);
         cost.add(Count::Commits, transcript.commits.try_into()?);
         std::fs::write(
-            scratch_file("statements.sql"),
+            scratch_folder().join("statements.sql"),
             transcript.statements.join(";\n"),
         )?;
         Ok(cost)

@@ -15,7 +15,6 @@ use sekali_db::rows::{NativeStatement, ValueRows};
 use sekali_db::{Conn, Database, Kind, Schema, Store, StoreSettings, Transaction, Value};
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
-use sekali_node::config::environment;
 use sekali_verify::{NoDocuments, Rejection, Request, Verifier, Verify as _};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -80,7 +79,8 @@ struct Receiver {
 
 /// Serves at `PORT` for `DATABASE_URL`, until its standard input ends.
 pub(crate) fn run() -> Result<()> {
-    let variable = |name| environment(name).ok_or(format!("{name} is not set"));
+    #[expect(clippy::disallowed_methods, reason = "the benchmark has no config")]
+    let variable = |name| std::env::var(name).map_err(|_| format!("{name} is not set"));
     let address = format!("127.0.0.1:{}", variable("PORT")?);
     let mut settings = StoreSettings::beside(Database::parse(&variable("DATABASE_URL")?)?);
     settings.schema = Schema::Any;

@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use crate::error::Result;
+use crate::paths::scratch_folder;
 use crate::servers::BenchDatabase;
 use crate::session::Session;
 
@@ -11,7 +12,7 @@ pub(crate) fn bytes_written() -> Result<f64> {
     rustix::fs::sync();
     let devices = [
         std::env::temp_dir().metadata()?.dev(),
-        std::fs::metadata(env!("CARGO_TARGET_TMPDIR"))?.dev(),
+        scratch_folder().metadata()?.dev(),
     ];
     std::fs::read_to_string("/proc/diskstats")?
         .lines()
@@ -43,9 +44,4 @@ pub(crate) fn bytes_at_rest(db: &BenchDatabase, session: &mut Session) -> Result
         }
     };
     Ok(session.number(sql)? as f64)
-}
-
-/// Returns the path of a file in `target/tmp`.
-pub(crate) fn scratch_file(name: &str) -> std::path::PathBuf {
-    std::path::Path::new(option_env!("CARGO_TARGET_TMPDIR").unwrap_or(".")).join(name)
 }

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use crate::error::Result;
 use crate::event::source;
 use crate::fill;
+use crate::paths::{bench, scratch_folder, sekali_binary};
 use crate::quiet::Usage;
 use crate::request::SECRET;
 use crate::servers::BenchDatabase;
@@ -274,7 +275,7 @@ impl Drop for Product {
 
 /// Creates a directory with the example's configuration.
 fn folder(mode: Mode, db: &BenchDatabase) -> Result<TempDir> {
-    let folder = TempDir::new_in(option_env!("CARGO_TARGET_TMPDIR").unwrap_or("."))?;
+    let folder = TempDir::new_in(scratch_folder())?;
     let schema = match mode {
         Mode::Answer => bench("peers/apply.sql"),
         Mode::Orders => bench("peers/orders.sql"),
@@ -287,7 +288,7 @@ fn folder(mode: Mode, db: &BenchDatabase) -> Result<TempDir> {
     };
     let mut schema = std::fs::read_to_string(schema)?.replace(IDENTITY, generated_id);
     if let Mode::Presets | Mode::PresetsUncompressed = mode {
-        schema.push_str(&std::fs::read_to_string(bench("real.sql"))?);
+        schema.push_str(&std::fs::read_to_string(bench("configs/real.sql"))?);
     }
     std::fs::write(folder.path().join("schema.sql"), schema)?;
     configure(&folder, mode, db)?;
@@ -295,13 +296,7 @@ fn folder(mode: Mode, db: &BenchDatabase) -> Result<TempDir> {
 }
 
 fn example(file: &str) -> PathBuf {
-    let examples = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../examples/research-sync");
-    examples.join(file)
-}
-
-fn bench(file: &str) -> PathBuf {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../bench");
-    folder.join(file)
+    bench("../examples/research-sync").join(file)
 }
 
 fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
@@ -332,7 +327,7 @@ fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
     }
     let (source_only, upsert) =
         config.split_at(config.find("[[source.effect]]").ok_or("no effect")?);
-    let file = |name| std::fs::read_to_string(bench(name));
+    let file = |name| std::fs::read_to_string(bench("configs").join(name));
     let effects = match mode {
         Mode::Admit | Mode::Apply | Mode::ApplyMany => upsert.to_owned(),
         Mode::Presets | Mode::PresetsUncompressed => upsert.to_owned() + &file("real.toml")?,
@@ -365,12 +360,10 @@ fn serve(folder: &TempDir, wrapper: &[String]) -> Result<(Child, SocketAddr)> {
 }
 
 fn sekali(folder: &TempDir, wrapper: &[String], args: &[&str]) -> Command {
-    #[expect(clippy::disallowed_methods, reason = "the benchmark has no config")]
-    let other = std::env::var_os("SEKALI");
     let mut command = Command::new("env");
     command
         .args(wrapper)
-        .arg(other.unwrap_or_else(|| env!("CARGO_BIN_EXE_sekali").into()))
+        .arg(sekali_binary())
         .current_dir(folder.path())
         .env("RESEARCH_WEBHOOK_SECRET", SECRET)
         .env("APPLICATION_SECRET", APPLICATION_SECRET)

@@ -1,9 +1,10 @@
 //! Describes the machine and the software versions of a run.
 
-use std::path::Path;
 use std::process::Command;
 
 use sekali_testkit::program;
+
+use crate::paths::bench;
 
 const PROGRAMS: [(&str, &str, &str, &str); 6] = [
     ("psql", "postgresql", "--version", "PostgreSQL"),
@@ -54,7 +55,7 @@ fn version_of(text: &str) -> &str {
 
 /// Returns the pinned versions of the peers' libraries.
 fn packages() -> String {
-    let peers = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bench/peers");
+    let peers = bench("peers");
     let read = |name: &str| std::fs::read_to_string(peers.join(name)).unwrap_or_default();
     let (node, python) = (read("package.json"), read("requirements.txt"));
     let node: serde_json::Value = serde_json::from_str(&node).unwrap_or_default();

@@ -13,6 +13,7 @@ use crate::contender::{Contender, ContenderKind, Figures, Traffic};
 use crate::error::Result;
 use crate::event::{Ids, Shape};
 use crate::harness::Harness;
+use crate::paths::scratch_folder;
 use crate::product::Mode;
 use crate::quiet;
 use crate::report::{Row, Section};
@@ -119,7 +120,7 @@ fn traffic(within: Duration, first: usize) -> Traffic {
 /// a cost that an empty cache would hide.
 fn fill_cache() -> Result<TempDir> {
     const LEN: usize = 4 << 30;
-    let folder = TempDir::new_in(option_env!("CARGO_TARGET_TMPDIR").unwrap_or("."))?;
+    let folder = TempDir::new_in(scratch_folder())?;
     let mut file = File::create(folder.path().join("filler"))?;
     let piece = vec![1; 1 << 20];
     for _ in 0..LEN / piece.len() {

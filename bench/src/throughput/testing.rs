@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::error::Result;
+use crate::paths::sekali_binary;
 use crate::quiet;
 use crate::report::{Spread, heading};
 use crate::servers::{BenchDatabase, Servers, Store};
@@ -127,7 +128,7 @@ fn test(folder: &Path, url: &str, events: &str) -> Result<Timed> {
 
 /// Runs a command that has to succeed, and returns its output.
 fn sekali(folder: &Path, arguments: &str) -> Result<String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sekali"));
+    let mut command = Command::new(sekali_binary());
     command.args(arguments.split(' ')).current_dir(folder);
     let output = command
         .env("STRIPE_WEBHOOK_SECRET", "whsec_fake_for_a_benchmark")

@@ -6,11 +6,12 @@
 //! durability. Each measurement waits up to `--patience` seconds for a quiet machine, and is marked if other processes
 //! disturbed it. The peers need the packages that `bench/run` installs.
 //!
-//! The variable `SEKALI` names another binary to measure, such as that of the last commit.
+//! The variable `SEKALI` names the binary to measure, such as that of the last commit. If it is not
+//! set, `bench/throughput` builds the `dist` profile and names that.
 //!
 //! ```text
-//! cargo bench -p sekali-server --bench throughput -- [--requests N] [--rounds N] [--keys N] [--million] [--store NAME]
-//! cargo bench -p sekali-server --bench throughput -- --peer NAME [--seconds N] [--rounds N]
+//! bench/throughput [--requests N] [--rounds N] [--keys N] [--million] [--store NAME]
+//! bench/throughput --peer NAME [--seconds N] [--rounds N]
 //! bench/run [--seconds N] [--rounds N] [--minutes N] [--keys N] [--backlog N] [--patience N] [--only TEXT] [--write] [PART…]
 //! ```
 
@@ -39,6 +40,7 @@ mod load;
 mod machine;
 mod part;
 mod parts;
+mod paths;
 mod peer;
 mod processes;
 mod product;

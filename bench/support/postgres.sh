@@ -6,10 +6,7 @@ source scripts/install.sh
 need postgres postgresql
 need python3 python3
 need setpriv util-linux
-if [ -z "${SEKALI:-}" ]; then
-    cargo build --profile dist -p sekali-server
-    SEKALI=$PWD/target/dist/sekali
-fi
+source bench/support/binary.sh
 
 free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
 # PostgreSQL refuses to run as root.

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from import_objects import OBJECTS, Stripe
 
-BENCH = Path(__file__).parent
+BENCH = Path(__file__).parent.parent
 CONNECTIONS = 64
 EVENTS_PER_INVOICE = 4
 

@@ -4,7 +4,7 @@
 //! spell that text out, and it is checked against the bytes that the verifier reports as signed.
 //!
 //! ```text
-//! cargo bench -p sekali-verify --bench verify -- [--rounds N] [--calls N] [--only NAME]
+//! bench/verify [--rounds N] [--calls N] [--only NAME]
 //! ```
 
 #![expect(clippy::print_stdout, reason = "a program that prints figures")]

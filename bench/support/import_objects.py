@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
-TLS = Path(__file__).parent.parent / "fixtures/tls"
+TLS = Path(__file__).parents[2] / "fixtures/tls"
 PAGE_LEN = 100
 
 SCHEMA = """

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 
 use crate::error::Result;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/bodies");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bodies");
 
 const WORDS: &str = "about account action adapter after agree almond always amber anchor answer apple around autumn bamboo \
     basket because before between birch blanket bottle branch breeze bridge bright broken buffer button cactus candle canvas \

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use sekali_testkit::mysql::{self, Flavor, MySql};
@@ -19,6 +19,7 @@ use sekali_testkit::{Process, program};
 use tempfile::TempDir;
 
 use crate::error::Result;
+use crate::paths::bench;
 use crate::session::Session;
 
 /// The kind of database.
@@ -262,7 +263,7 @@ fn slow_disk() -> Result<(TempDir, PathBuf)> {
     let folder = TempDir::new()?;
     // The server runs as another user, which must be able to read the library.
     std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o755))?;
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bench/slow-fsync.c");
+    let source = bench("support/slow-fsync.c");
     let file = folder.path().join("slow-fsync.so");
     let mut command = Command::new(program("cc", "gcc", &[]));
     command.args(["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"]);
