@@ -1,6 +1,6 @@
 """Makes the first inputs for the fuzzer: requests and bodies of the vectors, and the parts of the presets.
 
-    python3 fuzz/seeds.py
+fuzz/run calls it. It replaces fuzz/seeds, so add an input that must be kept to this file.
 
 The vectors' secrets are none of the fuzzer's, and where a key is fetched it is another one: no seed is signed."""
 
