@@ -253,7 +253,7 @@ fn billing_with_django() {
     let server = Postgres::start(&[]);
     let mut page = with_python(APPLICATION);
     page.env.push(("DATABASE_URL", server.database()));
-    page.play(&read("examples/django-billing/README.md"));
+    page.play(&manual("use/django-billing"));
 }
 
 #[test]
