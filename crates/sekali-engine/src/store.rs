@@ -22,7 +22,8 @@
 //! - Only [`payloads`] knows how a body is compressed, and every read of `webhook_payloads.body` goes through it.
 //! - A new fact about an event gets a column or a detail code ([`details`]). It is never hidden in a field with another purpose.
 //!   Version 0.1.1 did that, and only [`markers`] knows where.
-//! - Nothing here calls a higher layer.
+//! - Nothing here calls a higher layer, and the files have no import cycle. A file imports a name
+//!   from the file that defines it, not from the re-exports below.
 //! - No state in memory matters after a crash.
 
 mod answers;
@@ -57,10 +58,12 @@ pub mod row_keys;
 pub mod scan;
 mod scheduled;
 mod settle;
+mod share;
 pub mod signatures;
 mod stalls;
 pub(crate) mod steps;
 mod summaries;
+mod timeout;
 pub mod undecodable;
 mod variants;
 mod waits;
@@ -69,8 +72,7 @@ pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
 pub(crate) use attempts::Attempt;
 pub use attempts::read_attempts;
 pub(crate) use claim::{
-    ClaimDueWork, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, RenewLeases,
-    WORKER_TIMEOUT, expire_all_leases,
+    ClaimDueWork, QueueBounds, ReadQueueBounds, ReleaseLeases, RenewLeases, expire_all_leases,
 };
 pub(crate) use deliveries::WriteRejected;
 pub use destinations::{PausedDestinations, PausedRow};
@@ -114,6 +116,7 @@ pub use sekali_order::{EntityState, EventSummary, PastAttempt};
 pub(crate) use settle::{
     AttemptResults, EncodedAnswer, FailedAttempt, RecordFailures, StatusUpdate, settle,
 };
+pub(crate) use share::{FairShare, QueueHead};
 pub use signatures::{
     ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
@@ -121,6 +124,7 @@ pub(crate) use stalls::{ReadDue, RecordStall, StallMessage, is_idle};
 pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};
+pub(crate) use timeout::WORKER_TIMEOUT;
 pub use variants::VariantRow;
 pub(crate) use waits::{ReadFirstWait, ReadWaits, RowWait, WakeEvents};
 

@@ -9,7 +9,7 @@ use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::event::{Answered, StoredAnswer};
 use sekali_model::reason::{Reason, Status};
 
-use super::claim::WORKER_TIMEOUT;
+use super::timeout::WORKER_TIMEOUT;
 
 /// Gives an accepted delivery its final outcome. The event's `seq` and the arrival time identify the delivery's row.
 static DELIVERY: Update = Update::new(

@@ -13,7 +13,7 @@ use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, ValueRows};
 use sekali_db::{Conn, Value, from_row};
 
-use super::claim::QueueHead;
+use super::share::QueueHead;
 
 mod table;
 

@@ -51,39 +51,41 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_model::event::{Delivery, EntityKey, InitialState, Receipt, RequestLease};
+use sekali_model::event::{Delivery, EntityKey, InitialState, Receipt};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
-use sekali_model::timings::Timeout;
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, details, markers, payloads, positions, queue};
-use columns::{event_columns, has_facts, shared_len, shared_values};
 
+mod admission;
 mod codes;
 mod columns;
 mod erased;
 mod exceptions;
 mod fast_path;
+mod key;
 mod known;
 pub(crate) mod readmit;
 mod reconciled;
+mod request_lease;
 
+use admission::{ADMIT_STEP, ADMIT_TIMEOUT};
+pub use admission::{AdmissionResult, WorkerLease};
 pub use codes::IsStored;
+use columns::{event_columns, has_facts, shared_len, shared_values};
 pub use erased::erased_at;
 pub use fast_path::FastAdmit;
-pub use reconciled::discard_reconciled;
-
+use key::{EventKey, event_key};
 use known::{ExistingEvent, admit_not_inserted, find_known};
-
-/// Timeout for an admission transaction.
-const ADMIT_TIMEOUT: Timeout = Timeout::seconds(8);
+pub use reconciled::discard_reconciled;
+use request_lease::first_request_lease;
 
 /// Admits a batch of deliveries in one transaction.
 pub struct Admit {
@@ -93,38 +95,6 @@ pub struct Admit {
     /// are then due and have the same source.
     pub lease: Option<WorkerLease>,
 }
-
-/// The lease with which a new chunk is written, because a worker or the relay is waiting to take it over in memory.
-#[derive(Clone)]
-pub struct WorkerLease {
-    pub(crate) token: String,
-    /// How long the lease lasts, in milliseconds.
-    pub(crate) ms: i64,
-}
-
-impl WorkerLease {
-    /// Returns the lease as it is stored if it begins at `now_ms`.
-    pub(super) fn starting(&self, now_ms: i64) -> Lease<'_> {
-        Lease {
-            until_ms: now_ms.saturating_add(self.ms),
-            token: &self.token,
-        }
-    }
-}
-
-/// The result of an admission.
-pub struct AdmissionResult<R> {
-    /// One receipt for each delivery, in arrival order.
-    pub receipts: Vec<R>,
-    /// The id of the chunk that was written under the [`WorkerLease`].
-    pub(crate) leased: Option<i64>,
-    /// Whether a new event was queued under an id that differs from its delivery's. The copy in memory is then outdated, so
-    /// workers must read the event from the database.
-    pub(crate) has_renamed: bool,
-}
-
-/// An event's unique key: `(source, scope, event_id)`.
-type EventKey<'d> = (&'d str, &'d str, &'d str);
 
 /// An event that this batch has inserted.
 #[derive(Clone, Copy)]
@@ -137,7 +107,7 @@ struct InsertedEvent {
 
 impl Transaction for Admit {
     type Output = AdmissionResult<Receipt>;
-    const STEP: &'static str = "admit deliveries";
+    const STEP: &'static str = ADMIT_STEP;
 
     fn within(&self) -> Duration {
         ADMIT_TIMEOUT.get()
@@ -351,14 +321,6 @@ async fn write_batch(
     Ok(None)
 }
 
-fn event_key(delivery: &Delivery) -> EventKey<'_> {
-    (
-        &delivery.source.id,
-        &delivery.event.scope,
-        &delivery.event.event_id,
-    )
-}
-
 /// Creates the receipt of a delivery that inserted its event. It is `Accepted` even if the event is a dead letter or erased.
 fn accepted_receipt(seq: i64, delivery: &Delivery) -> Receipt {
     let (reason, lease) = match delivery.event.initial_state {
@@ -371,24 +333,6 @@ fn accepted_receipt(seq: i64, delivery: &Delivery) -> Receipt {
         lease,
         ..Receipt::new(Outcome::Accepted, reason, Some(seq))
     }
-}
-
-/// Creates the lease of a synchronous request on the event that it has just inserted.
-fn first_request_lease() -> RequestLease {
-    RequestLease {
-        token: request_token().to_owned(),
-        is_new: true,
-        was_taken_over: false,
-    }
-}
-
-/// Returns the lease token for synchronous requests.
-///
-/// All requests of a process share one token, so that their events can be applied in one batch. That is safe because an event
-/// in `processing` has only one lease holder, and a request that is late to apply its event finds it already finished.
-fn request_token() -> &'static str {
-    static TOKEN: OnceLock<String> = OnceLock::new();
-    TOKEN.get_or_init(|| format!("request-{:032x}", fastrand::u128(..)))
 }
 
 /// Builds the insert for events, with the columns `plain` or `with_facts`.

@@ -17,8 +17,8 @@ use sekali_model::private::Private;
 use sekali_model::reason::Status;
 
 use super::chunks::ChunkRemainder;
-use super::claim::WORKER_TIMEOUT;
 use super::payloads::StoredBody;
+use super::timeout::WORKER_TIMEOUT;
 use super::{answers, markers};
 
 /// The leases that a worker holds from one claim.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 
+use super::timeout::WORKER_TIMEOUT;
+
 /// A kind of work that a task waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WorkKind {
@@ -48,7 +50,7 @@ impl Transaction for ReadNextDue {
     const STEP: &'static str = "look for due work";
 
     fn within(&self) -> Duration {
-        super::claim::WORKER_TIMEOUT
+        WORKER_TIMEOUT
     }
 
     #[expect(clippy::disallowed_methods, reason = "there is one column per query")]

@@ -21,15 +21,20 @@ use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::{Reason, Status};
 
 use super::chunks::{EncodedChunk, NewChunk};
-use super::claim::WORKER_TIMEOUT;
 use super::leases::{LeasedRows, Leases, is_still_leased, read_leased};
 use super::past::find_event;
 use super::payloads::StoredBody;
 use super::queue::MESSAGES;
+use super::timeout::WORKER_TIMEOUT;
 
+mod leased_message;
+mod predecessor;
 mod rivals;
 mod settle;
 
+pub(crate) use leased_message::LeasedMessage;
+use predecessor::PREDECESSOR;
+pub(crate) use predecessor::Predecessor;
 pub(crate) use settle::ATTEMPTS;
 pub use settle::wake;
 pub(super) use settle::wake_seqs;
@@ -328,67 +333,6 @@ pub(super) fn queue<'p>(chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
     MESSAGES.chunks.queue(chunks)
 }
 
-/// A leased message.
-#[derive(Clone, Debug)]
-pub(crate) struct LeasedMessage {
-    pub(crate) seq: i64,
-    /// The message id that the destination sees.
-    pub(crate) id: String,
-    pub(crate) destination: String,
-    /// The event that the message delivers.
-    pub(crate) inbox_seq: i64,
-    pub(crate) order_key: Option<i64>,
-    pub(crate) topic: Option<String>,
-    pub(crate) is_stale: bool,
-    /// The attempt number, starting at 1.
-    pub(crate) attempt: i64,
-    /// The message's own lease token, or `None` if it is leased through its chunk.
-    pub(crate) token: Option<String>,
-    pub(crate) source: String,
-    pub(crate) scope: String,
-    pub(crate) event_id: String,
-    pub(crate) event_type: String,
-    pub(crate) entity_type: String,
-    pub(crate) entity_id: String,
-    pub(crate) version: Option<i64>,
-    /// The event's time, in nanoseconds UTC.
-    pub(crate) occurred_at_ns: Option<i64>,
-    /// When the event arrived, in milliseconds UTC.
-    pub(crate) received_at_ms: i64,
-    pub(crate) traceparent: Option<String>,
-    /// The stored headers of the event's delivery.
-    pub(crate) headers: String,
-    /// `None` if the event's payload is no longer stored.
-    pub(crate) body: Option<Bytes>,
-    /// Whether `body` is `None` because the stored body is damaged.
-    pub(crate) is_damaged: bool,
-    /// Whether `body` is the result of a transform.
-    pub(crate) is_transformed: bool,
-    /// The event's own body, if `body` is transformed and the source is one of [`ReadMessages::with_claims`].
-    pub(crate) original: Option<Bytes>,
-    /// Its event, if the source is one of [`ReadMessages::at_test`].
-    pub(crate) event_at_test: Option<Box<ClaimedEvent>>,
-    /// The event's position for an application's handlers. `None` if the message was made for another kind of destination.
-    pub(crate) handler_position: Option<HandlerPosition>,
-    /// When the message's current wait began, in milliseconds UTC. A failure or a redrive ends a wait.
-    pub(crate) waits_since_ms: Option<i64>,
-    /// When a handler first asked the message to wait, in milliseconds UTC.
-    pub(crate) first_wait_ms: Option<i64>,
-    /// The nearest earlier message with the same order key that is blocking or sent. If it is blocking, it must finish first.
-    pub(crate) predecessor: Option<Predecessor>,
-    /// The `seq` of the event's other messages to the same application that may be in flight.
-    pub(crate) rivals: Vec<i64>,
-}
-
-/// An earlier message with the same order key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Predecessor {
-    pub(crate) seq: i64,
-    pub(crate) status: Status,
-    /// Its due time in milliseconds UTC, if it is scheduled.
-    pub(crate) due_at_ms: Option<i64>,
-}
-
 /// Reads the messages that a claim took.
 pub(crate) struct ReadMessages {
     pub(crate) leases: Leases,
@@ -426,22 +370,6 @@ static LEASED: Select = Select::new(
     "o.seq = {0}",
     &[Kind::Int],
 );
-
-/// Finds the nearest earlier message with the same order key that is either blocking or sent. The search can stop at a sent
-/// message, because nothing before it was blocking.
-///
-/// Example: message 1 is sent, 2 is a dead letter, and 3 is claimed. If dead letters block, the query finds 2, and 3 waits.
-/// Otherwise it finds 1, and 3 is sent.
-///
-/// Parameters: order key, message `seq`, limit (1), whether dead letters block.
-static PREDECESSOR: Select = Select::new(
-    "seq, processing_status, next_attempt_at, processed_at",
-    "webhook_outbox",
-    "order_key = {0} and seq < {1} and (processing_status in ('processed', 'received', 'processing', 'failed') \
-     or (processing_status = 'dead_letter' and {3} = 1))",
-    &[Kind::Int, Kind::Int, Kind::Int, Kind::Int],
-)
-.reading("seq desc", 2, "webhook_outbox_order");
 
 impl Transaction for ReadMessages {
     type Output = LeasedRows<LeasedMessage>;

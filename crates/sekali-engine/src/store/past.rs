@@ -12,7 +12,7 @@ use sekali_model::reason::{Reason, Status};
 use serde::Deserialize;
 
 use super::attempts::decode_decisions;
-use super::entities::read_entity;
+use super::entities::{decode_origins, read_entity};
 use super::leases::read_unleased;
 
 /// A batch ends once its bodies reach this size. The last body may exceed the limit.
@@ -94,7 +94,7 @@ impl UnleasedEvent {
         let mut damage = None;
         if let Some(key) = event.entity() {
             let state = read_entity(conn, &key).await?;
-            let origins = super::decode_origins(&key, &state);
+            let origins = decode_origins(&key, &state);
             damage = origins.as_ref().err().map(|error| chain(error));
 
             // No sender has sent an imported object. So if one set the position, the sender's newest event counts instead.

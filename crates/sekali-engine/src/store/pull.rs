@@ -14,9 +14,9 @@ use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::reason::Status;
 
 use super::chunks::{ChunkRemainder, Lease};
-use super::claim::WORKER_TIMEOUT;
 use super::outbox::ATTEMPTS;
 use super::queue::MESSAGES;
+use super::timeout::WORKER_TIMEOUT;
 
 /// A claimed message to lease to a worker.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,7 @@ use sekali_db::{Conn, Value};
 use sekali_model::reason::Status;
 
 use super::chunks::{FreeChunk, Lease};
-use super::claim::{FairShare, QueueHead};
+use super::share::{FairShare, QueueHead};
 
 mod table;
 

@@ -15,19 +15,18 @@ use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::EntityKey;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Detail, Reason, Status};
+use sekali_order::EntityState;
 
 use super::answers::{self, DeliveryAnswer};
 use super::attempts::{self, Attempt};
 use super::chunks::{ChunkRemainder, EncodedChunk};
-use super::claim::WORKER_TIMEOUT;
-use super::details;
 use super::inbox::WorkerLease;
 use super::origins::{self, ChangedOrigins};
-use super::outbox;
 use super::positions::{self, PositionRow, wake_followers};
 use super::queue::{EVENTS, MESSAGES};
 use super::row_keys::{self, RowKeyEntry};
-use super::{EntityState, entities};
+use super::timeout::WORKER_TIMEOUT;
+use super::{details, entities, outbox};
 
 /// An event's new state after an attempt.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use sekali_model::reason::{Outcome, Reason};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use crate::store::claim::WORKER_TIMEOUT;
+use super::timeout::WORKER_TIMEOUT;
 
 /// How many of a source's latest deliveries are examined.
 pub const SAMPLE_SIZE: usize = 20;

@@ -17,7 +17,7 @@ use sekali_model::timings;
 use serde::Serialize;
 
 use super::chunks::parse_seqs;
-use super::claim::WORKER_TIMEOUT;
+use super::timeout::WORKER_TIMEOUT;
 
 mod message;
 

@@ -15,7 +15,7 @@ use sekali_model::pattern::matches_pattern;
 use sekali_verify::{Decode, Json, MapRule, Repeats, Request, View};
 use sha2::{Digest as _, Sha256};
 
-use super::EventKey;
+use super::key::EventKey;
 use super::known::{ExistingEvent, OriginalEvent, find_by_replay_key, find_known, is_same_content};
 
 /// Gives a delivery its former id if an event with the same type and content is stored under that id.

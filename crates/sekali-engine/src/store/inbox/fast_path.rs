@@ -24,15 +24,18 @@ use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::event::{Delivery, InitialState, Receipt};
 use sekali_model::reason::Outcome;
 
+use super::admission::{ADMIT_STEP, ADMIT_TIMEOUT, AdmissionResult, WorkerLease};
 use super::columns::{event_columns, has_facts, shared_len, shared_values};
-use super::{
-    ADMIT_TIMEOUT, AdmissionResult, WorkerLease, event_key, first_request_lease, request_token,
-};
+use super::key::event_key;
+use super::request_lease::{is_synchronous, request_lease_ms, request_token};
 use crate::store::erasures::mask_sql;
 use crate::store::markers::{self, is_webhook};
 use crate::store::payloads;
 
 mod mysql;
+mod receipt;
+
+use receipt::receipt_for;
 
 /// The longest body for the fast path on MySQL. A body takes twice its size in the packet, and servers limit the size of packets.
 const MAX_MYSQL_BODY_BYTES: usize = 256 << 10;
@@ -157,7 +160,7 @@ static ADMIT_WITH_FACTS: NativeStatement = admit!(with_facts);
 impl Transaction for FastAdmit {
     /// A receipt per delivery, or `None` if the delivery needs the slow path.
     type Output = AdmissionResult<Option<Receipt>>;
-    const STEP: &'static str = "admit deliveries";
+    const STEP: &'static str = ADMIT_STEP;
 
     fn within(&self) -> Duration {
         ADMIT_TIMEOUT.get()
@@ -285,28 +288,6 @@ impl FastAdmit {
         eligible.sort_by_key(|entry| event_key(&batch[entry.index]));
         eligible
     }
-}
-
-/// Returns whether a delivery's request applies the event itself, before it answers.
-fn is_synchronous(delivery: &Delivery) -> bool {
-    request_lease_ms(delivery).is_some()
-}
-
-/// Returns how long a synchronous request leases its event. Returns `None` for other deliveries.
-fn request_lease_ms(delivery: &Delivery) -> Option<i64> {
-    match delivery.event.initial_state {
-        InitialState::Leased(lease_ms) => Some(lease_ms),
-        _ => None,
-    }
-}
-
-/// Creates a delivery's receipt. The fast path admits a synchronous delivery only if its event is new, so that always has the lease.
-fn receipt_for(delivery: &Delivery, outcome: Outcome, seq: i64) -> Receipt {
-    let mut receipt = Receipt::new(outcome, None, Some(seq));
-    if is_synchronous(delivery) {
-        receipt.lease = Some(first_request_lease());
-    }
-    receipt
 }
 
 /// Returns the values for the columns of `v` from `traceparent` to `worker_token`.

@@ -19,11 +19,13 @@ use sekali_model::event::{
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Outcome, Reason, Status};
 
-use super::{EventKey, request_token};
+use super::key::EventKey;
+use super::request_lease::request_token;
 use crate::store::answers::read_answer;
+use crate::store::markers;
 use crate::store::payloads::StoredBody;
+use crate::store::redrive::read_state;
 use crate::store::variants::store_variant;
-use crate::store::{markers, read_state};
 
 /// The event that is already stored under a delivery's id.
 pub(super) struct ExistingEvent {

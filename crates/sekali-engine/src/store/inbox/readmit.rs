@@ -11,10 +11,11 @@ use sekali_model::event::{ClaimedEvent, Delivery, InitialState, NewEvent};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Reason, Status};
 
+use super::key::event_key;
 use super::known::{find_known, is_erased};
-use super::{Admit, erased, event_key, exceptions};
+use super::{Admit, erased, exceptions};
 use crate::store::attempts::insert_attempts;
-use crate::store::operator_attempt;
+use crate::store::redrive::operator_attempt;
 
 const STEP: &str = "read a dead letter again";
 

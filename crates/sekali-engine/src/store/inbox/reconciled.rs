@@ -15,8 +15,8 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_model::event::{Delivery, webhook_id};
 use sekali_model::facts::EventOrigin;
 
+use super::key::{EventKey, event_key};
 use super::known::{find_known, is_same_content};
-use super::{EventKey, event_key};
 
 /// Gives a webhook the id `ID#webhook` if it replaces a reconciled event, or is a retry of the webhook that did.
 pub(super) async fn redirect_replacements(

@@ -15,7 +15,7 @@ use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::reason::Status;
 
-use super::LeasedMessage;
+use super::leased_message::LeasedMessage;
 use crate::store::chunks::parse_seqs;
 
 static MESSAGES_OF_EVENT: Select = Select::new(

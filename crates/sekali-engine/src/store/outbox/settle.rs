@@ -10,10 +10,10 @@ use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
 
-use super::PREDECESSOR;
+use super::predecessor::PREDECESSOR;
 use crate::store::chunks::ChunkRemainder;
-use crate::store::claim::WORKER_TIMEOUT;
 use crate::store::queue::MESSAGES;
+use crate::store::timeout::WORKER_TIMEOUT;
 
 /// Maximum time before a waiting message checks its predecessor again.
 const LONGEST_WAIT_MS: i64 = 60_000;

@@ -5,8 +5,9 @@ use sekali_db::{Conn, Value};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
 
+use super::filter::EventFilter;
 use super::ids::{self, IdRange};
-use crate::store::{EventFilter, chunks, row_keys};
+use crate::store::{chunks, row_keys};
 
 const STEP: &str = "look for events by an index";
 /// Maximum number of candidates. Each costs a random read by `seq`.

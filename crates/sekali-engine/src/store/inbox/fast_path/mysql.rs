@@ -10,13 +10,14 @@
 //! - An erasure mark or a stored former id makes the payload's `seq` null, which that column refuses.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction as _, Value};
+use sekali_db::{Conn, Value};
 use sekali_model::event::{Delivery, Receipt};
 use sekali_model::reason::{Outcome, Status};
 
-use super::{FastAdmit, receipt_for, request_lease_ms};
+use super::receipt::receipt_for;
+use crate::store::inbox::admission::{ADMIT_STEP, AdmissionResult, WorkerLease};
 use crate::store::inbox::columns::{event_columns, fact_values, plain_values};
-use crate::store::inbox::{AdmissionResult, WorkerLease, request_token};
+use crate::store::inbox::request_lease::{request_lease_ms, request_token};
 use crate::store::{markers, payloads};
 
 /// Expands to the server's time in milliseconds. A test overrides it through the parameter.
@@ -161,10 +162,7 @@ pub(super) async fn admit(
     }
 
     // These are the ids from the first and the last insert. On a member of a cluster nothing runs, and there are none.
-    let ids = conn
-        .commit_at_once(&statements)
-        .await
-        .step(FastAdmit::STEP)?;
+    let ids = conn.commit_at_once(&statements).await.step(ADMIT_STEP)?;
     let receipt = ids
         .first()
         .map(|seq| receipt_for(delivery, Outcome::Accepted, *seq));
