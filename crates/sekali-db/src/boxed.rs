@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use crate::conn::Conn;
 use crate::error::Result;
-use crate::{Conn, StatementBatch, Transaction};
+use crate::statement_batch::StatementBatch;
+use crate::transaction::Transaction;
 
 /// The output of a [`BoxedTransaction`]. The code that boxed the transaction knows its type.
 pub(crate) type BoxedOutput = Box<dyn Any + Send>;

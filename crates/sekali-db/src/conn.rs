@@ -23,24 +23,23 @@ use sqlx::{Either, Executor as _, MySql, MySqlConnection, PgConnection, Postgres
 
 use crate::error::DbError;
 use crate::guard::{Interruption, StatementGuard};
+use crate::value::Value;
 
-mod dialect;
+pub(crate) mod dialect;
+mod inserted;
 mod many;
 mod mysql;
 mod named_row;
 mod postgres;
 mod row;
 mod state;
-mod text_rows;
-mod value;
+pub(crate) mod text_rows;
 
 pub(crate) use mysql::{lacks_savepoint, script};
 use named_row::ResultNames;
 pub use named_row::{FromColumn, NamedRow};
 pub use row::Row;
 pub(crate) use state::ConnectionState;
-pub use text_rows::TextRows;
-pub use value::Value;
 
 /// A connection inside a transaction.
 pub enum Conn<'c> {

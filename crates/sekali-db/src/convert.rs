@@ -6,47 +6,30 @@
 //! This module does not reimplement the databases' parsers. It rewrites a value if providers use a format that the database would
 //! misread or refuse. It refuses a value that can never be stored or would be garbled. The database decides about all other values.
 //!
+//! This file and `nested` use each other, because an array's elements are converted like any other
+//! value.
+//!
 //! To support another type, add it to [`ColumnType`], to [`Converter::convert`] and to the matrix in `fixtures/conversions.txt`.
 
 mod cell;
 mod column_type;
+mod conversion;
 mod likeness;
 mod nested;
 mod number;
+mod rounding;
 mod spelling;
 mod time;
 
 pub use cell::Cell;
 pub use column_type::ColumnType;
 pub(crate) use column_type::Vendor;
+pub(crate) use conversion::Conversion;
 pub(crate) use likeness::likeness;
 pub use likeness::{Likeness, is_same_document_without};
 pub use number::shift_decimal;
 use number::{is_number, parse_boolean};
-
-/// What to do with a value.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Conversion {
-    /// The value is written as it is.
-    Fits,
-    /// This value is written instead.
-    Becomes(Cell),
-    /// The value is written as it is, but the database may refuse it. The error message then names it as a possible cause.
-    Doubtful,
-    /// The value is not written, for this reason.
-    Refused(&'static str),
-}
-
-impl Conversion {
-    /// Returns the value to bind in place of `cell`, or `None` if it is refused.
-    pub(crate) fn applied_to(self, cell: &Cell) -> Option<Cell> {
-        match self {
-            Self::Fits | Self::Doubtful => Some(cell.clone()),
-            Self::Becomes(converted) => Some(converted),
-            Self::Refused(_) => None,
-        }
-    }
-}
+pub(crate) use rounding::is_rounded;
 
 /// Converts the values of one source for one database.
 #[derive(Clone, Copy)]

@@ -8,12 +8,14 @@ use rusqlite::{Connection, OpenFlags};
 use sekali_model::clock::Clock;
 use sqlx::{MySql, MySqlConnection, PgConnection, Postgres};
 
-use crate::conn::{ColumnTypes, ConnectionState, TextRows};
+use crate::conn::text_rows::TextRows;
+use crate::conn::{ColumnTypes, Conn, ConnectionState};
+use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
+use crate::namespace::survey::NamespaceSurvey;
 use crate::network::reach::reach;
-use crate::statement_batch::SessionFunctions;
-use crate::{Conn, Database};
+use crate::session::SessionFunctions;
 
 /// How long a statement on SQLite waits for another process that writes.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,6 +102,14 @@ impl DirectConnection {
             DriverConnection::Sqlite(db, guard) => Conn::Sqlite { db, clock, guard },
             DriverConnection::Postgres(db, types) => Conn::Postgres { db, wire, types },
             DriverConnection::MySql(db) => Conn::MySql { db, wire },
+        }
+    }
+
+    /// Finds Sekali's tables in all schemas. Returns `None` if the database is not PostgreSQL.
+    pub async fn survey(&mut self) -> Result<Option<NamespaceSurvey>> {
+        match &mut self.driver {
+            DriverConnection::Postgres(db, _) => NamespaceSurvey::read(db).await.map(Some),
+            DriverConnection::Sqlite(..) | DriverConnection::MySql(_) => Ok(None),
         }
     }
 }

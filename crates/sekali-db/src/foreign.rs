@@ -16,7 +16,7 @@ use sqlx::{
 };
 use tokio::sync::mpsc::Sender;
 
-use crate::Database;
+use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::network::driver::Driver;
 

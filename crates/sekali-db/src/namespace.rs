@@ -2,10 +2,10 @@
 //!
 //! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what migrations change.
 //!
-//! An *installation* is one complete set of Sekali's tables, views and functions. A [`NamespaceSurvey`] finds every installation in a
-//! database, and [`prepare`] creates or moves one.
+//! An *installation* is one complete set of Sekali's tables, views and functions. A [`survey`] finds
+//! every installation in a database, and the module `network::placement` creates or moves one.
 //!
-//! Statements do not name the namespace. They find it through the session's [`SearchPath`]. The namespace comes last on that path, so
+//! Statements do not name the namespace. They find it through the session's [search path](search_path). The namespace comes last on that path, so
 //! the user's names resolve as they do without it. It comes first in admission's sessions, and if another table would hide one of
 //! Sekali's. A constraint on `webhook_schema` ([`PLACED`]) marks an installation that `store.schema` has placed.
 //!
@@ -13,46 +13,21 @@
 //! `store.schema` is set and any other installation exists, or another installation was placed by `store.schema`. Installations that
 //! are separated only by their roles' search paths are allowed.
 
-use sekali_model::warning::Warning;
-
-use crate::direct::DriverConnection;
+use crate::database::Database;
 use crate::error::{Error, Result};
-use crate::{Database, DirectConnection, OtherTables, StoreSettings};
+use crate::settings::{OtherTables, StoreSettings};
 
-mod placement;
-mod search_path;
-mod survey;
-
-pub(crate) use placement::{create, prepare};
-pub(crate) use search_path::SearchPath;
-pub use survey::NamespaceSurvey;
+pub(crate) mod location;
+pub(crate) mod search_path;
+pub(crate) mod survey;
 
 /// The setting's name in errors.
-const KEY: &str = "store.schema";
+pub(crate) const KEY: &str = "store.schema";
 /// PostgreSQL silently cuts off a longer name.
 const MAX_NAME_LEN: usize = 63;
 /// The name of the constraint on `webhook_schema` that marks an installation as placed by `store.schema`. Every role can see a
 /// constraint, and every dump keeps it. `grants-postgres.sql` looks for it too.
-const PLACED: &str = "placed_by_store_schema";
-
-/// Where a configuration finds Sekali's tables.
-#[derive(Default)]
-pub(crate) struct Location {
-    /// `None` if the role's own search path leads to the tables.
-    pub(crate) search_path: Option<SearchPath>,
-    /// A warning about other tables that could be mistaken for Sekali's.
-    pub(crate) warning: Option<Warning>,
-}
-
-impl DirectConnection {
-    /// Finds Sekali's tables in all schemas. Returns `None` if the database is not PostgreSQL.
-    pub async fn survey(&mut self) -> Result<Option<NamespaceSurvey>> {
-        match &mut self.driver {
-            DriverConnection::Postgres(db, _) => NamespaceSurvey::read(db).await.map(Some),
-            DriverConnection::Sqlite(..) | DriverConnection::MySql(_) => Ok(None),
-        }
-    }
-}
+pub(crate) const PLACED: &str = "placed_by_store_schema";
 
 /// Refuses settings that cannot work, without connecting.
 pub(crate) fn check_settings(settings: &StoreSettings) -> Result<()> {
@@ -90,7 +65,7 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Names one of Sekali's tables for a connection that has no [`SearchPath`].
+/// Names one of Sekali's tables for a connection that has no [search path](search_path).
 pub(crate) fn qualified(namespace: Option<&str>, table: &str) -> String {
     match namespace {
         Some(namespace) => format!("{}.{table}", identifier(namespace)),
@@ -98,7 +73,7 @@ pub(crate) fn qualified(namespace: Option<&str>, table: &str) -> String {
     }
 }
 
-fn identifier(name: &str) -> String {
+pub(crate) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 

@@ -36,40 +36,30 @@ use sqlx::Connection as _;
 use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::{Compression, Priority};
+use crate::migrations::Migration;
+use crate::priority::Priority;
+use crate::session::{CommitMode, SessionSettings};
+use crate::settings::Compression;
 
 pub(crate) mod driver;
-pub(crate) mod durability;
 mod fillfactor;
 mod lookout;
 pub(crate) mod migrate;
 pub(crate) mod mysql;
-mod notifications;
+pub(crate) mod notifications;
 mod open;
+pub(crate) mod placement;
 mod pool;
 mod pooler;
 mod postgres;
 pub(crate) mod reach;
 mod tls;
 
-use driver::{BeginReply, Driver, SessionSettings};
-pub use notifications::ListenerEvent;
+use driver::{BeginReply, Driver};
 use pool::{ConnectionPool, PooledConnection};
 
 /// The maximum number of runs of a transaction that conflicts with others.
 const MAX_TRIES: u32 = 10;
-
-/// How the statements of a transaction commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CommitMode {
-    /// They commit or roll back as a whole.
-    Atomic,
-    /// Like `Atomic`, for a transaction that cannot end without an error. On MySQL, it skips the savepoint that detects such an end.
-    /// PostgreSQL treats both modes alike.
-    Plain,
-    /// Each commits separately. Used for single statements and for reads.
-    Autocommit,
-}
 
 /// A database server with its connection pools.
 pub(crate) struct NetworkStore<DB: Driver> {
@@ -85,7 +75,7 @@ pub(crate) struct NetworkStore<DB: Driver> {
     comments_steps: bool,
     pub(crate) warnings: Vec<Warning>,
     /// The migration that was run when the store was opened.
-    pub(crate) migration: Option<crate::Migration>,
+    pub(crate) migration: Option<Migration>,
     /// The configured compression, if every node can read it.
     pub(crate) compression: Compression,
     pub(crate) max_packet: Option<usize>,

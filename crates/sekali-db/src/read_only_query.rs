@@ -12,11 +12,15 @@ use sqlx::mysql::{MySqlDatabaseError, MySqlRow};
 use sqlx::{AssertSqlSafe, Executor, Row as _};
 
 use crate::boxed::BoxedTransaction;
+use crate::conn::Conn;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::foreign::{postgres_value, sqlite_value};
-use crate::network::CommitMode;
+use crate::priority::Priority;
+use crate::session::CommitMode;
+use crate::sql::Sql;
 use crate::sqlite::GUARD_STEPS;
-use crate::{Conn, Priority, Sql, Store, Transaction, unboxed};
+use crate::store::{Store, unboxed};
+use crate::transaction::Transaction;
 
 /// The values of a row, with `None` for NULL. A value is in its text form, unless it is binary.
 pub type BytesRow = Vec<Option<Vec<u8>>>;

@@ -7,7 +7,8 @@ use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use serde::Deserialize;
 
-use crate::{Database, StepListener};
+use crate::database::Database;
+use crate::steps::StepListener;
 
 /// How a store is opened. Start from [`Self::serving`] or [`Self::beside`], then set fields.
 #[derive(Clone, Debug)]

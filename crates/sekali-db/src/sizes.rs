@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::conn::Conn;
 use crate::error::{DbError, Result, StepContext as _};
-use crate::{Conn, Transaction, Value, migrations};
+use crate::migrations;
+use crate::transaction::Transaction;
+use crate::value::Value;
 
 /// SQLite keeps no sizes, and has to read a table to measure it. The tables of a larger file than this are not measured.
 const MAX_MEASURED_FILE_BYTES: i64 = 4 << 30;

@@ -30,11 +30,12 @@ use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
 use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE};
-use crate::{Priority, StoreSettings};
+use crate::priority::Priority;
+use crate::settings::StoreSettings;
 
 pub(crate) mod backup;
 mod checkpoint;
-pub(crate) mod file;
+mod file;
 pub(crate) mod inspect;
 mod log;
 

@@ -8,14 +8,16 @@
 //! The statements run one by one on other databases, if the role cannot create temporary objects, or if a statement
 //! returns rows.
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, SqlSafeStr as _, Statement as _};
 
+use crate::conn::Conn;
 use crate::error::DbError;
-use crate::{Conn, Sql, Value};
+use crate::session::SessionFunctions;
+use crate::sql::Sql;
+use crate::value::Value;
 
 /// Statements that are run one after the other.
 #[derive(Clone, Debug)]
@@ -34,9 +36,6 @@ struct TemporaryFunction {
     call: String,
     parameters: usize,
 }
-
-/// The functions that a session has tried to install, by name. The value says whether that succeeded.
-pub(crate) type SessionFunctions = HashMap<String, bool>;
 
 impl StatementBatch {
     /// Creates a batch of statements that share their parameters.

@@ -8,56 +8,48 @@
 //!
 //! A row may be partial, which means that it lacks values for some columns. Databases check `not null` before they look for a
 //! conflict, so a plain upsert could fail. Such a row is therefore updated first, and inserted only if it is absent.
+//!
+//! This file and `mysql`, `postgres`, `single`, `sqlite` and `targets` use each other. They are the
+//! parts of one type: [`TableWriter`] owns their statements and caches, and they read its columns.
+//! Without the cycle, each of their functions would take the writer's fields one by one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sekali_model::warning::{Warning, WarningCode};
-use sqlx::Connection as _;
+use crate::catalogue::describe::Table;
+use crate::conn::Conn;
+use crate::conn::dialect::quote;
+use crate::error::{DbError, Result};
+use crate::quoting::quoted;
+use crate::value::Value;
 
-use crate::convert::Vendor;
-use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::{Conn, Sql, Transaction, UsedTable, Value};
-
-mod attached;
-mod children;
-mod copy;
-mod describe;
-mod find;
+pub(crate) mod attached;
+pub(crate) mod check;
+pub(crate) mod children;
+pub(crate) mod copy;
+pub(crate) mod definitions;
+pub(crate) mod find;
 mod loose;
 mod mysql;
-mod policy;
+pub(crate) mod policy;
 mod postgres;
-mod read;
-mod references;
+pub(crate) mod read;
 mod risks;
-mod sample;
-mod setup;
+pub(crate) mod sample;
+pub(crate) mod setup;
 mod single;
 mod sqlite;
-mod state;
+pub(crate) mod state;
+mod stored_cell;
 mod swaps;
-mod targets;
-mod units;
-mod watch;
+pub(crate) mod targets;
+pub(crate) mod units;
+pub(crate) mod watch;
+pub(crate) mod wrong_unit;
 
-pub use attached::{hand_over_sequences, read_left_behind};
-pub use children::ChildFinder;
-pub use copy::{CopyRows, TableCopy};
-pub(crate) use describe::read_columns;
-pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
-pub use find::RowFinder;
-pub use policy::WritePolicy;
-pub use read::{ReadRow, has_values};
-pub use references::{ForeignKey, is_same_table, read_foreign_keys, read_referrers};
-pub use sample::{ReferredValue, SampleRows, SampleValues, SampledColumn};
-pub use setup::{CheckAll, Setup};
-pub use state::StateColumn;
-pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};
-pub use units::{UnitCheck, WrongUnit};
-pub use watch::TableWatch;
-pub(crate) use watch::epoch;
+use policy::WritePolicy;
+use targets::ConvertedRow;
 
 /// The operation of a [`TableWriter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +112,7 @@ pub struct TableWriter {
     sqlite: sqlite::SqliteWrites,
     mysql: mysql::MySqlRowWriter,
     targets: targets::TargetCache,
-    /// Whether it has run since a [`UnitCheck`] last asked. Clones share it.
+    /// Whether it has run since a [`UnitCheck`](units::UnitCheck) last asked. Clones share it.
     has_run: Arc<AtomicBool>,
 }
 
@@ -362,282 +354,10 @@ impl TableWriter {
     }
 }
 
-/// Returns the character with which the database quotes names.
-fn quote(conn: &Conn<'_>) -> char {
-    if vendor(conn) == Vendor::MySql {
-        '`'
-    } else {
-        '"'
-    }
-}
-
-fn vendor(conn: &Conn<'_>) -> Vendor {
-    match conn {
-        Conn::Sqlite { .. } => Vendor::Sqlite,
-        Conn::Postgres { .. } => Vendor::Postgres,
-        Conn::MySql { .. } => Vendor::MySql,
-    }
-}
-
-/// Quotes a name that was checked to hold only letters, digits, `_` and one dot.
-pub fn quoted(name: &str, quote: char) -> String {
-    let parts: Vec<String> = name
-        .split('.')
-        .map(|part| format!("{quote}{part}{quote}"))
-        .collect();
-    parts.join(".")
-}
-
-/// Returns the names, quoted and separated by commas.
-fn list(names: &[String], quote: char) -> String {
-    let names: Vec<String> = names.iter().map(|name| quoted(name, quote)).collect();
-    names.join(", ")
-}
-
-/// Writes `name = ?` for each name, joined by `separator`.
-fn equal(names: &[String], quote: char, separator: &str) -> String {
-    let pairs: Vec<String> = names
-        .iter()
-        .map(|name| format!("{} = ?", quoted(name, quote)))
-        .collect();
-    pairs.join(separator)
-}
-
-/// A part of an effect that can be checked against the schema.
-#[derive(Clone, Debug)]
-pub enum SchemaCheckTarget {
-    /// A write to a table, with the samples for each of its columns.
-    Write(Box<TableWriter>, Vec<Vec<ExpectedValue>>),
-    /// A user-written statement.
-    Sql(Box<Sql>),
-    /// A column that holds a state.
-    State(StateColumn),
-    /// A lookup, or the search for the row that a user's statements write.
-    Find(RowFinder),
-    /// The rows of a list. The fields are:
-    ///
-    /// 1. Two writes. The key of the first lacks the parent's columns, and the key of the second has them.
-    /// 2. The samples for each column.
-    /// 3. The columns that are updated with a value of each element.
-    List(Box<[TableWriter; 2]>, Vec<Vec<ExpectedValue>>, Vec<String>),
-}
-
-/// Checks the statements of an effect against the schema, without running them.
-#[derive(Clone, Debug)]
-pub struct Check {
-    field: String,
-    checked: SchemaCheckTarget,
-}
-
-impl Check {
-    /// Creates a check. `field` is the configuration key to name in errors.
+impl Table {
+    /// Returns whether a list's rows are unique only together with their parent's columns, which `with_parent` has in its key.
     #[doc(hidden)]
-    pub fn new(field: String, checked: SchemaCheckTarget) -> Self {
-        Self { field, checked }
+    pub fn needs_parent_in_key(&self, plain: &TableWriter, with_parent: &TableWriter) -> bool {
+        !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)
     }
-
-    /// Lists the tables whose column types the checked part uses. A user's statement uses them only on MySQL, which derives
-    /// the types of parameters from them.
-    #[doc(hidden)]
-    pub fn tables(&self, database: &crate::Database) -> Vec<String> {
-        match (&self.checked, database) {
-            (SchemaCheckTarget::Sql(sql), crate::Database::MySql(_)) => sql.likely_tables(),
-            _ => self
-                .any_write()
-                .map(|write| write.table().to_owned())
-                .into_iter()
-                .collect(),
-        }
-    }
-
-    /// Lists the tables whose locks the checked part would wait for. Tables behind triggers or views are not found.
-    #[doc(hidden)]
-    pub fn used_tables(&self) -> Vec<UsedTable> {
-        let used = |name: &str, is_written| UsedTable {
-            name: name.to_owned(),
-            is_written,
-        };
-        match &self.checked {
-            SchemaCheckTarget::Sql(sql) => {
-                let changes = sql.changes().unwrap_or_default();
-                let is_written = |name: &str| {
-                    let table = name.rsplit('.').next().unwrap_or(name);
-                    let mut written = changes.iter().map(|change| &change.table);
-                    written.any(|written| written.eq_ignore_ascii_case(table))
-                };
-                let names = sql.likely_tables();
-                Vec::from_iter(names.iter().map(|name| used(name, is_written(name))))
-            }
-            SchemaCheckTarget::Find(finder) => vec![used(finder.key().table(), false)],
-            SchemaCheckTarget::Write(..)
-            | SchemaCheckTarget::State(_)
-            | SchemaCheckTarget::List(..) => {
-                Vec::from_iter(self.any_write().map(|write| used(write.table(), true)))
-            }
-        }
-    }
-
-    /// Describes what the checked part needs from the schema. Digests of this text are stored, so it must not change.
-    #[doc(hidden)]
-    pub fn needs(&self) -> String {
-        let columns = self.any_write().map(|write| {
-            let (keys, others) = (&write.columns.keys, &write.columns.others);
-            format!("{}({};{})", write.table(), keys.join(","), others.join(","))
-        });
-        let more = match &self.checked {
-            SchemaCheckTarget::Sql(sql) => sql.text(),
-            SchemaCheckTarget::Find(finder) => finder.take().unwrap_or_default(),
-            SchemaCheckTarget::Write(write, _) if write.kind.inserts() => "insert",
-            SchemaCheckTarget::Write(..)
-            | SchemaCheckTarget::State(_)
-            | SchemaCheckTarget::List(..) => "",
-        };
-        columns.unwrap_or_default() + more
-    }
-
-    fn any_write(&self) -> Option<&TableWriter> {
-        match &self.checked {
-            SchemaCheckTarget::Write(write, _) => Some(write),
-            SchemaCheckTarget::List(writes, ..) => Some(&writes[1]),
-            SchemaCheckTarget::State(column) => Some(column.write()),
-            SchemaCheckTarget::Find(finder) => Some(finder.key()),
-            SchemaCheckTarget::Sql(_) => None,
-        }
-    }
-
-    /// Returns the write to check, with its samples. For a list, the table's unique indexes decide which of its two writes is used.
-    async fn write(
-        &self,
-        conn: &mut Conn<'_>,
-    ) -> Result<Option<(&TableWriter, &[Vec<ExpectedValue>])>, DbError> {
-        Ok(match &self.checked {
-            SchemaCheckTarget::Write(write, samples) => Some((write, samples)),
-            SchemaCheckTarget::List(writes, samples, _) => {
-                let table = describe::read_table(conn, writes[0].table())
-                    .await?
-                    .unwrap_or_default();
-                Some((
-                    &writes[usize::from(table.needs_parent_in_key(&writes[0], &writes[1]))],
-                    samples,
-                ))
-            }
-            SchemaCheckTarget::Sql(_)
-            | SchemaCheckTarget::State(_)
-            | SchemaCheckTarget::Find(_) => None,
-        })
-    }
-
-    /// Fails if the database refuses the statement, and returns the risks if it does not.
-    async fn warnings(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>> {
-        if let SchemaCheckTarget::Sql(sql) = &self.checked
-            && let Some(problem) = sql.problem(conn)
-        {
-            return Err(Error::config(&self.field, problem));
-        }
-
-        forget_schema(conn).await.step(Self::STEP)?;
-        // The risks are read first, because a refused statement aborts the transaction on PostgreSQL.
-        let warnings = self.risks(conn).await.step(Self::STEP)?;
-        let write = self.write(conn).await.step(Self::STEP)?;
-        if let SchemaCheckTarget::Find(finder) = &self.checked
-            && let Some(problem) = risks::unusable_lookup(conn, finder)
-                .await
-                .step(Self::STEP)?
-        {
-            return Err(Error::config(&self.field, problem));
-        }
-
-        let checked = match (&self.checked, write) {
-            (_, Some((write, _))) => write.check(conn).await,
-            (SchemaCheckTarget::Sql(sql), _) => sql.check(conn).await,
-            (SchemaCheckTarget::State(column), _) => column.check(conn).await,
-            (SchemaCheckTarget::Find(finder), _) => finder.check(conn).await,
-            (SchemaCheckTarget::Write(..) | SchemaCheckTarget::List(..), None) => Ok(()),
-        };
-
-        match checked {
-            Ok(()) => Ok(warnings),
-            // These errors say nothing about the statement. A migration may hold the table's lock, for example.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    DbErrorKind::Unavailable | DbErrorKind::Contended | DbErrorKind::Interrupted
-                ) =>
-            {
-                Err(error).step(Self::STEP)
-            }
-            Err(error) => {
-                let hints = warnings
-                    .iter()
-                    .map(|warning| format!("\nwarning: {warning}"))
-                    .collect::<String>();
-                Err(Error::config(
-                    &self.field,
-                    format!("the database refuses the statement: {error}{hints}"),
-                ))
-            }
-        }
-    }
-
-    /// Returns the warnings about the checked part, such as a missing unique index or a column of the wrong type.
-    async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
-        let write = self.write(conn).await?;
-        let (table, keys) = match (&self.checked, write) {
-            (_, Some((write, _))) => (write.table(), &write.columns.keys[..]),
-            (SchemaCheckTarget::State(column), _) => (column.table(), column.keys()),
-            (SchemaCheckTarget::Find(finder), _) => {
-                return Ok(Vec::from_iter(
-                    risks::row_security(conn, finder.key().table()).await?,
-                ));
-            }
-            (SchemaCheckTarget::Sql(sql), _) => return sql.risks(conn).await,
-            (SchemaCheckTarget::Write(..) | SchemaCheckTarget::List(..), None) => {
-                return Ok(Vec::new());
-            }
-        };
-
-        let loose = loose::find(conn, table, keys).await?;
-        let mut warnings: Vec<_> = loose
-            .iter()
-            .map(|key| Warning::new(WarningCode::LooseKey, key.message(conn, table)))
-            .collect();
-        warnings.extend(risks::row_security(conn, table).await?);
-
-        if let Some((write, samples)) = write {
-            if write.kind.inserts() {
-                warnings.extend(risks::of_upsert(conn, &write.columns).await?);
-            }
-            if let SchemaCheckTarget::List(.., moving) = &self.checked {
-                warnings.extend(swaps::collisions(conn, &write.columns, moving).await?);
-            }
-            warnings.extend(write.type_mismatches(conn, samples).await?);
-        }
-        Ok(warnings)
-    }
-}
-
-impl Transaction for Check {
-    /// The warnings, as text.
-    type Output = Vec<String>;
-    const STEP: &'static str = "check an effect";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
-        Ok(texts(&self.warnings(conn).await?))
-    }
-}
-
-/// Drops what a connection remembers about the schema. Otherwise the check would pass any statement that is already prepared.
-async fn forget_schema(conn: &mut Conn<'_>) -> Result<(), DbError> {
-    match conn {
-        Conn::Sqlite { .. } => watch::reload_sqlite_schema(conn).await,
-        Conn::Postgres { db, types, .. } => {
-            types.forget();
-            Ok(db.clear_cached_statements().await?)
-        }
-        Conn::MySql { db, .. } => Ok(db.clear_cached_statements().await?),
-    }
-}
-
-fn texts(warnings: &[Warning]) -> Vec<String> {
-    warnings.iter().map(ToString::to_string).collect()
 }

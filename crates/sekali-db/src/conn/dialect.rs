@@ -1,6 +1,7 @@
 //! Differences between the databases that callers need to know about.
 
 use super::Conn;
+use crate::convert::Vendor;
 use crate::error::{DbError, DbErrorKind};
 
 impl Conn<'_> {
@@ -92,5 +93,22 @@ impl Conn<'_> {
             .fetch_one(GRANTED, &[table.into(), column.into()], |_| Ok(()))
             .await?;
         Ok(granted.is_some())
+    }
+}
+
+/// Returns the character with which the database quotes names.
+pub(crate) fn quote(conn: &Conn<'_>) -> char {
+    if vendor(conn) == Vendor::MySql {
+        '`'
+    } else {
+        '"'
+    }
+}
+
+pub(crate) fn vendor(conn: &Conn<'_>) -> Vendor {
+    match conn {
+        Conn::Sqlite { .. } => Vendor::Sqlite,
+        Conn::Postgres { .. } => Vendor::Postgres,
+        Conn::MySql { .. } => Vendor::MySql,
     }
 }

@@ -1,12 +1,13 @@
 //! Runs bulk statements. On a networked database, all rows share one round trip.
 
-use std::collections::HashMap;
-
 use futures_util::FutureExt as _;
 
-use super::{Conn, NamedRow, ResultNames, Row, Value, mysql, postgres};
+use super::named_row::{NamedRow, ResultNames};
+use super::row::Row;
+use super::{Conn, mysql, postgres};
 use crate::error::DbError;
 use crate::rows::{BulkWrite, Insert, NativeStatement, Select, ValueRows};
+use crate::value::Value;
 
 impl Conn<'_> {
     /// Inserts the rows that do not exist yet. Returns the id of each new row, and `None` for each existing one.
@@ -228,31 +229,6 @@ fn counts(changes: &[BulkWrite<'_>], changed: Vec<u64>) -> Vec<u64> {
 fn input_index(row: &Row<'_>) -> Result<usize, DbError> {
     let number: i64 = NamedRow::new(row).get("n")?;
     Ok(usize::try_from(number - 1).unwrap_or_default())
-}
-
-/// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the `key_len` key columns.
-#[expect(clippy::disallowed_methods, reason = "each insert has its own key")]
-pub(super) fn inserted_ids<'r>(
-    new: impl ExactSizeIterator<Item = Row<'r>>,
-    key_len: usize,
-    rows: &ValueRows<'_>,
-) -> Result<Vec<Option<i64>>, DbError> {
-    let mut ids_by_key: HashMap<Vec<String>, i64> = HashMap::with_capacity(new.len());
-    for row in new {
-        let key: Result<Vec<String>, DbError> =
-            (1..=key_len).map(|index| row.text(index)).collect();
-        ids_by_key.insert(key?, row.int(0)?);
-    }
-
-    let id_of = |row: &[Value<'_>]| {
-        let text = |value: &Value<'_>| match *value {
-            Value::Text(text) => Some(text.to_owned()),
-            _ => None,
-        };
-        let key: Option<Vec<String>> = row.iter().take(key_len).map(text).collect();
-        ids_by_key.get(&key?).copied()
-    };
-    Ok(rows.iter().map(id_of).collect())
 }
 
 /// Runs a statement once per row and returns the total number of changed rows.

@@ -14,13 +14,14 @@ use sqlx::mysql::{MySqlArguments, MySqlDatabaseError, MySqlRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Either, Executor as _, MySql, MySqlConnection, SqlSafeStr as _};
 
-use super::many::inserted_ids;
-use super::{ConnectionState, Row, Value};
+use super::inserted::inserted_ids;
+use super::row::Row;
+use super::state::ConnectionState;
 use crate::error::DbError;
-use crate::network::CommitMode;
-
-use crate::network::mysql::{closing, opening};
 use crate::rows::{BulkWrite, Insert, Kind, ValueRows, fill_placeholders};
+use crate::session::CommitMode;
+use crate::session::mysql::{closing, opening};
+use crate::value::Value;
 
 pub(crate) mod block;
 mod literal;

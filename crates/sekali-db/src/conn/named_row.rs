@@ -13,7 +13,7 @@ use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use sqlx::error::UnexpectedNullError;
 use sqlx::{Column as _, Row as _};
 
-use super::Row;
+use super::row::Row;
 use crate::error::DbError;
 
 /// One row of a query result, read by column name.

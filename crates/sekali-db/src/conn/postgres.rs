@@ -7,12 +7,14 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Postgres, SqlSafeStr as _};
 
-use super::many::inserted_ids;
-use super::{NamedRow, Row, Value};
+use super::inserted::inserted_ids;
+use super::named_row::NamedRow;
+use super::row::Row;
+use crate::epoch::epoch;
 use crate::error::DbError;
-use crate::quoted;
+use crate::quoting::quoted;
 use crate::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, ValueRows, combine_writes};
-use crate::tables::epoch;
+use crate::value::Value;
 
 /// Selects the server's time in milliseconds UTC.
 pub(super) const NOW: &str = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";

@@ -7,8 +7,7 @@ use futures_util::future::BoxFuture;
 use sekali_model::clock::Clock;
 
 use crate::error::DbError;
-use crate::network::driver::SessionSettings;
-use crate::statement_batch::SessionFunctions;
+use crate::session::{SessionFunctions, SessionSettings};
 
 /// The clock, statement deadline and session functions of a server connection.
 #[derive(Clone, Copy, Debug)]

@@ -5,8 +5,8 @@ use std::fmt;
 
 use sekali_verify::Json;
 
-use super::Vendor;
-use crate::{Kind, Value};
+use super::column_type::Vendor;
+use crate::value::{Kind, Value};
 
 /// A value to write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

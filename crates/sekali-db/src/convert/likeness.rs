@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use sekali_verify::parse_time;
 use serde_json::Value;
 
+use super::cell::Cell;
+use super::column_type::ColumnType;
 use super::number::{parse_boolean, plain_decimal};
-use super::{Cell, ColumnType};
 
 /// How a stored value compares with one that would be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

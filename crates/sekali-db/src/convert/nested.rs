@@ -3,7 +3,10 @@
 use sekali_verify::Json;
 use serde::de::IgnoredAny;
 
-use super::{Cell, ColumnType, Conversion, Converter};
+use super::Converter;
+use super::cell::Cell;
+use super::column_type::ColumnType;
+use super::conversion::Conversion;
 
 pub(super) fn to_json(cell: &Cell, text: &str) -> Conversion {
     let is_json = || serde_json::from_str::<IgnoredAny>(text).is_ok();

@@ -2,8 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Cell, Conversion, Vendor};
-use crate::exact::is_rounded;
+use super::cell::Cell;
+use super::column_type::Vendor;
+use super::conversion::Conversion;
+use super::rounding::is_rounded;
 
 pub(super) fn to_integer(cell: &Cell, text: &str, range: &RangeInclusive<i128>) -> Conversion {
     match cell {

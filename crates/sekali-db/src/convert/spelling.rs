@@ -1,8 +1,10 @@
 //! Normalises the values of a key, so that two events which name the same row agree on the text of its key.
 
+use super::Converter;
+use super::cell::Cell;
+use super::column_type::{ColumnType, Vendor};
 use super::number::plain_decimal;
-use super::{Cell, ColumnType, Converter, Vendor};
-use crate::Value;
+use crate::value::Value;
 
 impl Converter<'_> {
     /// Returns the canonical text of a key's value, or `None` for null. Writing that text to the column gives the same value.

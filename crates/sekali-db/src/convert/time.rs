@@ -3,7 +3,10 @@
 use jiff::civil::{Date, DateTime};
 use sekali_verify::WrittenTime;
 
-use super::{Cell, ColumnType, Conversion, Converter, Vendor};
+use super::Converter;
+use super::cell::Cell;
+use super::column_type::{ColumnType, Vendor};
+use super::conversion::Conversion;
 
 const NO_TIME: Conversion = Conversion::Refused("it is not a time");
 

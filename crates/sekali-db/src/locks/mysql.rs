@@ -3,9 +3,11 @@
 //! Detecting a lock needs no privilege. The lock's holder, though, is listed only in system tables that the role may not be allowed to
 //! read, and that differ between the two servers. So the query for each server is tried in turn.
 
-use super::{ForeignLock, LockScope, UsedTable, describe_session, names_own_table};
+use super::foreign_lock::{ForeignLock, LockScope, describe_session};
+use super::tables::{UsedTable, names_own_table};
+use crate::conn::Conn;
 use crate::error::{DbError, DbErrorKind};
-use crate::{Conn, quoted};
+use crate::quoting::quoted;
 
 /// The start of a query that waits for a lock as briefly as each server allows. Only MariaDB runs the first SQL comment, and only
 /// MySQL reads the second.

@@ -1,7 +1,8 @@
 //! Reads locks from `pg_locks`, which every role may read.
 
-use super::{ForeignLock, LockScope, UsedTable, describe_session, names_own_table};
-use crate::Conn;
+use super::foreign_lock::{ForeignLock, LockScope, describe_session};
+use super::tables::{UsedTable, names_own_table};
+use crate::conn::Conn;
 use crate::error::DbError;
 
 /// Selects the table locks that block writers. A lock that is not granted yet counts too, since later statements queue behind it.

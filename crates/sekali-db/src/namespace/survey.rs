@@ -8,9 +8,12 @@ use sekali_model::warning::{Warning, WarningCode};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 
-use super::{KEY, Location, PLACED, SearchPath, identifier};
+use super::location::Location;
+use super::search_path::SearchPath;
+use super::{KEY, PLACED, identifier};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{OtherTables, StoreSettings, migrations};
+use crate::migrations;
+use crate::settings::{OtherTables, StoreSettings};
 
 /// The namespaces of a database, as one role sees them.
 #[derive(Debug)]
@@ -25,12 +28,12 @@ pub struct NamespaceSurvey {
 }
 
 #[derive(Debug)]
-pub(super) struct Namespace {
-    pub(super) name: String,
+pub(crate) struct Namespace {
+    pub(crate) name: String,
     /// The namespace's tables and views that have the name of one of Sekali's.
     relations: Vec<String>,
     /// Whether `store.schema` has placed the installation in this namespace.
-    pub(super) is_placed: bool,
+    pub(crate) is_placed: bool,
     is_on_path: bool,
     may_use: bool,
     may_create_tables: bool,
@@ -220,7 +223,7 @@ impl NamespaceSurvey {
     }
 
     /// Returns the namespace of the installation that a configuration with this key uses.
-    pub(super) fn installation_for(&self, key: Option<&str>) -> Option<&Namespace> {
+    pub(crate) fn installation_for(&self, key: Option<&str>) -> Option<&Namespace> {
         self.installations().find(|found| match key {
             Some(key) => found.name == key,
             None => {
@@ -230,13 +233,13 @@ impl NamespaceSurvey {
     }
 
     /// Returns the namespace to which the installation in `from` moves if there is no key.
-    pub(super) fn default_after(&self, from: &str) -> Option<&str> {
+    pub(crate) fn default_after(&self, from: &str) -> Option<&str> {
         self.on_path()
             .map(|namespace| &*namespace.name)
             .find(|name| *name != from || !self.is_on_path_by_accident(from))
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<&Namespace> {
+    pub(crate) fn find(&self, name: &str) -> Option<&Namespace> {
         self.namespaces.iter().find(|found| found.name == name)
     }
 
@@ -244,7 +247,7 @@ impl NamespaceSurvey {
     ///
     /// The default path is `"$user", public`. For a role `sekali`, a namespace `sekali` would come first. Then
     /// `create table if not exists orders` would hide `public.orders` behind an empty table.
-    pub(super) fn is_on_path_by_accident(&self, namespace: &str) -> bool {
+    pub(crate) fn is_on_path_by_accident(&self, namespace: &str) -> bool {
         namespace == self.role
             && !self.role_has_tables
             && self.search_path.split(',').any(names_role)

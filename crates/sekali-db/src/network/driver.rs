@@ -1,48 +1,19 @@
 //! The operations that differ between PostgreSQL and MySQL.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use sqlx::Connection;
 
-use super::CommitMode;
-use super::durability::{Durability, ServerSettings};
 use crate::conn::{Conn, ConnectionState};
 use crate::error::{DbError, Result};
-use crate::namespace::{Location, SearchPath};
-use crate::statement_batch::SessionFunctions;
-use crate::{StatementBatch, StoreSettings};
+use crate::namespace::location::Location;
+use crate::session::durability::ServerSettings;
+use crate::session::{CommitMode, SessionFunctions, SessionSettings};
+use crate::settings::StoreSettings;
+use crate::statement_batch::StatementBatch;
 
 /// The options with which a driver connects.
 pub(crate) type DriverOptions<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
-
-/// The settings that are applied to each new connection.
-#[derive(Clone, Debug)]
-pub(crate) struct SessionSettings {
-    /// How long a statement waits for a lock.
-    pub(crate) lock_wait: Duration,
-    /// How long a transaction may idle before the database ends it. A frozen node keeps its locks until then.
-    pub(crate) idle: Duration,
-    /// Whether the connection belongs to admission's pool.
-    pub(crate) is_admission: bool,
-    /// Whether a transaction pooler shares the server's session with other clients.
-    pub(crate) is_pooled: bool,
-    /// The durability that the server must provide.
-    pub(crate) durability: Durability,
-    /// The traits of this connection's server. After a fail-over, they may differ between the connections of a pool.
-    pub(crate) server: ServerTraits,
-    /// How statements find Sekali's tables, if `store.schema` is set.
-    pub(crate) search_path: Option<Arc<SearchPath>>,
-}
-
-/// How a MySQL server treats transactions. The default assumes the worst: a cluster without MariaDB's features.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ServerTraits {
-    /// Whether the server is not a member of a cluster. Only a cluster rolls a transaction back without an error.
-    pub(crate) is_alone: bool,
-    /// Whether the server is MariaDB, which runs blocks of statements, and has a timeout that applies only to idle transactions.
-    pub(crate) is_mariadb: bool,
-}
 
 /// What a server reports when a transaction begins.
 #[derive(Clone, Copy, Debug, Default)]
@@ -167,13 +138,4 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
 
     /// Returns whether a connection error with this SQLSTATE or MySQL error number may be temporary.
     fn may_be_starting(code: &str, number: Option<u16>) -> bool;
-}
-
-/// Rounds up to whole seconds, with a minimum of one.
-pub(crate) fn whole_seconds(span: Duration) -> u64 {
-    span.as_millis()
-        .div_ceil(1000)
-        .max(1)
-        .try_into()
-        .unwrap_or(u64::MAX)
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::NetworkStore;
 use super::driver::Driver;
-use super::{CommitMode, NetworkStore};
 use crate::boxed::BoxedTransaction;
 use crate::locks::{ForeignLock, LockScope, ReadAwaitedLock};
+use crate::session::CommitMode;
 
 /// The time between two checks. Two checks must fit into the default timeout of an effect.
 const INTERVAL: Duration = Duration::from_millis(400);

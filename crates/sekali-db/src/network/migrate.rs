@@ -10,12 +10,12 @@ use super::driver::Driver;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::migrations::{MYSQL, POSTGRES, SCHEMA_VERSION};
 use crate::namespace::{self, qualified};
-use crate::{Schema, StoreSettings};
+use crate::settings::{Schema, StoreSettings};
 
 /// Marks a migration whose statements run separately, outside a transaction. Each must be safe to repeat. Such a
 /// migration changes the indexes of a large table without blocking other sessions.
 const CONCURRENTLY: &str = "-- concurrently";
-const STEP: &str = "bring the schema up to date";
+pub(super) const STEP: &str = "bring the schema up to date";
 /// How long a node waits for another node's migration.
 const MIGRATION_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -88,17 +88,6 @@ fn note_before(version: i64, start_version: i64) -> Option<&'static str> {
     }
 }
 
-/// Takes the migration lock, prepares the namespace and migrates a PostgreSQL database.
-pub(super) async fn postgres(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
-    lock_postgres(db).await.step(STEP)?;
-    let Some(path) = namespace::prepare(db, settings).await? else {
-        return migrate_postgres(db).await.step(STEP);
-    };
-    script(db, path.own_only()).await.step(STEP)?;
-    migrate_postgres(db).await.step(STEP)?;
-    script(db, path.users_only()).await.step(STEP)
-}
-
 /// Runs statements on PostgreSQL. They commit together.
 pub(crate) async fn script(db: &mut PgConnection, sql: String) -> Result<(), DbError> {
     db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
@@ -138,7 +127,7 @@ pub(super) async fn postgres_schema_version(
     Ok(version.await?.try_get(0)?)
 }
 
-async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
+pub(super) async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
     db.execute("create table if not exists webhook_schema (version bigint primary key)")
         .await?;
     let current = postgres_schema_version(db, None).await?.unwrap_or(0);
@@ -212,7 +201,7 @@ pub(crate) async fn alter_with_retries(
 
 /// Takes the migration lock by polling. A blocking call would be an open transaction, and the other node's concurrent
 /// index build would wait for it.
-async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
+pub(super) async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
     db.execute("set lock_timeout = 0").await?;
     let deadline = Instant::now() + MIGRATION_LOCK_TIMEOUT;
     loop {

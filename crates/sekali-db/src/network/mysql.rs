@@ -13,43 +13,16 @@ use std::time::Duration;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, MySql, MySqlConnection, Row as _};
 
-use super::driver::{BeginReply, Driver, SessionSettings, whole_seconds};
-use super::durability::{self, ServerSettings};
-use super::{CommitMode, migrate};
-use crate::StoreSettings;
+use super::driver::{BeginReply, Driver};
+use super::migrate;
 use crate::conn::{Conn, ConnectionState, lacks_savepoint, script};
 use crate::error::{DbError, Result};
+use crate::session::durability::{self, ServerSettings};
+use crate::session::mysql::{closing, opening, whole_seconds};
+use crate::session::{CommitMode, SessionSettings};
+use crate::settings::StoreSettings;
 
 const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
-
-/// Returns the statements that begin a transaction.
-///
-/// MySQL has no timeout for idle transactions, only `wait_timeout` for idle connections. If that were set for the whole session, the
-/// server would close the connection in every pause between deliveries. So it is set only for the duration of a transaction.
-pub(crate) fn opening(session: &SessionSettings, mode: CommitMode) -> String {
-    let idle = whole_seconds(session.idle);
-    match mode {
-        CommitMode::Plain if session.server.is_mariadb => "start transaction".to_owned(),
-        CommitMode::Plain => format!("set wait_timeout = {idle}; start transaction"),
-        CommitMode::Atomic | CommitMode::Autocommit => {
-            format!(
-                "set autocommit = 0, wait_timeout = {idle}; {}",
-                savepoint!()
-            )
-        }
-    }
-}
-
-/// Returns the statements that end a transaction with `end`, and undo the settings of [`opening`].
-pub(crate) fn closing(session: &SessionSettings, mode: CommitMode, end: &str) -> String {
-    match mode {
-        CommitMode::Plain if session.server.is_mariadb => end.to_owned(),
-        CommitMode::Plain => format!("{end}; set wait_timeout = default"),
-        CommitMode::Atomic | CommitMode::Autocommit => {
-            format!("{end}; set autocommit = 1, wait_timeout = default")
-        }
-    }
-}
 
 impl Driver for MySql {
     type Shared = ();

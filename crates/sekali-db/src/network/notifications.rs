@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::PostgresStore;
 use super::driver::Driver as _;
-use crate::Conn;
+use crate::conn::Conn;
 use crate::error::{DbError, Result, StepContext as _};
 
 const CHANNEL: &str = "sekali_events";

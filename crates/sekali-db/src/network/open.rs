@@ -10,14 +10,17 @@ use sekali_model::timings::Timeout;
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::{ConnectOptions as _, Connection as _};
 
-use super::driver::{Driver, ServerTraits, SessionSettings};
-use super::durability::Durability;
+use super::driver::Driver;
 use super::pool::ConnectionPool;
 use super::reach::{CheckedConnection, reach};
 use super::{NetworkStore, migrate, pooler};
-use crate::Migration;
+use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{Compression, Database, OtherTables, Pooler, Schema, StoreSettings};
+use crate::migrations::Migration;
+use crate::session::SessionSettings;
+use crate::session::durability::Durability;
+use crate::session::server_traits::ServerTraits;
+use crate::settings::{Compression, OtherTables, Pooler, Schema, StoreSettings};
 
 /// The size of admission's pool. More connections would make batches smaller without making them cheaper.
 const ADMISSION_CONNECTIONS: usize = 2;

@@ -13,10 +13,11 @@ use sqlx::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::driver::{Driver, DriverOptions, ServerTraits, SessionSettings};
+use super::driver::{Driver, DriverOptions};
 use super::reach::connect;
 use crate::error::DbError;
-use crate::statement_batch::SessionFunctions;
+use crate::session::server_traits::ServerTraits;
+use crate::session::{SessionFunctions, SessionSettings};
 
 /// How long a transaction waits for a connection.
 const ACQUIRE_TIMEOUT: Timeout = Timeout::seconds(5);

@@ -6,14 +6,16 @@ use std::time::Duration;
 use sqlx::postgres::{PgConnectOptions, PgRow, PgSslMode};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres, Row as _};
 
-use super::driver::{BeginReply, Driver, SessionSettings};
-use super::durability::{self, ServerSettings};
-use super::{CommitMode, fillfactor, migrate, pooler, tls};
+use super::driver::{BeginReply, Driver};
+use super::{fillfactor, migrate, placement, pooler, tls};
 use crate::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::error::{DbError, Result};
-use crate::namespace::{Location, NamespaceSurvey};
-use crate::statement_batch::SessionFunctions;
-use crate::{StatementBatch, StoreSettings};
+use crate::namespace::location::Location;
+use crate::namespace::survey::NamespaceSurvey;
+use crate::session::durability::{self, ServerSettings};
+use crate::session::{CommitMode, SessionFunctions, SessionSettings};
+use crate::settings::StoreSettings;
+use crate::statement_batch::StatementBatch;
 
 /// Every statement finds its rows by key, a batch at a time, so none needs a sequential scan. Without this setting, the planner would
 /// choose a scan for a new, small table, and keep that plan after the table has grown.
@@ -181,7 +183,7 @@ impl Driver for Postgres {
     }
 
     async fn migrate(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
-        migrate::postgres(db, settings).await
+        placement::prepare_and_migrate(db, settings).await
     }
 
     async fn raise_fillfactor(

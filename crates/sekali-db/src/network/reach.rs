@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::driver::{Driver, DriverOptions};
 use super::tls;
-use crate::Database;
+use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 
 /// The timeout of one connection attempt.

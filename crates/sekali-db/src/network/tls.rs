@@ -5,7 +5,7 @@
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use crate::Database;
+use crate::database::Database;
 
 /// Each mode's name in PostgreSQL and in MySQL. The last two check the certificate.
 const MODES: [[&str; 2]; 6] = [

@@ -1,9 +1,9 @@
 //! Changes to several tables that go to the database together.
 
-use super::ValueRows;
 use super::dialect::{Binding, renumbered};
 use super::statement::{Delete, DialectTexts, Insert, Update};
-use crate::{Kind, Value};
+use super::value_rows::ValueRows;
+use crate::value::{Kind, Value};
 
 /// A statement that writes, with its rows.
 pub struct BulkWrite<'v> {

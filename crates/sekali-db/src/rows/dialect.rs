@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::Kind;
+use crate::value::Kind;
 
 /// Replaces each `{n}` with `value(n)`.
 pub(crate) fn fill_placeholders(text: &str, value: impl Fn(usize) -> String) -> String {

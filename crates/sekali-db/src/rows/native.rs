@@ -2,8 +2,8 @@
 
 use std::sync::OnceLock;
 
-use super::Kind;
 use super::dialect::{Binding, PostgresText};
+use crate::value::Kind;
 
 /// A statement that reads its input rows from the table `v`. The column `n` numbers them.
 pub struct NativeStatement {

@@ -2,9 +2,9 @@
 
 use std::sync::OnceLock;
 
-use super::Kind;
 use super::dialect::{PostgresText, json_table, mysql, postgres, sqlite};
 use super::statement::DialectTexts;
+use crate::value::Kind;
 
 /// A query that finds the matches of each input row.
 pub struct Select {

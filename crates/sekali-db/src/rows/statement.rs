@@ -3,8 +3,8 @@
 use std::sync::OnceLock;
 
 use super::dialect::{PostgresText, fill_placeholders, json_table, mysql, postgres, sqlite};
-use super::{Kind, ValueRows};
-use crate::Value;
+use super::value_rows::ValueRows;
+use crate::value::{Kind, Value};
 
 /// A statement's SQL for each database.
 #[derive(Debug)]

@@ -344,7 +344,7 @@ fn tables(joined: &TableWithJoins) -> impl Iterator<Item = (&ObjectName, Option<
 }
 
 /// Returns the name and the alias of a plain table.
-pub(super) fn named(factor: &TableFactor) -> Option<(&ObjectName, Option<&Ident>)> {
+pub(crate) fn named(factor: &TableFactor) -> Option<(&ObjectName, Option<&Ident>)> {
     match factor {
         TableFactor::Table { name, alias, .. } => {
             Some((name, alias.as_ref().map(|alias| &alias.name)))
@@ -359,7 +359,7 @@ pub(super) fn is_called(qualifier: &Ident, table: &ObjectName, alias: Option<&Id
     qualifier == lower(parts(table).last()) || qualifier == lower(alias.as_ref())
 }
 
-pub(super) fn parts(name: &ObjectName) -> Vec<&Ident> {
+pub(crate) fn parts(name: &ObjectName) -> Vec<&Ident> {
     name.0.iter().filter_map(|part| part.as_ident()).collect()
 }
 

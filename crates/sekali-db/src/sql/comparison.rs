@@ -11,15 +11,14 @@
 use std::ops::Range;
 
 use sekali_model::warning::{Warning, WarningCode};
-
 use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, ObjectName, Statement, Value};
 
 use super::changes::{column_name, is_called, named, parts};
 use super::walk::{SqlNode, walk};
+use crate::catalogue::describe::read_columns;
+use crate::conn::Conn;
+use crate::convert::{Cell, ColumnType, is_rounded};
 use crate::error::DbError;
-use crate::exact::is_rounded;
-use crate::tables::read_columns;
-use crate::{Cell, ColumnType, Conn};
 
 /// Below this limit, a float can distinguish every whole number from its neighbours.
 const EXACT_FLOATS: f64 = 1e15;

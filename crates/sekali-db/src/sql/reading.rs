@@ -10,7 +10,7 @@ use sqlparser::dialect::{Dialect, GenericDialect, MySqlDialect, PostgreSqlDialec
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
-use super::ParameterKind;
+use super::parameter::ParameterKind;
 use crate::convert::Vendor;
 
 /// A statement in one database's syntax.

@@ -9,7 +9,7 @@ use sqlparser::ast::{Expr, ObjectName, Statement, TableFactor, Visit, Visitor};
 
 /// A part of a statement.
 #[derive(Clone, Copy)]
-pub(super) enum SqlNode<'t> {
+pub(crate) enum SqlNode<'t> {
     Statement(&'t Statement),
     /// The name of a table, in any clause.
     Relation,
@@ -19,12 +19,12 @@ pub(super) enum SqlNode<'t> {
 }
 
 /// Calls `visit` with each node of a tree, parents first.
-pub(super) fn walk(tree: &impl Visit, mut visit: impl FnMut(SqlNode<'_>)) {
+pub(crate) fn walk(tree: &impl Visit, mut visit: impl FnMut(SqlNode<'_>)) {
     let ControlFlow::Continue(()) = tree.visit(&mut SqlWalker(&mut visit));
 }
 
 /// Counts the nodes of a tree that pass a test.
-pub(super) fn count(tree: &impl Visit, test: impl Fn(SqlNode<'_>) -> bool) -> usize {
+pub(crate) fn count(tree: &impl Visit, test: impl Fn(SqlNode<'_>) -> bool) -> usize {
     let mut count = 0;
     walk(tree, |node| count += usize::from(test(node)));
     count

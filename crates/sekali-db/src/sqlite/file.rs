@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rusqlite::{Connection, ErrorCode, ffi};
 
+use crate::database::Database;
 use crate::error::{DbError, Error, Result};
 
 /// The suffixes of the write-ahead log, and of the file that the serving process locks.
@@ -97,7 +98,7 @@ pub(super) fn lock(path: &Path) -> Result<File> {
 }
 
 /// Returns whether a process serves the file, or `None` if its lock cannot be read.
-pub(crate) fn is_served(path: &Path) -> Option<bool> {
+pub(super) fn is_served(path: &Path) -> Option<bool> {
     match File::open(beside(path, SERVE_LOCK)).map(|file| file.try_lock_shared()) {
         Ok(Ok(())) => Some(false),
         Ok(Err(TryLockError::WouldBlock)) => Some(true),
@@ -107,7 +108,7 @@ pub(crate) fn is_served(path: &Path) -> Option<bool> {
 }
 
 /// Returns the free bytes on the disk that holds the file.
-pub(crate) fn free_bytes(path: &Path) -> std::io::Result<u64> {
+fn free_bytes(path: &Path) -> std::io::Result<u64> {
     let file = std::path::absolute(beside(path, ""))?;
     let disk = rustix::fs::statvfs(file.parent().unwrap_or(&file))?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
@@ -136,4 +137,25 @@ pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
         return Err(Error::Conflict { problem });
     }
     Ok(())
+}
+
+impl Database {
+    /// Returns whether a process serves this SQLite file. Returns `None` if that is unknown, as it is for a server.
+    #[doc(hidden)]
+    pub fn is_served(&self) -> Option<bool> {
+        is_served(self.file()?)
+    }
+
+    /// Returns the free bytes on the disk of a SQLite file.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<std::io::Result<u64>> {
+        self.file().map(free_bytes)
+    }
+
+    fn file(&self) -> Option<&Path> {
+        match self {
+            Self::Sqlite(path) => Some(path),
+            Self::Postgres(_) | Self::MySql(_) => None,
+        }
+    }
 }

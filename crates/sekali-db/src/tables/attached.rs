@@ -1,10 +1,11 @@
 //! Finds the views, triggers, grants and the like that are attached to a table itself, and not to its name. They stay with the old
 //! table if another table takes over that name.
 
-use super::describe::query_catalogue;
-use super::quoted;
+use crate::catalogue::query_catalogue;
+use crate::conn::Conn;
 use crate::error::DbError;
-use crate::{Conn, Value};
+use crate::quoting::quoted;
+use crate::value::Value;
 
 /// A view, trigger, grant or the like.
 struct DependentObject {

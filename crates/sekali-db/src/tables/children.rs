@@ -1,9 +1,12 @@
 //! Finds the keys of the rows that belong to some parents in a user's table. It locks nothing.
 
+use super::find::RowFinder;
 use super::read::{as_text, texts};
-use super::{RowFinder, quote, quoted};
+use crate::conn::Conn;
+use crate::conn::dialect::quote;
+use crate::convert::Cell;
 use crate::error::DbError;
-use crate::{Cell, Conn};
+use crate::quoting::quoted;
 
 /// How many parents one statement asks for. Without an index on the parent's columns, each statement reads the whole table.
 const PARENTS_PER_STATEMENT: usize = 50;

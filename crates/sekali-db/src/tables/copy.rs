@@ -4,13 +4,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::describe::{TableColumn, read_columns};
+use super::TableWriter;
 use super::postgres::cast;
-use super::{ConvertedRow, TableWriter, list, quoted, vendor};
-use crate::convert::{ColumnType, Converter, Vendor};
+use super::targets::ConvertedRow;
+use crate::catalogue::describe::{TableColumn, read_columns};
+use crate::conn::Conn;
+use crate::conn::dialect::vendor;
+use crate::convert::{Cell, ColumnType, Converter, Vendor};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::exact::expect_exact;
-use crate::{Cell, Conn, Transaction, Value};
+use crate::quoting::{list, quoted};
+use crate::transaction::Transaction;
+use crate::value::Value;
 
 /// The old table and the new one.
 #[derive(Debug)]

@@ -1,15 +1,15 @@
 //! Finds rows of a user's table by their keys, for lookups and to see whether they exist.
 
-use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
-
 use super::postgres::PostgresWrite;
-use super::{ConvertedRow, TableWriter, WriteKind, WrittenColumns, equal, quoted};
-use crate::conn::rendered;
+use super::stored_cell::cell;
+use super::targets::ConvertedRow;
+use super::{TableWriter, WriteKind, WrittenColumns, mysql};
+use crate::conn::Conn;
+use crate::conn::dialect::quote;
+use crate::convert::Cell;
 use crate::error::DbError;
-use crate::{Cell, Conn, Value};
-
-/// The most keys in one MySQL statement. The server's parser is recursive, so the number must be bounded.
-pub(super) const MYSQL_KEYS_PER_STATEMENT: usize = 500;
+use crate::quoting::{equal, quoted};
+use crate::value::Value;
 
 /// A search for rows by key.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ impl RowFinder {
             None => format!("{start} is not null"),
         };
 
-        let [table, column] = [write.table(), name].map(|name| quoted(name, super::quote(conn)));
+        let [table, column] = [write.table(), name].map(|name| quoted(name, quote(conn)));
         let text = super::read::as_text(conn, name);
         let sql = format!(
             "select {text} from {table} t where {condition} group by t.{column} order by t.{column} limit {limit}"
@@ -137,7 +137,7 @@ impl RowFinder {
             _ if rows.is_empty() => Ok(Vec::new()),
             Conn::Sqlite { db, .. } => on_sqlite(write, take, db, &rows),
             Conn::MySql { db, wire } => {
-                wire.within(on_mysql(write, take, self.locks, db, &rows))
+                wire.within(mysql::find(write, take, self.locks, db, &rows))
                     .await
             }
             Conn::Postgres { db, types, wire } => {
@@ -149,7 +149,7 @@ impl RowFinder {
     }
 
     pub(super) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
-        let quote = super::quote(conn);
+        let quote = quote(conn);
         let names = self.write.columns.keys.iter().chain(&self.take);
         let names: Vec<String> = names
             .map(|name| format!("t.{}", quoted(name, quote)))
@@ -181,53 +181,4 @@ fn on_sqlite(
         });
     }
     Ok(found)
-}
-
-/// Finds rows on MySQL. Each key gets its own `select`, so that the server compares the key by the column's collation.
-pub(super) async fn on_mysql(
-    write: &TableWriter,
-    take: Option<&str>,
-    locks: bool,
-    db: &mut MySqlConnection,
-    rows: &[&ConvertedRow<'_>],
-) -> Result<Vec<Option<Cell>>, DbError> {
-    let taken = take.map_or("null".to_owned(), |name| quoted(name, '`'));
-    let select = format!(
-        "select cast(? as signed), cast({taken} as char) from {} where {}",
-        quoted(write.table(), '`'),
-        equal(&write.columns.keys, '`', " and ")
-    );
-    let select = if locks {
-        format!("({select} for update)")
-    } else {
-        select
-    };
-    let queries: Vec<String> = (0..)
-        .zip(rows)
-        .map(|(index, row)| {
-            rendered(
-                &select,
-                &[vec![Value::Int(index)], write.key_of(row)].concat(),
-            )
-        })
-        .collect();
-
-    let mut found = vec![None; rows.len()];
-    for group in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {
-        let sql = AssertSqlSafe(group.join(" union all "));
-        for result in sqlx::raw_sql(sql).fetch_all(&mut *db).await? {
-            let index = usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
-            found[index] = Some(cell(result.try_get_unchecked(1)?, false));
-        }
-    }
-    Ok(found)
-}
-
-/// Turns a stored value into a cell. An integer from SQLite stays an integer, because SQLite may store text without converting it.
-pub(super) fn cell(text: Option<String>, is_integer: bool) -> Cell {
-    match text {
-        None => Cell::Null,
-        Some(text) if is_integer => text.parse().map_or(Cell::Raw(text), Cell::Int),
-        Some(text) => Cell::Text(text),
-    }
 }

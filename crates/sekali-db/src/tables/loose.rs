@@ -2,8 +2,8 @@
 //!
 //! Entity ids are compared byte by byte. If the user's table is less strict, two entities can share a row.
 
-use super::describe::query_catalogue;
-use crate::Conn;
+use crate::catalogue::query_catalogue;
+use crate::conn::Conn;
 use crate::error::DbError;
 
 /// A key column with a loose collation.

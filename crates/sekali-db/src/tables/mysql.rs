@@ -11,19 +11,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sqlx::MySqlConnection;
+use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
 
-use super::find::{self, MYSQL_KEYS_PER_STATEMENT};
 use super::single::SingleRow;
-use super::{ConvertedRow, TableWriter, WriteKind, WriteOutcome, equal, list, quoted};
-use crate::Cell;
+use super::stored_cell::cell;
+use super::targets::ConvertedRow;
+use super::{TableWriter, WriteKind, WriteOutcome};
 use crate::conn::{
     ConnectionState, PACKET_BYTES, block, literal_rows, push_literal, rendered, run_several,
 };
+use crate::convert::Cell;
 use crate::error::{DbError, DbErrorKind};
+use crate::quoting::{equal, list, quoted};
+use crate::value::Value;
 
 /// Up to this many rows get a statement each. Such a statement is sure to use the index, so it locks no other row.
 const FEW_ROWS: usize = 8;
+/// The most keys in one MySQL statement. The server's parser is recursive, so the number must be bounded.
+const MYSQL_KEYS_PER_STATEMENT: usize = 500;
 
 /// Writes the rows of one effect.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +60,7 @@ impl MySqlRowWriter {
             .partition(|row| may_batch && row.is_insertable());
         if may_batch && separate.len() > FEW_ROWS {
             // An upsert would insert these rows if they were absent, so it only gets those that are known to exist.
-            let found = find::on_mysql(write, None, false, db, &separate).await?;
+            let found = find(write, None, false, db, &separate).await?;
             let mut found = found.iter();
             batched.extend(separate.extract_if(.., |row| {
                 found.next().is_some_and(Option::is_some)
@@ -318,4 +323,44 @@ fn tuples(rows: &[&ConvertedRow<'_>]) -> String {
         text.push(')');
     }
     text
+}
+
+/// Finds rows on MySQL. Each key gets its own `select`, so that the server compares the key by the column's collation.
+pub(super) async fn find(
+    write: &TableWriter,
+    take: Option<&str>,
+    locks: bool,
+    db: &mut MySqlConnection,
+    rows: &[&ConvertedRow<'_>],
+) -> Result<Vec<Option<Cell>>, DbError> {
+    let taken = take.map_or("null".to_owned(), |name| quoted(name, '`'));
+    let select = format!(
+        "select cast(? as signed), cast({taken} as char) from {} where {}",
+        quoted(write.table(), '`'),
+        equal(&write.columns.keys, '`', " and ")
+    );
+    let select = if locks {
+        format!("({select} for update)")
+    } else {
+        select
+    };
+    let queries: Vec<String> = (0..)
+        .zip(rows)
+        .map(|(index, row)| {
+            rendered(
+                &select,
+                &[vec![Value::Int(index)], write.key_of(row)].concat(),
+            )
+        })
+        .collect();
+
+    let mut found = vec![None; rows.len()];
+    for group in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {
+        let sql = AssertSqlSafe(group.join(" union all "));
+        for result in sqlx::raw_sql(sql).fetch_all(&mut *db).await? {
+            let index = usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
+            found[index] = Some(cell(result.try_get_unchecked(1)?, false));
+        }
+    }
+    Ok(found)
 }

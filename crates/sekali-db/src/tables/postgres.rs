@@ -5,10 +5,14 @@ use std::collections::HashMap;
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _, SqlSafeStr as _};
 
-use super::{ConvertedRow, TableWriter, WriteKind, WriteOutcome, list, quoted};
+use super::stored_cell::cell;
+use super::targets::ConvertedRow;
+use super::{TableWriter, WriteKind, WriteOutcome};
 use crate::conn::ColumnTypes;
+use crate::convert::Cell;
 use crate::error::DbError;
-use crate::{Cell, Value};
+use crate::quoting::{list, quoted};
+use crate::value::Value;
 
 mod partial;
 
@@ -157,7 +161,7 @@ impl<'w> PostgresWrite<'w> {
         for result in bound(&sql, keys, rows).fetch_all(db).await? {
             let number =
                 usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
-            found[number - 1] = Some(super::find::cell(result.try_get(1)?, false));
+            found[number - 1] = Some(cell(result.try_get(1)?, false));
         }
         Ok(found)
     }

@@ -2,10 +2,14 @@
 
 use std::borrow::Cow;
 
-use super::{ConvertedRow, TableWriter, quote, quoted, vendor};
+use super::TableWriter;
+use super::targets::ConvertedRow;
+use crate::conn::dialect::{quote, vendor};
+use crate::conn::{Conn, Row};
 use crate::convert::{Cell, Likeness};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{Conn, Row, Transaction};
+use crate::quoting::quoted;
+use crate::transaction::Transaction;
 
 /// Longer values are truncated.
 const MAX_CHARS: usize = 2_000;

@@ -3,10 +3,15 @@
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::describe::{Table, TableColumn, read_table};
-use super::{RowFinder, WrittenColumns, list, quoted, vendor};
+use super::WrittenColumns;
+use super::find::RowFinder;
+use crate::catalogue::describe::{Table, TableColumn, read_table};
+use crate::conn::Conn;
+use crate::conn::dialect::{quote, vendor};
+use crate::convert::ColumnType;
 use crate::error::DbError;
-use crate::{ColumnType, Conn, Value};
+use crate::quoting::{list, quoted};
+use crate::value::Value;
 
 /// Selects the role's name if row-level security applies to the role, and no policy gives it access to every row.
 const HIDDEN_FROM: &str = "select quote_ident(current_user) from pg_class c \
@@ -144,7 +149,7 @@ fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
         (literal, _) => format!("'{}'", literal.trim_start_matches("literal:")),
     };
 
-    let quote = super::quote(conn);
+    let quote = quote(conn);
     let (table, name) = (quoted(table, quote), quoted(name, quote));
     format!("{setting}, or run: alter table {table} alter {name} set default {default};")
 }
@@ -167,7 +172,7 @@ pub(super) async fn unusable_lookup(
             .find(|column| column.is_named(name, vendor(conn)))
     };
 
-    let (quote, by) = (super::quote(conn), &keys[0]);
+    let (quote, by) = (quote(conn), &keys[0]);
     // A partial index, such as Rails' `where stripe_id is not null`, still makes the value unique.
     let is_unique = table
         .unique

@@ -1,9 +1,12 @@
 //! Reads a bounded part of a user's table as text, so that `sekali init` can see what its columns hold.
 
-use super::TableColumn;
+use crate::catalogue::describe::TableColumn;
+use crate::conn::Conn;
 use crate::convert::ColumnType;
 use crate::error::{Result, StepContext as _};
-use crate::{Conn, Transaction, Value, quoted};
+use crate::quoting::quoted;
+use crate::transaction::Transaction;
+use crate::value::Value;
 
 fn quote_and_text_type(conn: &Conn<'_>) -> (char, &'static str) {
     match conn {

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use sekali_model::warning::Warning;
 
-use super::{Check, texts};
+use super::check::{Check, texts};
+use crate::conn::Conn;
+use crate::database::Database;
 use crate::error::{Result, StepContext as _};
-use crate::{Conn, Database, Transaction};
+use crate::transaction::Transaction;
 
 /// Runs the user's own set-up statements, such as `create table if not exists`.
 pub struct Setup {

@@ -2,8 +2,11 @@
 
 use std::fmt::Write as _;
 
-use super::{ConvertedRow, TableWriter, WriteKind, equal, list, quoted};
-use crate::{Cell, Value};
+use super::targets::ConvertedRow;
+use super::{TableWriter, WriteKind};
+use crate::convert::Cell;
+use crate::quoting::{equal, list, quoted};
+use crate::value::Value;
 
 /// SQL with the values for its question marks.
 pub(super) type BoundStatement<'r> = (String, Vec<Value<'r>>);

@@ -1,12 +1,13 @@
 //! Writes rows on SQLite with one statement per row, since there are no round trips to save.
 
 use super::single::SingleRow;
-use super::{
-    ConvertedRow, TableWriter, WriteKind, WriteOutcome, WrittenColumns, equal, list, quoted,
-};
+use super::targets::ConvertedRow;
+use super::{TableWriter, WriteKind, WriteOutcome, WrittenColumns};
+use crate::conn::Conn;
 use crate::error::DbError;
 use crate::exact::expect_exact;
-use crate::{Conn, Value};
+use crate::quoting::{equal, list, quoted};
+use crate::value::Value;
 
 /// The statements for whole rows.
 #[derive(Clone, Debug)]

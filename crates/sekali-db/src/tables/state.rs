@@ -7,10 +7,13 @@ use std::sync::Arc;
 
 use sekali_model::machine::Machine;
 
-use super::{ConvertedRow, TableWriter, WriteKind, WrittenColumns, quoted, vendor};
-use crate::convert::{Converter, Vendor};
+use super::targets::ConvertedRow;
+use super::{TableWriter, WriteKind, WrittenColumns};
+use crate::conn::Conn;
+use crate::conn::dialect::vendor;
+use crate::convert::{Cell, Converter, Vendor};
 use crate::error::DbError;
-use crate::{Cell, Conn};
+use crate::quoting::quoted;
 
 /// The column, and how its row is found.
 #[derive(Clone, Debug)]

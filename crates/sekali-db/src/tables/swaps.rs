@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::describe::query_catalogue;
-use super::{WrittenColumns, list, quoted, vendor};
-use crate::Conn;
+use super::WrittenColumns;
+use crate::catalogue::query_catalogue;
+use crate::conn::Conn;
+use crate::conn::dialect::vendor;
 use crate::convert::Vendor;
 use crate::error::DbError;
+use crate::quoting::{list, quoted};
 
 /// Each query has a row for each column of each unique index. `definition` is SQL that names further columns on which the index depends.
 const INDEXES: [&str; 3] = [

@@ -6,14 +6,17 @@ use std::time::{Duration, Instant};
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::describe::{Table, TableColumn, read_columns, read_table};
-use super::units::{WrongUnit, is_in_minor_units};
-use super::{TableWriter, WriteKind, epoch, vendor};
+use super::wrong_unit::WrongUnit;
+use super::{TableWriter, WriteKind};
+use crate::catalogue::describe::{Table, TableColumn, read_columns, read_table};
+use crate::conn::Conn;
+use crate::conn::dialect::vendor;
 use crate::convert::{Cell, ColumnType, Conversion, Converter, Likeness, Vendor, likeness};
-use crate::error::DbError;
-use crate::{Conn, Value};
+use crate::epoch::epoch;
+use crate::error::{DbError, Result};
+use crate::value::Value;
 
-/// How long a table's description is cached. A [`TableWatch`](super::TableWatch) invalidates it as soon as the table changes. But
+/// How long a table's description is cached. A [`TableWatch`](crate::TableWatch) invalidates it as soon as the table changes. But
 /// commands have no watch, and a watch does not see every new index.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
@@ -626,4 +629,10 @@ impl TableWriter {
             read_at,
         })
     }
+}
+
+pub(super) fn is_in_minor_units(samples: &[ExpectedValue]) -> bool {
+    samples
+        .iter()
+        .any(|sample| matches!(sample, ExpectedValue::MinorUnits))
 }

@@ -5,28 +5,13 @@
 
 use std::sync::atomic::Ordering;
 
-use sekali_model::warning::{Warning, WarningCode};
-
-use super::{Check, ExpectedValue, SchemaCheckTarget, TableWriter};
+use super::TableWriter;
+use super::check::{Check, SchemaCheckTarget};
+use super::targets::{ExpectedValue, is_in_minor_units};
+use super::wrong_unit::WrongUnit;
+use crate::conn::Conn;
 use crate::error::{Result, StepContext as _};
-use crate::{Conn, Transaction};
-
-/// A column that gets 1999 for 19.99.
-#[derive(Clone, Debug)]
-pub struct WrongUnit {
-    /// The column's table.
-    pub table: String,
-    /// The column's name.
-    pub column: String,
-    /// What `check` says about it.
-    pub message: String,
-}
-
-impl From<WrongUnit> for Warning {
-    fn from(wrong: WrongUnit) -> Self {
-        Self::new(WarningCode::WrongUnits, wrong.message)
-    }
-}
+use crate::transaction::Transaction;
 
 /// Checks the columns of a write that get amounts in minor units. It reads only the catalogue.
 #[derive(Clone, Debug)]
@@ -50,12 +35,6 @@ impl Check {
         let has_amount = samples.iter().any(|own| is_in_minor_units(own));
         has_amount.then_some(UnitCheck { writes, samples })
     }
-}
-
-pub(super) fn is_in_minor_units(samples: &[ExpectedValue]) -> bool {
-    samples
-        .iter()
-        .any(|sample| matches!(sample, ExpectedValue::MinorUnits))
 }
 
 impl UnitCheck {

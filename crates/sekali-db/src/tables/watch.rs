@@ -5,22 +5,16 @@
 //! the commit.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use sqlx::Connection as _;
 
-use super::quoted;
-use crate::Conn;
+use crate::catalogue::describe::read_columns;
+use crate::conn::Conn;
+use crate::epoch::{EPOCH, epoch};
 use crate::error::{DbError, DbErrorKind};
-
-/// A counter that rises whenever a table has changed. Every effect has its own caches, and this one number invalidates them all.
-static EPOCH: AtomicU64 = AtomicU64::new(0);
-
-/// Returns the current epoch. A cache stores it before reading a table's types, which are valid while the epoch stays the same.
-pub(crate) fn epoch() -> u64 {
-    EPOCH.load(Ordering::Acquire)
-}
+use crate::quoting::quoted;
 
 /// Selects the signature of each table. Any change to a column writes a new version of its row in `pg_attribute`, with a new `xmin`.
 ///
@@ -178,7 +172,7 @@ async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<Stri
         }
         // A role with privileges only on single columns may not show the table, but may still list those columns.
         Err(error) if error.kind() == DbErrorKind::Forbidden => {
-            let columns = super::read_columns(conn, table).await?;
+            let columns = read_columns(conn, table).await?;
             Ok(Some(format!("{columns:?}")))
         }
         Err(error) if error.kind() == DbErrorKind::Other => Ok(None),

@@ -5,7 +5,7 @@
 
 use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
 
-use crate::conn::ConnectionState;
+use crate::conn::state::ConnectionState;
 use crate::error::DbError;
 
 /// The largest size of a block. The server keeps a block's whole text and all its parsed statements in memory. For a large batch,

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use crate::Value;
+use crate::value::Value;
 
 /// A value above this size is written as base64. That is shorter than hex, and the server limits the size of a packet.
 const MAX_HEX_BYTES: usize = 64 * 1024;

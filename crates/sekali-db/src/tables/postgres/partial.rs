@@ -8,9 +8,11 @@ use std::collections::{HashMap, HashSet};
 use sqlx::{PgConnection, Row as _};
 
 use super::{PostgresWrite, bound, rows_of};
-use crate::Cell;
+use crate::convert::Cell;
 use crate::error::DbError;
-use crate::tables::{ConvertedRow, WriteOutcome, list, quoted};
+use crate::quoting::{list, quoted};
+use crate::tables::WriteOutcome;
+use crate::tables::targets::ConvertedRow;
 
 type TypesByColumn = HashMap<String, String>;
 

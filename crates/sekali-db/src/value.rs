@@ -1,8 +1,6 @@
-//! Values to bind.
+//! Values to bind, and their types.
 
 use rusqlite::types::{ToSqlOutput, ValueRef};
-
-use crate::rows::Kind;
 
 /// A value to bind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,4 +80,17 @@ impl rusqlite::ToSql for Value<'_> {
             Value::Bytes(value) => ValueRef::Blob(value),
         }))
     }
+}
+
+/// The type of a parameter, including a null one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A 64-bit integer.
+    Int,
+    /// Text of any length.
+    Text,
+    /// Text of at most 255 bytes that is used to look up rows.
+    Key,
+    /// Bytes.
+    Bytes,
 }

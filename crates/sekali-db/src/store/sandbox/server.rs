@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use sqlx::{MySql, Postgres};
 
-use crate::direct::DriverConnection;
+use crate::database::Database;
+use crate::direct::{DirectConnection, DriverConnection};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::network::driver::{Driver, ServerTraits, SessionSettings};
-use crate::network::durability::Durability;
-use crate::{Database, DirectConnection, StoreSettings};
+use crate::network::driver::Driver as _;
+use crate::session::SessionSettings;
+use crate::session::durability::Durability;
+use crate::session::server_traits::ServerTraits;
+use crate::settings::StoreSettings;
 
 /// How long a statement waits for another session, such as another test on the same database.
 const LOCK_WAIT: Duration = Duration::from_secs(30);

@@ -4,11 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{BoundaryStatements, server, tables};
-use crate::direct::DriverConnection;
+use super::boundaries::BoundaryStatements;
+use super::server;
+use super::tables::{self, quoted_for_mysql};
+use crate::direct::{DirectConnection, DriverConnection};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::network::migrate;
-use crate::{DirectConnection, Schema, Setup, Transaction as _};
+use crate::settings::Schema;
+use crate::tables::setup::Setup;
+use crate::transaction::Transaction as _;
 
 /// Sets the savepoints with which one of the engine's transactions begins.
 macro_rules! next_step {
@@ -117,8 +121,11 @@ impl MySqlOuterTransaction {
 
         for name in &self.unused {
             if !is_unused(db, name).await? {
-                db.script(&format!("alter sequence {} restart", quoted(name)))
-                    .await?;
+                db.script(&format!(
+                    "alter sequence {} restart",
+                    quoted_for_mysql(name)
+                ))
+                .await?;
             }
         }
 
@@ -129,7 +136,7 @@ impl MySqlOuterTransaction {
             if counter.is_some_and(|counter| counter != initial)
                 && self.is_ours_or_empty(db, &object).await?
             {
-                let table = quoted(&object.1);
+                let table = quoted_for_mysql(&object.1);
                 db.script(&format!("alter table {table} auto_increment = {initial}"))
                     .await?;
             }
@@ -143,7 +150,7 @@ impl MySqlOuterTransaction {
         db: &mut DirectConnection,
         object: &(String, String),
     ) -> Result<bool, DbError> {
-        let any = format!("select 1 from {} limit 1", quoted(&object.1));
+        let any = format!("select 1 from {} limit 1", quoted_for_mysql(&object.1));
         Ok(self.has_created(object) || db.rows(&any).await?.rows.is_empty())
     }
 
@@ -169,7 +176,7 @@ impl MySqlOuterTransaction {
         let mut sql = "set foreign_key_checks = 0".to_owned();
         for object @ (kind, name) in objects(db).await?.keys() {
             if self.has_created(object) {
-                sql += &format!("; drop {kind} if exists {}", quoted(name));
+                sql += &format!("; drop {kind} if exists {}", quoted_for_mysql(name));
             }
         }
         db.script(&sql).await
@@ -187,7 +194,7 @@ pub(super) async fn script(db: &mut DirectConnection, sql: &str) -> Result<(), D
 async fn is_unused(db: &mut DirectConnection, sequence: &str) -> Result<bool, DbError> {
     let sql = format!(
         "select 1 from {} where next_not_cached_value = start_value",
-        quoted(sequence)
+        quoted_for_mysql(sequence)
     );
     Ok(!db.rows(&sql).await?.rows.is_empty())
 }
@@ -212,8 +219,4 @@ async fn objects(db: &mut DirectConnection) -> Result<SchemaObjects, DbError> {
         .into_iter()
         .filter_map(object)
         .collect())
-}
-
-pub(super) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }

@@ -14,49 +14,29 @@
 use std::sync::Arc;
 
 use sekali_model::clock::Clock;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 
-use crate::boxed::{BoxedOutput, BoxedTransaction};
-use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{Backend, Database, DirectConnection, Store, StoreSettings, TextRows};
+use super::{Backend, Store};
+use crate::conn::text_rows::TextRows;
+use crate::database::Database;
+use crate::error::{Result, StepContext as _};
+use crate::settings::StoreSettings;
 
+mod boundaries;
 mod mysql;
 mod postgres;
 mod server;
+pub(super) mod session;
 mod sqlite;
 mod tables;
 
+use session::{SandboxSession, SharedSession, UndoSteps};
 pub use tables::TableName;
 
 /// A test database. Call [`Self::close`] at the end, also after an error or a cancelled call.
 pub struct Sandbox {
     store: Store,
     session: SharedSession,
-}
-
-/// The sandbox's only connection. Transactions take turns on it.
-#[derive(Clone)]
-pub(crate) struct SharedSession(Arc<Mutex<SandboxSession>>);
-
-struct SandboxSession {
-    db: DirectConnection,
-    undo: UndoSteps,
-    /// Whether an operation began and did not end, so that the connection is in an unknown state.
-    is_busy: bool,
-}
-
-/// The state that each database needs to undo changes.
-enum UndoSteps {
-    Sqlite(Box<sqlite::DatabaseCopies>),
-    Postgres(postgres::PostgresOuterTransaction),
-    MySql(mysql::MySqlOuterTransaction),
-}
-
-/// The statements around one of the engine's transactions.
-struct BoundaryStatements<'s> {
-    begin: Option<&'s str>,
-    commit: &'s str,
-    roll_back: &'s str,
 }
 
 impl Sandbox {
@@ -220,64 +200,5 @@ impl Sandbox {
             UndoSteps::Postgres(_) | UndoSteps::Sqlite(_) => db.script("rollback").await,
         }
         .step("restore the test database")
-    }
-}
-
-impl SharedSession {
-    /// Takes the connection for an operation, which must clear `is_busy` at its end. Fails if an earlier operation did not end.
-    async fn enter(&self, step: &'static str) -> Result<MutexGuard<'_, SandboxSession>> {
-        let mut session = self.0.lock().await;
-        if std::mem::replace(&mut session.is_busy, true) {
-            return Err(DbError::Broken).step(step);
-        }
-        Ok(session)
-    }
-
-    /// Runs one of the engine's transactions.
-    pub(crate) async fn run(
-        &self,
-        transaction: &BoxedTransaction,
-        is_read_only: bool,
-    ) -> Result<BoxedOutput> {
-        let mut session = self.enter(transaction.step).await?;
-        let limit = transaction.within;
-        let work = Box::pin(session.run(transaction, is_read_only));
-        let ended = tokio::time::timeout(limit, work).await;
-        ended.unwrap_or_else(|_| Err(DbError::TooSlow(limit)).step(transaction.step))
-    }
-}
-
-impl SandboxSession {
-    async fn run(
-        &mut self,
-        transaction: &BoxedTransaction,
-        is_read_only: bool,
-    ) -> Result<BoxedOutput> {
-        let boundaries = match &self.undo {
-            UndoSteps::Sqlite(_) => sqlite::BOUNDARIES,
-            UndoSteps::Postgres(outer) => outer.boundaries(),
-            UndoSteps::MySql(_) => mysql::BOUNDARIES,
-        };
-        let mut conn = self.db.conn();
-        if let Some(begin) = boundaries.begin.filter(|_| !is_read_only) {
-            conn.script(begin).await.step(transaction.step)?;
-        }
-
-        let mut result = transaction.run(&mut conn).await;
-        conn.unguard();
-        if result.is_ok()
-            && !is_read_only
-            && let Err(source) = conn.script(boundaries.commit).await
-        {
-            let step = transaction.step;
-            result = Err(Error::Store { step, source });
-        }
-
-        // The connection is in a known state after a success or a rollback. SQLite refuses a rollback only if it has already
-        // rolled back, so there a failed rollback is fine too.
-        if result.is_ok() || conn.script(boundaries.roll_back).await.is_ok() || conn.is_local() {
-            self.is_busy = false;
-        }
-        result
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::DbError;
-use crate::{Conn, migrations};
+use crate::conn::Conn;
+use crate::error::{DbError, Result};
+use crate::migrations;
 
 /// SQLite allows 500 terms in a compound query.
 const TABLES_PER_QUERY: usize = 200;
@@ -93,7 +94,7 @@ async fn with_floats(conn: &mut Conn<'_>) -> Result<BTreeMap<String, Vec<String>
             let [Some(table), Some(column), Some(kind)] = &row[..] else {
                 continue;
             };
-            let mut column = super::mysql::quoted(column);
+            let mut column = quoted_for_mysql(column);
             if kind == "float" {
                 column = format!("cast({column} as double) as {column}");
                 tables_with_floats.push(table.clone());
@@ -130,4 +131,8 @@ pub(super) async fn filled(
     }
     filled.sort_unstable();
     Ok(filled)
+}
+
+pub(super) fn quoted_for_mysql(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
 }

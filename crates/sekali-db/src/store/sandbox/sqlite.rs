@@ -6,11 +6,13 @@ use std::sync::Arc;
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use super::BoundaryStatements;
-use crate::direct::{DriverConnection, open_file};
+use super::boundaries::BoundaryStatements;
+use crate::direct::{DirectConnection, DriverConnection, open_file};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::guard::StatementGuard;
-use crate::{DirectConnection, Setup, Transaction as _, sqlite};
+use crate::sqlite;
+use crate::tables::setup::Setup;
+use crate::transaction::Transaction as _;
 
 const STEP: &str = "copy the test database";
 

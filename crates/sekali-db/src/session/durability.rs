@@ -6,23 +6,23 @@ use std::collections::HashMap;
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::driver::ServerTraits;
-use crate::{Safeguard, StoreSettings};
+use super::server_traits::ServerTraits;
+use crate::settings::{Safeguard, StoreSettings};
 
 /// Reads PostgreSQL's durability settings, as rows of name and value.
-pub(super) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') as setting \
+pub(crate) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') as setting \
     from unnest(array['fsync', 'full_page_writes', 'neon.tenant_id', 'neon.timeline_id']) name";
 
 /// Reads the settings of MySQL and MariaDB, as rows of name and value. A variable that the server does not have gives no row.
-pub(super) const MYSQL: &str = "show global variables where variable_name in ('innodb_flush_log_at_trx_commit', \
+pub(crate) const MYSQL: &str = "show global variables where variable_name in ('innodb_flush_log_at_trx_commit', \
     'innodb_doublewrite', 'log_bin', 'sync_binlog', 'binlog_format', 'binlog_storage_engine', 'max_allowed_packet', \
     'wsrep_on', 'group_replication_group_name', 'idle_transaction_timeout')";
 
 /// A server's settings by name.
-pub(crate) struct ServerSettings(pub(super) HashMap<String, String>);
+pub(crate) struct ServerSettings(pub(crate) HashMap<String, String>);
 
 impl ServerSettings {
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub(crate) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
@@ -33,7 +33,7 @@ impl ServerSettings {
     }
 
     /// Returns what the settings show about the server's transactions.
-    pub(super) fn traits(&self) -> ServerTraits {
+    pub(crate) fn traits(&self) -> ServerTraits {
         ServerTraits {
             is_alone: !self.is("wsrep_on", &["on", "1"])
                 && self.get("group_replication_group_name").is_empty(),
@@ -69,7 +69,7 @@ impl ServerSettings {
 #[derive(Clone, Debug)]
 pub(crate) struct Durability {
     /// Whether commits have to survive a crash at all.
-    pub(super) is_required: bool,
+    pub(crate) is_required: bool,
     waived: Vec<Safeguard>,
 }
 
@@ -88,7 +88,7 @@ impl Durability {
     }
 
     /// Refuses a server that lacks a safeguard.
-    pub(super) fn check(&self, server: &ServerSettings) -> Result<(), String> {
+    pub(crate) fn check(&self, server: &ServerSettings) -> Result<(), String> {
         match server
             .lacking()
             .find(|safeguard| self.demands(*safeguard))
@@ -104,7 +104,7 @@ impl Durability {
     }
 
     /// Lists settings that are risky but no reason to refuse the server.
-    pub(super) fn warnings(&self, server: &ServerSettings) -> Vec<Warning> {
+    pub(crate) fn warnings(&self, server: &ServerSettings) -> Vec<Warning> {
         let mut warnings = Vec::new();
         if self.demands(Safeguard::InnodbDoublewrite)
             && server.is("innodb_doublewrite", &["detect_only"])

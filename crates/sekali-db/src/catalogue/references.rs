@@ -1,8 +1,9 @@
 //! Reads the foreign keys of a user's table, and those that refer to it.
 
-use super::describe::query_catalogue;
-use crate::Conn;
+use super::query_catalogue;
+use crate::conn::Conn;
 use crate::error::DbError;
+use crate::quoting::quoted;
 
 /// A foreign key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +24,7 @@ impl ForeignKey {
         let Conn::Postgres { .. } = conn else {
             return Ok(false);
         };
-        let parent = super::quoted(&self.parent, '"');
+        let parent = quoted(&self.parent, '"');
         Ok(conn
             .fetch_one(
                 "select 1 where row_security_active(?::text)",

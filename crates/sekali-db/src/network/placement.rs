@@ -1,22 +1,22 @@
-//! Puts Sekali's tables into the configured namespace before they are migrated. It creates a new installation, or moves one.
+//! Puts Sekali's tables into the configured namespace and migrates them there. It creates a new
+//! installation, or moves one.
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 
-use super::survey::Namespace;
-use super::{KEY, NamespaceSurvey, PLACED, SearchPath, identifier, literal, qualified};
+use super::migrate::{self, STEP, lock_postgres, migrate_postgres};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::network::migrate;
-use crate::{OtherTables, Schema, StoreSettings, migrations};
+use crate::migrations;
+use crate::namespace::search_path::SearchPath;
+use crate::namespace::survey::{Namespace, NamespaceSurvey};
+use crate::namespace::{KEY, PLACED, identifier, literal, qualified};
+use crate::settings::{OtherTables, Schema, StoreSettings};
 
 const MOVE: &str = "move Sekali's tables";
 
 /// Prepares the namespace for migrations. Returns its search path if `store.schema` is set.
 ///
 /// The caller holds the migration lock. So if two nodes have different values of `store.schema`, only one creates an installation.
-pub(crate) async fn prepare(
-    db: &mut PgConnection,
-    settings: &StoreSettings,
-) -> Result<Option<SearchPath>> {
+async fn prepare(db: &mut PgConnection, settings: &StoreSettings) -> Result<Option<SearchPath>> {
     let key = settings.postgres_schema.as_deref();
     let survey = NamespaceSurvey::read(db).await?;
     survey.check(settings)?;
@@ -158,4 +158,18 @@ async fn grantees(db: &mut PgConnection, namespace: &str) -> Result<Vec<String>,
 );
     let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
     rows.iter().map(|row| Ok(row.try_get("role")?)).collect()
+}
+
+/// Takes the migration lock, prepares the namespace and migrates a PostgreSQL database.
+pub(super) async fn prepare_and_migrate(
+    db: &mut PgConnection,
+    settings: &StoreSettings,
+) -> Result<()> {
+    lock_postgres(db).await.step(STEP)?;
+    let Some(path) = prepare(db, settings).await? else {
+        return migrate_postgres(db).await.step(STEP);
+    };
+    migrate::script(db, path.own_only()).await.step(STEP)?;
+    migrate_postgres(db).await.step(STEP)?;
+    migrate::script(db, path.users_only()).await.step(STEP)
 }

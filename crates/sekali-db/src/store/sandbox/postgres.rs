@@ -2,12 +2,16 @@
 
 use sqlx::{Connection as _, PgConnection};
 
-use super::{BoundaryStatements, server, tables};
-use crate::direct::DriverConnection;
+use super::boundaries::BoundaryStatements;
+use super::{server, tables};
+use crate::direct::{DirectConnection, DriverConnection};
 use crate::error::{DbError, Result, StepContext as _};
-use crate::namespace::{self, NamespaceSurvey, SearchPath};
-use crate::network::migrate;
-use crate::{DirectConnection, Setup, Transaction as _};
+use crate::namespace;
+use crate::namespace::search_path::SearchPath;
+use crate::namespace::survey::NamespaceSurvey;
+use crate::network::{migrate, placement};
+use crate::tables::setup::Setup;
+use crate::transaction::Transaction as _;
 
 pub(super) const MARK: &str = "savepoint sekali_mark; savepoint sekali_step";
 pub(super) const REWIND: &str = "rollback to savepoint sekali_mark; savepoint sekali_step";
@@ -74,7 +78,7 @@ impl PostgresOuterTransaction {
     async fn migrate(&self, db: &mut PgConnection) -> Result<()> {
         if let Some(path) = &self.search_path {
             let survey = NamespaceSurvey::read(db).await?;
-            namespace::create(db, &survey, path.namespace()).await?;
+            placement::create(db, &survey, path.namespace()).await?;
             migrate::script(db, path.own_only()).await.step(SET_PATH)?;
         }
         migrate::postgres_in_transaction(db).await

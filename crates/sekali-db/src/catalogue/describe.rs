@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::query_catalogue;
 use super::references::{ForeignKey, read_foreign_keys};
-use super::{TableWriter, vendor};
+use crate::conn::Conn;
+use crate::conn::dialect::vendor;
 use crate::convert::{ColumnType, Vendor};
-use crate::error::{DbError, Result, StepContext as _};
-use crate::{Conn, Database, NamedRow, Transaction, Value, quoted};
+use crate::database::Database;
+use crate::error::{DbError, Result};
 
 /// A user's table.
 #[derive(Clone, Debug, Default)]
@@ -58,12 +60,6 @@ impl Table {
             .filter(is_counted)
             .map(|column| &*column.name)
     }
-
-    /// Returns whether a list's rows are unique only together with their parent's columns, which `with_parent` has in its key.
-    #[doc(hidden)]
-    pub fn needs_parent_in_key(&self, plain: &TableWriter, with_parent: &TableWriter) -> bool {
-        !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)
-    }
 }
 
 /// A column of a user's table.
@@ -83,9 +79,9 @@ pub struct TableColumn {
     /// Whether the database generates its values, as for a computed or auto-increment column.
     pub is_generated: bool,
     /// Whether it is a computed column, which cannot be written.
-    pub(super) is_computed: bool,
+    pub(crate) is_computed: bool,
     /// Its type with sizes and labels. A domain is replaced by its base type.
-    pub(super) declared: String,
+    pub(crate) declared: String,
     /// The family of its type.
     #[doc(hidden)]
     pub column_type: ColumnType,
@@ -98,7 +94,7 @@ impl TableColumn {
     }
 
     /// Returns whether a new row needs a value for the column.
-    pub(super) fn is_required(&self, vendor: Vendor) -> bool {
+    pub(crate) fn is_required(&self, vendor: Vendor) -> bool {
         !(self.is_nullable
             || self.default.is_some()
             || self.is_generated
@@ -140,11 +136,11 @@ impl TableColumn {
     }
 
     /// Returns whether the column is SQLite's `integer` primary key, which auto-increments implicitly.
-    pub(super) fn is_row_number(&self, vendor: Vendor) -> bool {
+    pub(crate) fn is_row_number(&self, vendor: Vendor) -> bool {
         vendor == Vendor::Sqlite && self.is_primary && self.type_name == "integer"
     }
 
-    pub(super) fn is_named(&self, name: &str, vendor: Vendor) -> bool {
+    pub(crate) fn is_named(&self, name: &str, vendor: Vendor) -> bool {
         self.name == name || (vendor != Vendor::Postgres && self.name.eq_ignore_ascii_case(name))
     }
 }
@@ -276,30 +272,6 @@ const VIEW: [&str; 3] = [
      where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and table_type = 'VIEW'",
 ];
 
-/// Reads the description of a table, if there is such a table.
-#[derive(Clone, Debug)]
-pub struct ReadTable {
-    name: String,
-}
-
-impl ReadTable {
-    /// Creates the query for a table, named as in an effect's configuration.
-    pub fn new(name: &str) -> Self {
-        Self {
-            name: name.to_owned(),
-        }
-    }
-}
-
-impl Transaction for ReadTable {
-    type Output = Option<Table>;
-    const STEP: &'static str = "read a table's definition";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Table>> {
-        read_table(conn, &self.name).await.step(Self::STEP)
-    }
-}
-
 /// Reads the columns of a table. The list is empty if there is no such table.
 pub(crate) async fn read_columns(
     conn: &mut Conn<'_>,
@@ -343,7 +315,7 @@ pub(crate) async fn read_columns(
     Ok(columns)
 }
 
-pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option<Table>, DbError> {
+pub(crate) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option<Table>, DbError> {
     let columns = read_columns(conn, name).await?;
     if columns.is_empty() {
         return Ok(None);
@@ -371,45 +343,4 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
             .await?
             .is_empty(),
     }))
-}
-
-/// Lists the tables of the database, named as effects write them.
-#[derive(Clone, Copy, Debug)]
-pub struct ListTables;
-
-impl Transaction for ListTables {
-    type Output = Vec<String>;
-    const STEP: &'static str = "list the tables";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
-        let sql = match conn {
-            Conn::Sqlite { .. } => "select name from sqlite_schema where type = 'table'",
-            Conn::Postgres { .. } => {
-                "select concat(nullif(schemaname, current_schema()) || '.', tablename) from pg_tables \
-                 where schemaname not in ('pg_catalog', 'information_schema')"
-            }
-            Conn::MySql { .. } => {
-                "select table_name from information_schema.tables where table_schema = database()"
-            }
-        };
-        conn.query_column::<String>(sql, &[]).await.step(Self::STEP)
-    }
-}
-
-/// Runs this database's query about a table. The table's name is bound in the form that the database's catalogue needs.
-pub(super) async fn query_catalogue<T: Send>(
-    conn: &mut Conn<'_>,
-    table: &str,
-    [sqlite, postgres, mysql]: [&str; 3],
-    map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
-) -> Result<Vec<T>, DbError> {
-    let (schema, name) = table.split_once('.').unwrap_or(("", table));
-    // `to_regclass` folds a name without quotes to lower case.
-    let exact = quoted(table, '"');
-    let (sql, names): (_, &[Value<'_>]) = match conn {
-        Conn::Sqlite { .. } => (sqlite, &[Value::Text(name)]),
-        Conn::Postgres { .. } => (postgres, &[Value::Text(&exact)]),
-        Conn::MySql { .. } => (mysql, &[Value::Text(schema), Value::Text(name)]),
-    };
-    conn.query(sql, names, map).await
 }

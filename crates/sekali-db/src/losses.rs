@@ -10,10 +10,12 @@ use sqlparser::ast::{
 use sqlparser::dialect::{Dialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
 use sqlparser::parser::Parser;
 
-use super::changes::{named, parts};
-use super::walk::{SqlNode, count};
+use crate::catalogue::references::read_referrers;
+use crate::conn::Conn;
+use crate::direct::DirectConnection;
 use crate::error::DbError;
-use crate::{Conn, DirectConnection, read_referrers};
+use crate::sql::changes::{named, parts};
+use crate::sql::walk::{SqlNode, count};
 
 /// The built-in functions that a reset is likely to use.
 const HARMLESS: &str = "coalesce concat count current_date current_timestamp date date_add datetime gen_random_uuid hex json_object \
