@@ -88,6 +88,7 @@ fn modules_use_only_lower_layers() {
         "sekali-status",
         "sekali-engine",
         "sekali-verify",
+        "sekali-db",
     ] {
         assert_no_upward_imports(name);
     }
@@ -116,6 +117,9 @@ fn crates_depend_only_on_those_listed_before_them() {
 /// A module's path below its crate, such as `["apply", "batch"]`.
 type Module = Vec<String>;
 
+/// The modules that each module uses.
+type Imports = BTreeMap<Module, BTreeSet<Module>>;
+
 /// Returns the module of `known` in which a path such as `super::gate::Gate` ends, if the path is written in `from`.
 fn resolve(path: &str, from: &Module, known: &BTreeMap<Module, String>) -> Option<Module> {
     let mut module = from.clone();
@@ -123,6 +127,7 @@ fn resolve(path: &str, from: &Module, known: &BTreeMap<Module, String>) -> Optio
         match name {
             "crate" => module.clear(),
             "super" => drop(module.pop()),
+            "self" => {}
             name => module.push(name.to_owned()),
         }
     }
@@ -132,25 +137,53 @@ fn resolve(path: &str, from: &Module, known: &BTreeMap<Module, String>) -> Optio
     Some(module)
 }
 
-/// Returns the modules that each module in a folder of the engine uses, among those of that folder.
-fn imports_within(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
-    let root = PathBuf::from(format!("{CRATES}/sekali-engine/src"));
-    let texts: BTreeMap<Module, String> = files(&root.join(folder))
-        .into_iter()
-        .chain([root.join(folder).with_extension("rs")])
-        .map(|file| {
-            let path = file.strip_prefix(&root).unwrap().with_extension("");
-            let module = path.iter().map(|name| name.to_str().unwrap().to_owned());
-            (module.collect(), fs::read_to_string(file).unwrap())
-        })
-        .collect();
+/// Lists the paths in some code. A group such as `super::{a, b::C}` gives `super::a` and `super::b::C`.
+fn paths(code: &str) -> Vec<String> {
     let is_in_path = |character: char| character.is_alphanumeric() || "_:".contains(character);
+    let mut found = Vec::new();
+    let mut open_groups: Vec<String> = Vec::new();
+    for piece in code.split_inclusive(|character| !is_in_path(character)) {
+        let word = piece.trim_end_matches(|character| !is_in_path(character));
+        let path = format!("{}{word}", open_groups.last().map_or("", String::as_str));
+        if piece.ends_with("::{") {
+            open_groups.push(path);
+        } else if !word.is_empty() && path.contains("::") {
+            found.push(path);
+        }
+        if piece.ends_with('}') {
+            open_groups.pop();
+        }
+    }
+    found
+}
+
+/// Returns the imports among the files of a crate's module. An empty `top` is the whole crate.
+///
+/// A re-export counts as an import. So a file that takes a name from its parent's re-exports, and
+/// not from the file that defines it, usually closes a cycle.
+fn imports_within(name: &str, top: &[&str]) -> Imports {
+    let root = PathBuf::from(format!("{CRATES}/{name}/src"));
+    let mut texts: BTreeMap<Module, String> = BTreeMap::new();
+    for file in files(&root) {
+        let path = file.strip_prefix(&root).unwrap().with_extension("");
+        let mut module: Vec<&str> = path.iter().map(|name| name.to_str().unwrap()).collect();
+        if module == ["lib"] {
+            module.clear();
+        }
+        if module.starts_with(top) {
+            let module = module.into_iter().map(str::to_owned).collect();
+            texts.insert(module, fs::read_to_string(file).unwrap());
+        }
+    }
+
     let imports = |(module, text): (&Module, &String)| {
         let code = code(text).collect::<Vec<_>>().join("\n");
-        let used = code
+        // Neither is an import. An exported macro has to call itself through the crate's root.
+        let code = code
             .replace("pub(in crate::", "pub(in ")
-            .split(|character| !is_in_path(character))
-            .filter(|word| word.contains("::"))
+            .replace("$crate::from_row!", "from_row!");
+        let used = paths(&code)
+            .iter()
             .filter_map(|path| resolve(path, module, &texts))
             .filter(|other| other != module)
             .collect();
@@ -159,20 +192,71 @@ fn imports_within(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
     texts.iter().map(imports).collect()
 }
 
-#[test]
-fn the_files_of_apply_have_no_import_cycle() {
-    let mut imports = imports_within("apply");
+/// Returns the modules that a module uses, directly or through others.
+fn reachable<'i>(imports: &'i Imports, from: &Module) -> BTreeSet<&'i Module> {
+    let mut reached = BTreeSet::new();
+    let mut pending = Vec::from_iter(&imports[from]);
+    while let Some(module) = pending.pop() {
+        if reached.insert(module) {
+            pending.extend(&imports[module]);
+        }
+    }
+    reached
+}
+
+/// Asserts that exactly the `allowed` groups of modules use each other. Groups and names are sorted.
+fn assert_cycles(imports: &Imports, allowed: &[&[&str]]) {
     let uses: usize = imports.values().map(BTreeSet::len).sum();
     assert!(uses > 50, "only {uses} uses were found");
-    // A module is in no cycle if it uses none of the remaining ones, or none of them uses it.
-    while let Some(module) = imports.keys().find(|module| {
-        !imports[*module]
+
+    let reached: BTreeMap<&Module, BTreeSet<&Module>> = imports
+        .keys()
+        .map(|module| (module, reachable(imports, module)))
+        .collect();
+    let mut cycles = BTreeSet::new();
+    for (module, others) in &reached {
+        let cycle: Vec<String> = others
             .iter()
-            .any(|other| imports.contains_key(other))
-            || !imports.values().any(|used| used.contains(*module))
-    }) {
-        imports.remove(&module.clone());
+            .filter(|other| reached[**other].contains(module))
+            .map(|other| other.join("::"))
+            .collect();
+        if !cycle.is_empty() {
+            cycles.insert(cycle);
+        }
     }
-    let cycle: Vec<String> = imports.keys().map(|module| module.join("::")).collect();
-    assert!(cycle.is_empty(), "these modules use each other: {cycle:?}");
+    assert_eq!(
+        Vec::from_iter(cycles),
+        allowed,
+        "the modules in each group use each other"
+    );
+}
+
+#[test]
+fn the_files_of_apply_have_no_import_cycle() {
+    assert_cycles(&imports_within("sekali-engine", &["apply"]), &[]);
+}
+
+#[test]
+fn the_files_of_the_engines_store_have_no_import_cycle() {
+    assert_cycles(&imports_within("sekali-engine", &["store"]), &[]);
+}
+
+#[test]
+fn the_files_of_sekali_db_have_only_the_known_import_cycles() {
+    // The conversion is recursive: an array's elements are converted like any other value.
+    let conversion = ["convert", "convert::nested"];
+    // `TableWriter` owns the statements of each database and the cache of column types. They are
+    // parts of one type, and read the writer's columns.
+    let table_writer = [
+        "tables",
+        "tables::mysql",
+        "tables::postgres",
+        "tables::single",
+        "tables::sqlite",
+        "tables::targets",
+    ];
+    assert_cycles(
+        &imports_within("sekali-db", &[]),
+        &[&conversion, &table_writer],
+    );
 }
