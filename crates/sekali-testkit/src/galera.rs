@@ -46,6 +46,7 @@ impl Galera {
         );
         // A new member gets its first copy of the data through rsync.
         crate::program("rsync", "rsync", &[]);
+
         let member = |_| Member {
             ports: std::array::from_fn(|_| crate::free_port()),
             state: State::Between,
@@ -53,6 +54,7 @@ impl Galera {
         let mut cluster = Self {
             members: (0..len).map(member).collect(),
         };
+
         for member in 0..len {
             let folder = Flavor::MariaDb.initialize();
             cluster.run(member, folder, member == 0);
@@ -131,6 +133,7 @@ impl Galera {
             .map(|member| format!("127.0.0.1:{}", member.ports[1]))
             .collect();
         let [port, group, increments, snapshots] = self.members[member].ports;
+
         let mut arguments: Vec<String> = SETTINGS.iter().map(|text| (*text).to_owned()).collect();
         arguments.extend([
             format!("--wsrep-provider={LIBRARY}"),
@@ -142,7 +145,10 @@ impl Galera {
                  ist.recv_addr=127.0.0.1:{increments};gcache.size=16M;pc.recovery=no"
             ),
         ]);
-        arguments.extend(is_first.then(|| "--wsrep-new-cluster".to_owned()));
+        if is_first {
+            arguments.push("--wsrep-new-cluster".to_owned());
+        }
+
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         self.members[member].state =
             State::Up(MySql::resume(Flavor::MariaDb, folder, port, &arguments));

@@ -77,10 +77,8 @@ pub fn program(name: &str, package: &str, folders: &[&Path]) -> PathBuf {
         .map(|folder| (*folder).to_owned())
         .chain(std::env::split_paths(&path))
         .chain(usual)
-        .find_map(|folder| {
-            let file = folder.join(name);
-            file.is_file().then_some(file)
-        })
+        .map(|folder| folder.join(name))
+        .find(|file| file.is_file())
         .unwrap_or_else(|| panic!("{name} is missing: install it with `apt-get install {package}`"))
 }
 

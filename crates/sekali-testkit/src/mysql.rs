@@ -81,6 +81,7 @@ impl MySql {
         ];
         let arguments = flavor.arguments().iter().chain(arguments);
         all.extend(arguments.map(|argument| (*argument).to_owned()));
+
         // A cluster member accepts connections before it has caught up, but cannot read tables until then.
         let probe = "select count(*) from mysql.user";
         let is_ready = || {
@@ -89,6 +90,7 @@ impl MySql {
         };
         let process = Process::start(folder, flavor.user(), &flavor.program(), &all, is_ready);
         let server = Self::new(process, port);
+
         server.sql(
             "",
             "create user if not exists 'sekali'@'127.0.0.1' identified by 'fake-password'; \
@@ -167,6 +169,7 @@ pub fn client_of(url: &str) -> Command {
     let location = location.split('?').next().unwrap_or_default();
     let (address, name) = location.split_once('/').unwrap_or((location, ""));
     let port = address.rsplit(':').next().unwrap_or_default();
+
     let mut command = plain_client();
     command.args(["-h", "127.0.0.1", "-P", port]);
     command.args([format!("-u{user}"), format!("-p{password}")]);
@@ -185,7 +188,9 @@ fn root_client(socket: &Path, database: &str) -> Command {
     let mut command = plain_client();
     command.arg("-uroot");
     command.arg(format!("--socket={}", socket.display()));
-    command.args((!database.is_empty()).then_some(database));
+    if !database.is_empty() {
+        command.arg(database);
+    }
     command
 }
 

@@ -28,14 +28,17 @@ impl PgBouncer {
     ///
     /// A pooler that cannot be started fails the test.
     pub fn in_front_of(server_port: u16, settings: &[&str]) -> Self {
-        let (folder, port) = (folder(USER), crate::free_port());
+        let folder = folder(USER);
+        let port = crate::free_port();
         let file = folder.path().join("pgbouncer.ini");
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={server_port} user={USER}\n\
-             [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n{}\n",
+             [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
+             auth_type = any\n{}\n",
             settings.join("\n")
         );
         std::fs::write(&file, config).unwrap();
+
         let program = crate::program("pgbouncer", "pgbouncer", &[]);
         let is_ready = || crate::listens(port);
         Self {

@@ -86,6 +86,7 @@ impl Postgres {
             "-k".to_owned(),
             text(folder.path()),
         ];
+
         let port_text = format!("port={port}");
         let all = [
             &port_text,
@@ -97,10 +98,12 @@ impl Postgres {
         for setting in all.iter().chain(settings) {
             arguments.extend(["-c".to_owned(), (*setting).to_owned()]);
         }
-        let (ready, port_text) = (program("pg_isready"), port.to_string());
+
+        let pg_isready = program("pg_isready");
+        let port_text = port.to_string();
         let is_ready = || {
             crate::listens(port)
-                && Command::new(&ready)
+                && Command::new(&pg_isready)
                     .args(["-q", "-h", "127.0.0.1", "-p", &port_text, "-U", USER])
                     .status()
                     .is_ok_and(|status| status.success())
@@ -124,7 +127,8 @@ impl Postgres {
     ///
     /// Panics if the database cannot be created.
     pub fn copy_of(&self, url: &str) -> String {
-        let (name, template) = (database_name(), name_in(url));
+        let name = database_name();
+        let template = name_in(url);
         let create = format!("create database {name} template {template}");
         let client = || client_of(&self.url("postgres"));
         if self.admin.query(client, &create).is_none() {
@@ -197,6 +201,7 @@ fn program(name: &str) -> PathBuf {
         })
         .collect();
     versions.sort_unstable();
+
     let newest = versions.iter().rev().map(|(_, folder)| folder.as_path());
     let folders: Vec<&Path> = configured
         .iter()

@@ -134,9 +134,11 @@ impl Process {
         arguments: &[String],
         is_ready: impl Fn() -> bool,
     ) -> Self {
-        let (program, arguments) = (program.to_owned(), arguments.to_vec());
+        let program = program.to_owned();
+        let arguments = arguments.to_vec();
         let log = folder.path().join("log");
         let log_file = File::create(&log).unwrap();
+
         let (sender, receiver) = mpsc::channel();
         // `--pdeathsig` kills the server when the spawning thread ends, so that thread must live as long as the
         // process.
@@ -165,6 +167,7 @@ impl Process {
             folder,
             user,
         };
+
         let started = Instant::now();
         while !is_ready() {
             let has_ended = process.child.try_wait().unwrap().is_some();

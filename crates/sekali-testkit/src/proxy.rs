@@ -194,6 +194,7 @@ impl Shared {
                 }
                 state.fault
             };
+
             self.came.fetch_add(1, Ordering::SeqCst);
             // If the database is down, the client's connection is closed immediately.
             if let Ok(client) = client
@@ -215,6 +216,7 @@ impl Shared {
             loses_answer: AtomicBool::new(false),
             is_halved: AtomicBool::new(false),
         });
+
         {
             let mut state = self.lock();
             state
@@ -222,8 +224,10 @@ impl Shared {
                 .retain(|connection| !connection.has_ended());
             state.connections.push(connection.clone());
         }
+
         for direction in [Direction::ToServer, Direction::ToClient] {
-            let (shared, connection) = (self.clone(), connection.clone());
+            let shared = self.clone();
+            let connection = connection.clone();
             thread::spawn(move || {
                 // When one direction ends, for any reason, close the other too.
                 let _ = shared.copy(&connection, direction);
@@ -240,17 +244,19 @@ impl Shared {
         };
         to.set_nodelay(true)?;
         let mut chunk = vec![0; 64 * 1024];
+
         loop {
             if direction == Direction::ToClient {
                 self.gather(from)?;
             }
             let len = from.read(&mut chunk)?;
-            let Some(len) = (len > 0)
-                .then(|| self.pass(connection, direction, &chunk[..len]))
-                .flatten()
-            else {
+            if len == 0 {
+                return Ok(());
+            }
+            let Some(len) = self.pass(connection, direction, &chunk[..len]) else {
                 return Ok(());
             };
+
             if let Some(reader) = &connection.reader {
                 let mut reader = reader.lock().unwrap();
                 match direction {
@@ -260,6 +266,7 @@ impl Shared {
                     Direction::ToClient => reader.answer(&chunk[..len]),
                 }
             }
+
             to.write_all(&chunk[..len])?;
             if connection.is_halved.load(Ordering::SeqCst) && direction == Direction::ToClient {
                 return Ok(());
@@ -283,15 +290,19 @@ impl Shared {
             self.lost.fetch_add(1, Ordering::SeqCst);
             return None;
         }
+
         let fault = self.lock().fault;
         if let Some(Fault::Delay(delay)) = fault {
             thread::sleep(delay);
         }
+
         let mut state = self.lock();
         loop {
             let is_black_holed = connection.is_black_holed.load(Ordering::SeqCst);
+            if state.has_ended || connection.has_ended() {
+                return None;
+            }
             match state.fault {
-                _ if state.has_ended || connection.has_ended() => return None,
                 _ if is_black_holed => {}
                 Some(Fault::Stall | Fault::BlackHole) => {}
                 Some(Fault::Halve) if direction == Direction::ToClient => {
@@ -313,6 +324,7 @@ impl Shared {
                 }
                 _ => return Some(chunk.len()),
             }
+
             // Poll, because a connection can close without a notification.
             let wait = self.changed.wait_timeout(state, Duration::from_millis(50));
             state = wait.unwrap_or_else(PoisonError::into_inner).0;

@@ -13,7 +13,8 @@ const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python
 pub fn programs() -> &'static Path {
     crate::require("python-clients");
     let path = Path::new(PROGRAMS);
-    let how = "python3 -m venv target/python && target/python/bin/pip install -r crates/sekali-testkit/python.txt";
+    let how = "python3 -m venv target/python && \
+               target/python/bin/pip install -r crates/sekali-testkit/python.txt";
     assert!(
         path.join("moto_server").is_file(),
         "Python packages are missing; `./test` installs them, or: {how}"

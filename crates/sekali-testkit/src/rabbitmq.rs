@@ -37,8 +37,10 @@ impl RabbitMq {
     ///
     /// A broker that cannot be started fails the test.
     pub fn resume(folder: TempDir, port: u16) -> Self {
-        let (epmd_port, distribution_port) = (crate::free_port(), crate::free_port());
+        let epmd_port = crate::free_port();
+        let distribution_port = crate::free_port();
         let epmd = start_epmd(epmd_port);
+
         let home = folder.path().display();
         // The node is named after its port. It finds its stored data by name, so the name must survive a restart.
         let environment = [
@@ -58,10 +60,12 @@ impl RabbitMq {
             // Use one scheduler without busy waiting, because tests share little memory and few cores.
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1:1 +sbwt none".to_owned(),
         ];
+
         let server = format!("{PROGRAMS}/rabbitmq-server");
         crate::program("rabbitmq-server", "rabbitmq-server", &[Path::new(PROGRAMS)]);
         let arguments: Vec<String> = environment.iter().cloned().chain([server]).collect();
         let env = Path::new("env");
+
         let is_booted = || {
             let mut check = as_user(USER, env);
             check.args(&environment[..4]);
@@ -70,6 +74,7 @@ impl RabbitMq {
             checked.is_ok_and(|checked| checked.status.success())
         };
         let is_ready = || crate::listens(port) && is_booted();
+
         let process = Process::start(folder, USER, env, &arguments, is_ready);
         Self {
             process,

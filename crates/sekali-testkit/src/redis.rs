@@ -48,6 +48,7 @@ impl Redis {
             .chain(settings)
             .map(|text| (*text).to_owned())
             .collect();
+
         let is_ready = || {
             client(port)
                 .arg("ping")

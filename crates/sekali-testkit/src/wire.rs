@@ -83,7 +83,9 @@ impl Reader {
 
     /// Reads bytes that the server has sent.
     pub(crate) fn answer(&mut self, bytes: &[u8]) {
-        if let Some((sql, id)) = self.preparing.take().zip(bytes.get(5..9)) {
+        if let Some(sql) = self.preparing.take()
+            && let Some(id) = bytes.get(5..9)
+        {
             self.prepared.insert(id.to_vec(), sql);
         }
     }
@@ -121,10 +123,13 @@ impl Reader {
 
     fn mysql(&mut self, command: u8, body: &[u8], transcript: &mut Transcript) {
         const QUERY: u8 = 0x03;
-
         const PREPARE: u8 = 0x16;
         const EXECUTE: u8 = 0x17;
-        transcript.round_trips += usize::from(matches!(command, QUERY | PREPARE | EXECUTE));
+
+        if matches!(command, QUERY | PREPARE | EXECUTE) {
+            transcript.round_trips += 1;
+        }
+
         match command {
             QUERY => self.run(&text(body), transcript),
             PREPARE => self.preparing = Some(text(body)),
@@ -143,7 +148,9 @@ impl Reader {
             return;
         }
         if sql.starts_with("begin not atomic") {
-            transcript.commits += usize::from(sql.contains("COMMIT;"));
+            if sql.contains("COMMIT;") {
+                transcript.commits += 1;
+            }
             self.record(sql, transcript);
             return;
         }
@@ -156,8 +163,11 @@ impl Reader {
             } else if lower == "commit" || lower == "rollback" {
                 self.is_in_transaction = false;
             }
-            let commits = starts(&["commit", "with", "insert", "update", "delete"]);
-            transcript.commits += usize::from(commits && !self.is_in_transaction);
+
+            let may_commit = starts(&["commit", "with", "insert", "update", "delete"]);
+            if may_commit && !self.is_in_transaction {
+                transcript.commits += 1;
+            }
             self.record(statement, transcript);
         }
     }

@@ -1,6 +1,6 @@
 //! The differences between starting MySQL and starting MariaDB.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -27,8 +27,8 @@ impl Flavor {
         match self {
             Self::MariaDb => crate::program("mariadbd", "mariadb-server", &[]),
             Self::MySql => find_mysqld().expect(
-                "MySQL is missing: run `micromamba create -p DIR -c conda-forge mysql-server=8.4` and set \
-                 SEKALI_MYSQL_BIN=DIR/bin",
+                "MySQL is missing: run `micromamba create -p DIR -c conda-forge mysql-server=8.4` \
+                 and set SEKALI_MYSQL_BIN=DIR/bin",
             ),
         }
     }
@@ -106,6 +106,7 @@ impl Flavor {
                 ["--initialize-insecure", "--innodb-flush-method=nosync"],
             ),
         };
+
         let folder = folder(self.user());
         let mut init = as_user(self.user(), &program);
         init.arg("--no-defaults")
@@ -136,17 +137,17 @@ fn find_mysqld() -> Option<PathBuf> {
             .chain([INSTALLED.into()])
             .collect(),
     };
-    // MariaDB installs a `mysqld`, too.
+
     folders
         .iter()
         .map(|folder| folder.join("mysqld"))
-        .find(|program| {
-            Command::new(program)
-                .arg("--version")
-                .output()
-                .is_ok_and(|version| {
-                    version.status.success()
-                        && !String::from_utf8_lossy(&version.stdout).contains("MariaDB")
-                })
-        })
+        .find(|program| is_mysql(program))
+}
+
+/// Returns whether a program runs and is MySQL's. MariaDB installs a `mysqld`, too.
+fn is_mysql(program: &Path) -> bool {
+    let Ok(version) = Command::new(program).arg("--version").output() else {
+        return false;
+    };
+    version.status.success() && !String::from_utf8_lossy(&version.stdout).contains("MariaDB")
 }
