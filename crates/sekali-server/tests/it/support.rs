@@ -110,8 +110,8 @@ pub(crate) fn assert_has(text: &str, part: &str) {
 
 /// Returns what `status` has printed, without the lines that say whether lost events are checked.
 pub(crate) fn without_coverage(status: &str) -> String {
-    let lines = status.split_inclusive('\n');
-    lines
+    status
+        .split_inclusive('\n')
         .filter(|line| !line.starts_with("lost events of source "))
         .collect()
 }
@@ -128,7 +128,8 @@ pub(crate) fn at_once<T: Send>(count: usize, run: impl Fn(usize) -> T + Sync) ->
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..count)
             .map(|number| {
-                let (start, run) = (&start, &run);
+                let start = &start;
+                let run = &run;
                 scope.spawn(move || {
                     start.wait();
                     run(number)

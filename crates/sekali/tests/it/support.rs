@@ -239,14 +239,21 @@ impl Rig {
     }
 
     pub(crate) async fn with(sources: Vec<Source>, options: Options) -> Self {
-        let (test_db, clock) = (TestDatabase::new(), Clock::manual(START_MS));
+        let test_db = TestDatabase::new();
+        let clock = Clock::manual(START_MS);
         let steps = Arc::default();
         let store = open(&test_db, &clock, &steps).await;
         for sql in dialect::translated(options.setup) {
             store.write(Setup { sql }).await.unwrap();
         }
-        let (limits, workers, batches) = (options.limits, options.workers, Arc::default());
-        let destinations = options.destinations;
+
+        let Options {
+            limits,
+            workers,
+            destinations,
+            ..
+        } = options;
+        let batches = Arc::default();
         let engine = Engine::start(
             store,
             EngineOptions {
@@ -260,6 +267,7 @@ impl Rig {
                 ..EngineOptions::new(Sources::default())
             },
         );
+
         Self {
             engine: engine.await.unwrap(),
             clock,
@@ -314,7 +322,8 @@ impl Rig {
     pub(crate) async fn rest(&self) {
         let due = format!(
             "select seq from webhook_inbox where processing_status = 'processing' \
-             or (processing_status in ('received', 'failed') and coalesce(next_attempt_at, 0) <= {}) limit 1",
+             or (processing_status in ('received', 'failed') \
+             and coalesce(next_attempt_at, 0) <= {}) limit 1",
             self.clock.now_ms()
         );
         self.until_stored("nothing is due", async || self.query(&due).await.is_empty())
@@ -347,7 +356,8 @@ impl Rig {
 
     /// Waits until `holds` returns true. It may look at anything, and may advance the clock.
     pub(crate) async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
-        let (started, clock_at_start) = (Instant::now(), self.clock.now_ms());
+        let started = Instant::now();
+        let clock_at_start = self.clock.now_ms();
         while !holds().await {
             if started.elapsed() > PATIENCE {
                 self.give_up(what).await;
@@ -391,12 +401,11 @@ impl Rig {
     }
 
     pub(crate) async fn story(&self, id: &str) -> Story {
-        let (id, source) = (id.to_owned(), None);
-        self.engine
-            .store()
-            .read(ShowEvent { id, source })
-            .await
-            .unwrap()
+        let show = ShowEvent {
+            id: id.to_owned(),
+            source: None,
+        };
+        self.engine.store().read(show).await.unwrap()
     }
 
     /// Returns an event's status and reason.
@@ -414,12 +423,14 @@ async fn open(test_db: &TestDatabase, clock: &Clock, steps: &Arc<Steps>) -> Stor
             &["pool_mode = transaction", "server_idle_timeout = 2"],
         )
     });
+
     let mut settings = StoreSettings::serving(test_db.database.clone());
     settings.clock = clock.clone();
     settings.lease = NEVER;
     settings.step_listener = Some(steps.clone());
     // Test servers do not sync to disk.
     settings.allow_unsafe_durability = true;
+
     if is_pooled()
         && let Database::Postgres(url) = &test_db.database
     {

@@ -55,13 +55,13 @@ impl Application {
         let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let asked = Arc::<Mutex<Vec<_>>>::default();
-        let (kept, answer) = (
-            asked.clone(),
-            Arc::<Answer>::from(Box::new(answer) as Box<Answer>),
-        );
+
+        let kept = asked.clone();
+        let answer: Arc<Answer> = Arc::new(answer);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (kept, answer) = (kept.clone(), answer.clone());
+                let kept = kept.clone();
+                let answer = answer.clone();
                 std::thread::spawn(move || serve(stream, &kept, &*answer, headers));
             }
         });
@@ -82,44 +82,50 @@ impl Application {
 fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer, headers: &str) {
     let mut read = Vec::new();
     loop {
-        let head = read.windows(4).position(|end| end == b"\r\n\r\n");
-        let request = head.and_then(|head| {
-            let text = String::from_utf8_lossy(&read[..head]).into_owned();
-            let mut headers: Asked = text
-                .lines()
-                .filter_map(|line| line.split_once(": "))
-                .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
-                .collect();
-            let len: usize = headers["content-length"].parse().unwrap();
-            let body = read.get(head + 4..head + 4 + len)?;
-            headers.insert("body".into(), String::from_utf8_lossy(body).into_owned());
-            Some((headers, head + 4 + len))
-        });
-        if let Some((mut request, len)) = request {
-            read.drain(..len);
-            let place = {
-                let mut kept = kept.lock().unwrap();
-                kept.push(request.clone());
-                kept.len() - 1
-            };
-            let (status, body) = answer(&request);
-            request.insert("answered".into(), status.to_string());
-            kept.lock().unwrap()[place] = request;
-            let len = if status == 204 {
-                String::new()
-            } else {
-                format!("Content-Length: {}\r\n", body.len())
-            };
-            let answer = format!("HTTP/1.1 {status} Said\r\n{headers}{len}\r\n{body}");
-            if stream.write_all(answer.as_bytes()).is_err() {
-                return;
+        let Some((mut request, len)) = first_request(&read) else {
+            let mut more = [0; 16 << 10];
+            match stream.read(&mut more) {
+                Ok(len @ 1..) => read.extend_from_slice(&more[..len]),
+                _ => return,
             }
             continue;
-        }
-        let mut more = [0; 16 << 10];
-        match stream.read(&mut more) {
-            Ok(len @ 1..) => read.extend_from_slice(&more[..len]),
-            _ => return,
+        };
+        read.drain(..len);
+
+        // A test sees the request while its answer is still being chosen.
+        let place = {
+            let mut kept = kept.lock().unwrap();
+            kept.push(request.clone());
+            kept.len() - 1
+        };
+        let (status, body) = answer(&request);
+        request.insert("answered".into(), status.to_string());
+        kept.lock().unwrap()[place] = request;
+
+        let length_header = if status == 204 {
+            String::new()
+        } else {
+            format!("Content-Length: {}\r\n", body.len())
+        };
+        let answer = format!("HTTP/1.1 {status} Said\r\n{headers}{length_header}\r\n{body}");
+        if stream.write_all(answer.as_bytes()).is_err() {
+            return;
         }
     }
+}
+
+/// Parses the first request, and returns it with its length. Returns `None` if it is incomplete.
+fn first_request(read: &[u8]) -> Option<(Asked, usize)> {
+    let head_len = read.windows(4).position(|end| end == b"\r\n\r\n")?;
+    let mut request: Asked = String::from_utf8_lossy(&read[..head_len])
+        .lines()
+        .filter_map(|line| line.split_once(": "))
+        .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
+        .collect();
+
+    let body_start = head_len + 4;
+    let body_len: usize = request["content-length"].parse().unwrap();
+    let body = read.get(body_start..body_start + body_len)?;
+    request.insert("body".into(), String::from_utf8_lossy(body).into_owned());
+    Some((request, body_start + body_len))
 }

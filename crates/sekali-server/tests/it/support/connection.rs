@@ -90,6 +90,7 @@ impl Connection {
     fn read_reply(&mut self, is_head: bool) -> Option<Reply> {
         let first = self.line()?;
         let status = first.split(' ').nth(1)?.parse().ok()?;
+
         let mut headers = Vec::new();
         loop {
             let line = self.line()?;
@@ -98,6 +99,7 @@ impl Connection {
             };
             headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
         }
+
         let mut reply = Reply {
             status,
             headers,
@@ -114,7 +116,10 @@ impl Connection {
     fn line(&mut self) -> Option<String> {
         let mut line = Vec::new();
         let len = self.stream.read_until(b'\n', &mut line).ok()?;
-        (len > 0).then(|| String::from_utf8_lossy(&line).trim_end().to_owned())
+        if len == 0 {
+            return None;
+        }
+        Some(String::from_utf8_lossy(&line).trim_end().to_owned())
     }
 }
 
@@ -148,13 +153,12 @@ impl Reply {
     /// Returns the status, the outcome and the reason in one line, which is what most tests are about.
     pub(crate) fn says(&self) -> String {
         let json = self.json();
-        let field = |name: &str| json[name].as_str().map(|text| format!(" {text}"));
-        let (outcome, reason) = (field("outcome"), field("reason"));
-        format!(
-            "{}{}{}",
-            self.status,
-            outcome.unwrap_or_default(),
-            reason.unwrap_or_default()
-        )
+        let mut line = self.status.to_string();
+        for name in ["outcome", "reason"] {
+            if let Some(text) = json[name].as_str() {
+                line += &format!(" {text}");
+            }
+        }
+        line
     }
 }

@@ -92,6 +92,7 @@ impl Database {
             .unwrap()
             .extract_if(.., |(of, _)| *of == kind)
             .next();
+
         let mut database = match spare {
             Some((_, server)) => {
                 let database = Self::on(kind, server, &[]);
@@ -133,7 +134,8 @@ impl Database {
         match self.kind {
             Kind::Postgres => {
                 self.run("postgres", &format!("drop database {NAME} with (force)"));
-                let roles = "select string_agg(rolname, ', ') from pg_roles where rolname !~ '^(pg_|postgres$)'";
+                let roles = "select string_agg(rolname, ', ') from pg_roles \
+                             where rolname !~ '^(pg_|postgres$)'";
                 let roles = self.run("postgres", roles);
                 self.run("postgres", &format!("drop role {roles}"));
             }
@@ -144,8 +146,10 @@ impl Database {
                     // The session may have ended meanwhile.
                     let _ = mysql::try_query(&self.url("sekali"), &format!("kill {id}"));
                 }
+
                 let users = format!(
-                    "select group_concat(quote(user), '@', quote(host)) from mysql.db where db = '{NAME}'"
+                    "select group_concat(quote(user), '@', quote(host)) from mysql.db \
+                     where db = '{NAME}'"
                 );
                 let users = self.run("", &users);
                 self.run("", &format!("drop user {users}; drop database {NAME}"));
@@ -162,7 +166,8 @@ impl Database {
                 self.run("postgres", &format!("create database {NAME} owner owners"));
                 for user in users {
                     let sql = format!(
-                        "create role {user} login in role owners; alter role {user} set role = 'owners'"
+                        "create role {user} login in role owners; \
+                         alter role {user} set role = 'owners'"
                     );
                     self.run("postgres", &sql);
                 }
@@ -378,15 +383,18 @@ impl Database {
                 command
             }
         };
+
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         // The session lasts as long as its input is open.
         let input = child.stdin.as_mut().unwrap();
         input.write_all(sql.as_bytes()).unwrap();
         input.flush().unwrap();
+
         let mut line = String::new();
         let mut output = BufReader::new(child.stdout.as_mut().unwrap());
         output.read_line(&mut line).unwrap();
@@ -399,7 +407,8 @@ impl Database {
         match kind {
             Kind::Postgres => format!(
                 "perform set_config('lock_timeout', '0', true); \
-                 perform pg_advisory_lock_shared({LOCK}); perform pg_advisory_unlock_shared({LOCK});"
+                 perform pg_advisory_lock_shared({LOCK}); \
+                 perform pg_advisory_unlock_shared({LOCK});"
             ),
             // A second lock identifies the waiting user, since the process list shows a trigger's definer instead.
             Kind::MySql(_) => format!(
@@ -412,7 +421,8 @@ impl Database {
     /// Counts a user's blocked sessions.
     pub(crate) fn held_of(&self, user: &str) -> i64 {
         let sql = self.pick(
-            "select count(*) from pg_stat_activity where wait_event = 'advisory' and usename = '{}'",
+            "select count(*) from pg_stat_activity \
+             where wait_event = 'advisory' and usename = '{}'",
             "select is_used_lock('{}') is not null",
         );
         self.count(&sql.replace("{}", user))
@@ -421,8 +431,10 @@ impl Database {
     /// Counts a user's sessions that are idle in a transaction.
     pub(crate) fn idle_of(&self, user: &str) -> i64 {
         let sql = self.pick(
-            "select count(*) from pg_stat_activity where state like 'idle in transaction%' and usename = ",
-            "select count(*) from information_schema.innodb_trx t join information_schema.processlist p \
+            "select count(*) from pg_stat_activity \
+             where state like 'idle in transaction%' and usename = ",
+            "select count(*) from information_schema.innodb_trx t \
+             join information_schema.processlist p \
              on p.id = t.trx_mysql_thread_id where p.command = 'Sleep' and p.user = ",
         );
         self.count(&format!("{sql}'{user}'"))

@@ -82,12 +82,11 @@ impl Hook {
     }
 
     /// Sets a header in place of one of the same name.
-    pub(crate) fn header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
-        let mut hook = self;
-        hook.headers
+    pub(crate) fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        self.headers
             .retain(|(known, _)| !known.eq_ignore_ascii_case(name));
-        hook.headers.push((name.into(), value.as_ref().to_vec()));
-        hook
+        self.headers.push((name.into(), value.as_ref().to_vec()));
+        self
     }
 
     /// Omits a header, which may be one of the signature headers.
@@ -122,6 +121,7 @@ impl Hook {
         } else {
             ("Content-Length".into(), self.body.len().to_string().into())
         });
+
         let mut head = format!("POST {} HTTP/1.1\r\nHost: test\r\n", self.path).into_bytes();
         for (name, value) in headers {
             if !self.without.contains(&name.to_ascii_lowercase()) {

@@ -41,6 +41,7 @@ impl Language {
             Self::Python => Command::new(installed("python/bin/python")),
             Self::Ruby => Command::new(program("ruby", "ruby", &[])),
         };
+
         command
             .current_dir(folder)
             .envs(self.variables())
@@ -141,6 +142,7 @@ pub(crate) fn pdo_dsn(url: &str) -> String {
         Some(("mysql", _)) => "mysql",
         _ => return url.to_owned(),
     };
+
     let url: http::Uri = url.parse().unwrap();
     let (login, _) = url.authority().unwrap().as_str().split_once('@').unwrap();
     format!(

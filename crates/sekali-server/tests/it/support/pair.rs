@@ -2,7 +2,8 @@
 
 use super::{Database, Kind, Server, Start, counted, eventually, hook, until_drained};
 
-const PENDING: &str = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
+const PENDING: &str = "select count(*) from webhook_inbox \
+    where processing_status in ('received', 'processing', 'failed')";
 
 /// Two nodes on one database. They end before another test can borrow its server.
 pub(crate) struct Pair {
@@ -77,7 +78,8 @@ impl Pair {
     pub(crate) fn assert_first_attempts(&self, events: usize) {
         let once = "select count(*) from runs where runs = 1";
         assert_eq!(self.database.count(once), i64::try_from(events).unwrap());
-        let others = "select event_id, attempts, status_reason, error_message from webhook_inbox where attempts <> 1";
+        let others = "select event_id, attempts, status_reason, error_message from webhook_inbox \
+                      where attempts <> 1";
         assert_eq!(
             self.database.lines(others),
             [""; 0],

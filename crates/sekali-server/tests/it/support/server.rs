@@ -151,7 +151,8 @@ impl Server {
 
     /// Waits until no event waits to be applied.
     pub(crate) fn wait_applied(&self) {
-        let sql = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
+        let sql = "select count(*) from webhook_inbox \
+                   where processing_status in ('received', 'processing', 'failed')";
         let db = self.db();
         let pending = || db.query_row(sql, [], |row| row.get(0)).unwrap();
         until_drained(pending, |what, holds| self.steps.until_stored(what, holds));

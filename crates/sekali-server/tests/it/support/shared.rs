@@ -106,7 +106,8 @@ impl TestStore {
 
     /// Waits until no event is pending.
     pub(crate) fn wait_applied(&self) {
-        let pending = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
+        let pending = "select count(*) from webhook_inbox \
+                       where processing_status in ('received', 'processing', 'failed')";
         // `init` gives the tables a schema of their own.
         let pending = match self.kind {
             Some(Kind::Postgres) => {
@@ -114,6 +115,7 @@ impl TestStore {
             }
             Some(Kind::MySql(_)) | None => pending.to_owned(),
         };
+
         // A database that is restarting gives no count.
         let pending = || self.query(&pending).parse().unwrap_or(i64::MAX);
         until_drained(pending, |what, holds| eventually(what, holds));
@@ -136,6 +138,7 @@ impl TestStore {
         {
             return answer;
         }
+
         self.session.close();
         match self.kind {
             Some(Kind::Postgres) => postgres::query(&self.url, sql),

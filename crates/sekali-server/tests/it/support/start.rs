@@ -141,6 +141,7 @@ impl Start {
             command.args(["-c", &format!("{prelude}; exec \"$@\""), "sh"]);
             command.arg(&self.program);
         }
+
         command
             .args(arguments)
             .current_dir(self.folder.path())
@@ -194,14 +195,16 @@ const PATIENT_LIMITS: [(&str, &str, &str); 5] = [
 
 /// Puts ports, database and [`PATIENT_LIMITS`] into the tables of a config file, or appends the tables.
 pub(super) fn complete(config: &str) -> String {
+    let is_replaced = |line: &str| {
+        ["listen = ", "url = ", "setup = "]
+            .iter()
+            .any(|key| line.starts_with(key))
+    };
     let mut config = config
         .lines()
-        .filter(|line| {
-            !["listen = ", "url = ", "setup = "]
-                .iter()
-                .any(|key| line.starts_with(key))
-        })
+        .filter(|line| !is_replaced(line))
         .fold(String::new(), |text, line| text + line + "\n");
+
     insert(
         &mut config,
         "server",
@@ -223,6 +226,7 @@ pub(crate) fn with_patient_limits(mut config: String) -> String {
             .get(table)
             .is_some_and(|keys| keys.get(key).is_some())
     };
+
     for (table, key, value) in PATIENT_LIMITS {
         let is_chosen = has(table, key) || (key == "effect_timeout" && has(table, "lease"));
         let is_inline = written.contains_key(table) && !config.contains(&format!("[{table}]\n"));
@@ -274,6 +278,7 @@ impl Process {
                 }
             }
         });
+
         match wait_ready(&said) {
             Ok((address, internal)) => Ok(Self {
                 child,
@@ -302,13 +307,16 @@ fn wait_ready(said: &Receiver<Addresses>) -> Result<Addresses, RecvTimeoutError>
 
 /// Reads the addresses out of the line that says the server is ready, in either log format.
 fn ready(line: &str) -> Option<Addresses> {
+    let is_ready = line.contains(" ready ") || line.contains("\"message\":\"ready\"");
+    if !is_ready {
+        return None;
+    }
+
     let field = |name: &str| {
         [format!(" {name}="), format!("\"{name}\":\"")]
             .iter()
             .find_map(|mark| line.split_once(mark.as_str()))
             .map(|(_, rest)| rest.split([' ', '"']).next().unwrap_or_default().to_owned())
     };
-    let is_ready = line.contains(" ready ") || line.contains("\"message\":\"ready\"");
-    is_ready.then_some(())?;
     Some((field("address")?, field("internal")?))
 }

@@ -41,7 +41,9 @@ impl Steps {
                 let (kind, name) = rest.split_once(' ').unwrap();
                 let mut state = self.state.lock().unwrap();
                 state.all.push((name.to_owned(), began_ms.parse().unwrap()));
-                state.writes += usize::from(kind == "write");
+                if kind == "write" {
+                    state.writes += 1;
+                }
                 self.changed.notify_all();
             }
         });
@@ -62,8 +64,8 @@ impl Steps {
     /// Waits for the end of a periodic transaction that begins after this call.
     pub(crate) fn wait_for_next(&self, name: &str) {
         let called_ms = now_ms();
-        let is_it = |(of, began_ms): &(String, i64)| of == name && *began_ms > called_ms;
-        let is_missing = |state: &mut EndedSteps| !state.all.iter().any(is_it);
+        let is_next = |(of, began_ms): &(String, i64)| of == name && *began_ms > called_ms;
+        let is_missing = |state: &mut EndedSteps| !state.all.iter().any(is_next);
 
         let state = self.state.lock().unwrap();
         let waited = self.changed.wait_timeout_while(state, PATIENCE, is_missing);

@@ -33,19 +33,20 @@ impl TlsRequest {
         let first = lines.next()?;
         let (target, _version) = first.rsplit_once(' ')?;
         let (route, query) = target.split_once('?').unwrap_or((target, ""));
+
         let headers: BTreeMap<_, _> = lines
             .map_while(|line| {
                 let (name, value) = line.split_once(':')?;
                 Some((name.to_ascii_lowercase(), value.trim().to_owned()))
             })
             .collect();
-        let mut body = vec![
-            0;
-            headers
-                .get("content-length")
-                .map_or(0, |len| len.parse().unwrap())
-        ];
+
+        let body_len = headers
+            .get("content-length")
+            .map_or(0, |len| len.parse().unwrap());
+        let mut body = vec![0; body_len];
         stream.read_exact(&mut body).ok()?;
+
         Some(Self {
             route: route.to_owned(),
             query: form_urlencoded::parse(query.as_bytes())
@@ -103,12 +104,15 @@ impl TlsServer {
             .with_no_client_auth()
             .with_single_cert(chain, key)
             .unwrap();
+
         let server = Self {
             port: listener.local_addr().unwrap().port(),
             document: Arc::default(),
             requests: Arc::default(),
         };
-        let (config, requests) = (Arc::new(config), server.requests.clone());
+
+        let config = Arc::new(config);
+        let requests = server.requests.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let _ = stream.set_nodelay(true);

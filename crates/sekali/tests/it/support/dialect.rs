@@ -7,7 +7,8 @@
 use super::store_name;
 
 /// A SQLite statement that never finishes in practice.
-const COUNTS_FOR_EVER: &str = "insert into writes (entity) select max(x) from (with recursive c(x) as \
+const COUNTS_FOR_EVER: &str = "insert into writes (entity) select max(x) \
+    from (with recursive c(x) as \
     (select 1 union all select x + 1 from c limit 1000000000000) select x from c)";
 
 /// Splits a script into statements and translates each.
@@ -23,6 +24,7 @@ pub(super) fn translated(sql: &str) -> Vec<String> {
         };
         let (statement, after) = rest.split_at(end.unwrap_or(rest.len()));
         rest = after.trim_start_matches(';').trim();
+
         out.push(match store.as_str() {
             "sqlite" => statement
                 .replace("select busy()", COUNTS_FOR_EVER)
@@ -46,13 +48,16 @@ pub(super) fn query(sql: &str) -> String {
 }
 
 fn plain(statement: &str, store: &str) -> String {
-    if let (Some(name), "postgres") = (statement.strip_prefix("drop trigger "), store) {
+    if store == "postgres"
+        && let Some(name) = statement.strip_prefix("drop trigger ")
+    {
         // PostgreSQL needs the table's name to drop a trigger.
         return format!(
             "do $$ begin execute (select format('drop trigger {name} on %s', tgrelid::regclass) \
              from pg_trigger where tgname = '{name}'); end $$"
         );
     }
+
     match store {
         "postgres" => statement
             .replace(
@@ -103,38 +108,45 @@ impl<'t> Trigger<'t> {
         let why = self.body.split('\'').nth(1).unwrap_or_default();
         let is_refusal = self.body.starts_with("select raise");
         let is_busy = self.body == "select busy()";
+        let is_failure = self.body == "select fail()";
+
         if store == "postgres" {
             let condition = self
                 .condition
                 .replace("cast(new.body as text)", "convert_from(new.body, 'UTF8')");
-            let body = match (is_refusal, is_busy) {
-                (true, _) => format!("raise exception '{why}'"),
-                (_, true) => "perform pg_sleep(600)".to_owned(),
-                _ if self.body == "select fail()" => {
-                    "raise exception 'out of order' using errcode = '38000'".to_owned()
-                }
-                _ => self.body.to_owned(),
+            let body = if is_refusal {
+                format!("raise exception '{why}'")
+            } else if is_busy {
+                "perform pg_sleep(600)".to_owned()
+            } else if is_failure {
+                "raise exception 'out of order' using errcode = '38000'".to_owned()
+            } else {
+                self.body.to_owned()
             };
             return format!(
                 "create function {name}_{table}() returns trigger language plpgsql as $$ begin \
                  if {condition} then {body}; end if; return new; end $$; \
-                 create trigger {name} {time} on {table} for each row execute function {name}_{table}()"
+                 create trigger {name} {time} on {table} \
+                 for each row execute function {name}_{table}()"
             );
         }
+
         let condition = self
             .condition
             .replace("cast(new.body as text)", "cast(new.body as char)");
-        let body = match (is_refusal, is_busy) {
-            (true, _) => format!("signal sqlstate '45000' set message_text = '{why}'"),
-            (_, true) => "do sleep(600)".to_owned(),
-            _ if self.body == "select fail()" => {
-                "signal sqlstate 'HY000' set mysql_errno = 1105, message_text = 'out of order'"
-                    .to_owned()
-            }
-            _ => self.body.to_owned(),
+        let body = if is_refusal {
+            format!("signal sqlstate '45000' set message_text = '{why}'")
+        } else if is_busy {
+            "do sleep(600)".to_owned()
+        } else if is_failure {
+            "signal sqlstate 'HY000' set mysql_errno = 1105, message_text = 'out of order'"
+                .to_owned()
+        } else {
+            self.body.to_owned()
         };
         format!(
-            "create trigger {name} {time} on {table} for each row begin if {condition} then {body}; end if; end"
+            "create trigger {name} {time} on {table} \
+             for each row begin if {condition} then {body}; end if; end"
         )
     }
 }

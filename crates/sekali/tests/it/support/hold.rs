@@ -39,10 +39,12 @@ impl Transaction for LockInbox {
                 .await
                 .unwrap(),
         }
+
         self.began.send(()).unwrap();
         while self.released.lock().unwrap().try_recv() == Err(mpsc::TryRecvError::Empty) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         if let Conn::MySql { .. } = conn {
             conn.change_tables("unlock tables").await.unwrap();
         }

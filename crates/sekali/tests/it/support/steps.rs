@@ -57,7 +57,9 @@ impl Drop for RunningStep {
         self.counts.send_modify(|counts| {
             *counts.ended.entry(self.step).or_default() += 1;
             counts.history.push(self.step);
-            counts.writes += usize::from(self.is_write);
+            if self.is_write {
+                counts.writes += 1;
+            }
         });
     }
 }

@@ -20,7 +20,8 @@ pub(crate) fn docs(settings: &str) -> String {
 /// Like [`docs`] under another id.
 pub(crate) fn source(id: &str, settings: &str) -> String {
     format!(
-        "[[source]]\nid = \"{id}\"\nscheme = \"timestamped\"\nsecrets = [\"test\"]\n{settings}\n{MAPPING}"
+        "[[source]]\nid = \"{id}\"\nscheme = \"timestamped\"\nsecrets = [\"test\"]\n\
+         {settings}\n{MAPPING}"
     )
 }
 
@@ -67,6 +68,7 @@ pub(crate) fn sources(text: &str) -> Vec<Source> {
         edition: Option<Edition>,
         source: Vec<SourceDefinition>,
     }
+
     let file: File = toml::from_str(text).unwrap();
     let resolve = |_: &str| Ok(b"a-secret-of-this-test".to_vec());
     let build = |mut config: SourceDefinition| {

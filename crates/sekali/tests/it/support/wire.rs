@@ -39,7 +39,8 @@ impl Request {
 impl Rig {
     /// Signs a body now, as the sender of a source does.
     pub(crate) fn sign(&self, source: &str, body: impl Into<Bytes>) -> Request {
-        let (source, body) = (self.source(source), body.into());
+        let source = self.source(source);
+        let body = body.into();
         let signed = source
             .verifier()
             .map(|verifier| verifier.sign(&body, self.clock.now_ms()).unwrap());
@@ -68,7 +69,8 @@ impl Rig {
         source: &str,
         request: Request,
     ) -> Result<Vec<Delivery>, Refused> {
-        let (source, now_ms) = (self.source(source).clone(), self.clock.now_ms());
+        let source = self.source(source).clone();
+        let now_ms = self.clock.now_ms();
         let refused = |outcome, reason| Refused {
             outcome,
             reason: Some(reason),
@@ -78,6 +80,7 @@ impl Rig {
             url: None,
             now_ms,
         };
+
         let post = sekali_verify::Request::post(&request.headers, &request.body);
         let (events, only_if_known) = match source.verify(&post, now_ms, &NoDocuments) {
             Ok(verified) => (identify(&source, &verified, arrival), None),
@@ -97,6 +100,7 @@ impl Rig {
             }
         };
         let events = events.map_err(|refusal| refused(Outcome::Malformed, refusal.reason))?;
+
         let delivery = |event| Delivery {
             event,
             source: source.sender.clone(),
