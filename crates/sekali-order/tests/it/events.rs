@@ -44,8 +44,10 @@ pub(crate) static SCHEMA: LazyLock<OrderSchema> = LazyLock::new(|| {
             has_several_keys: false,
         });
     }
+
     let invoices = schema.tables.get_mut("invoices").unwrap();
     invoices.lookups.insert(("person".into(), "people".into()));
+
     schema
         .tables
         .get_mut("items")
@@ -57,6 +59,7 @@ pub(crate) static SCHEMA: LazyLock<OrderSchema> = LazyLock::new(|| {
             keys: [SHAPES["items"].clone(), SHAPES["items"].clone()],
             deletes_unknown: true,
         });
+
     schema.tables.get_mut("orders").unwrap().guards.push(Guard {
         refunded: vec!["refunded".into()],
         column: "status".into(),
@@ -64,6 +67,7 @@ pub(crate) static SCHEMA: LazyLock<OrderSchema> = LazyLock::new(|| {
         keep: strings(&["shipped"]),
         provider_states: None,
     });
+
     schema.sources.insert("shop".into(), ordered);
     schema
 });
@@ -150,6 +154,7 @@ pub(crate) fn at(second: i64, id: &str) -> Sent {
         deletion_rank: None,
         tables: &SCHEMA.sources["shop"],
     };
+
     let event = OrderEvent {
         source,
         entity: EntityKey {
@@ -175,6 +180,7 @@ pub(crate) fn at(second: i64, id: &str) -> Sent {
         handler_states: Vec::new(),
         plans: Vec::new(),
     };
+
     Sent {
         event,
         document: None,
@@ -200,7 +206,7 @@ impl Sent {
         self.with(|event| event.position.version = Some(version))
     }
 
-    /// Has it report that a value changed, by which tied events are linked.
+    /// Makes it report that a value changed, by which tied events are linked.
     pub(crate) fn changing(mut self, from: &str, to: &str) -> Self {
         self.document = Some(format!(
             r#"{{"previous": {{"v": "{from}"}}, "current": {{"v": "{to}"}}}}"#
@@ -276,7 +282,7 @@ impl Sent {
             .row_plan(|plan| plan.values.lookups.push(lookup))
     }
 
-    /// Has the list of a person's items.
+    /// Adds the list of a person's items.
     pub(crate) fn items(self, person: &str, ids: &[impl AsRef<str>]) -> Self {
         let columns = ["person", "count"];
         let parents =
@@ -292,6 +298,7 @@ impl Sent {
             is_cut_short: false,
             failure: None,
         };
+
         let plan = ListPlan {
             effect: effect("items", RowChange::Upsert),
             columns: columns.into(),

@@ -40,6 +40,7 @@ fn people(rng: &mut Rng) -> (Vec<Sent>, Rows) {
     let mut values = Rows::new();
     let mut exists = BTreeMap::new();
     let is_shared = rng.bool();
+
     for number in 1..=rng.i64(1..8) {
         let id = rng.choice(["a", "b"]).unwrap();
         let entity = if is_shared {
@@ -62,6 +63,7 @@ fn people(rng: &mut Rng) -> (Vec<Sent>, Rows) {
             some[rng.usize(..3)]
         };
         events.push(e(number).of(entity).writes(change, "people", id, columns));
+
         let values = values.entry(row("people", id)).or_default();
         match change {
             RowChange::Delete => values.clear(),
@@ -71,6 +73,7 @@ fn people(rng: &mut Rng) -> (Vec<Sent>, Rows) {
             exists.insert(row("people", id), change == RowChange::Upsert);
         }
     }
+
     values.retain(|id, _| exists.get(id) == Some(&true));
     (events, values)
 }

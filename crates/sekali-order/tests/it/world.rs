@@ -71,6 +71,7 @@ impl World {
         if sent.event.remapped.is_untimed {
             sent.event.position.occurred_at = Some(sent.event.received_at_ms * 1_000_000);
         }
+
         let id = sent.event.position.event_id.clone();
         self.inbox.push(Stored {
             ran: sent
@@ -93,29 +94,26 @@ impl World {
         let index = self.index_of(id);
         let mut event = self.inbox[index].sent.event.clone();
         event.is_first_attempt = self.inbox[index].attempts.is_empty();
+
         let now = START + self.elapsed_ms;
-        let occasion = DecisionMode::Apply(ApplyOptions {
+        let mode = DecisionMode::Apply(ApplyOptions {
             now_ms: now,
             checks_rows_first: true,
             has_version_conflict: false,
         });
-        let decision = self.transact(&event, occasion);
+        let decision = self.transact(&event, mode);
         if decision.disposition != Disposition::Apply {
             return Ended::Not(decision.disposition);
         }
-        for Successor {
-            event,
-            freshness: standing,
-        } in &decision.successors
-        {
-            self.transact(
-                &self.stored(event.seq).sent.event.clone(),
-                DecisionMode::Rewrite(*standing),
-            );
+
+        for Successor { event, freshness } in &decision.successors {
+            let successor = self.stored(event.seq).sent.event.clone();
+            self.transact(&successor, DecisionMode::Rewrite(*freshness));
         }
         if let Some(placement) = decision.placement {
             self.send(&event, placement);
         }
+
         let AppliedStatus { status, reason, .. } =
             AppliedStatus::of(&decision.effects, &decision.comparison, false);
         self.inbox[index].status = status;
@@ -152,6 +150,7 @@ impl World {
             let raised = placement.raised.into_iter();
             sent.extend(raised.map(|(other, placed)| (placed.sort_key, other.position.event_id)));
         }
+
         for (key, id) in sent {
             let (entity, position) = match SharedOrder::parse(&key) {
                 Some(order) => ("o", order.position),
@@ -167,14 +166,11 @@ impl World {
     /// Gives each stored event the reports to handlers that it has among `events`.
     pub(crate) fn reconfigure(&mut self, events: &[Sent]) {
         for Stored { sent, .. } in &mut self.inbox {
-            let is_it = |other: &&Sent| other.event.position == sent.event.position;
-            sent.event.handler_states = events
+            let changed = events
                 .iter()
-                .find(is_it)
-                .unwrap()
-                .event
-                .handler_states
-                .clone();
+                .find(|other| other.event.position == sent.event.position)
+                .unwrap();
+            sent.event.handler_states = changed.event.handler_states.clone();
         }
     }
 
@@ -196,7 +192,7 @@ impl World {
             .insert(column.to_owned(), value.to_owned());
     }
 
-    /// Has a stored event planned in another way, as a changed configuration does.
+    /// Replaces the plans of a stored event, as a changed configuration does.
     pub(crate) fn replan(&mut self, sent: Sent) {
         let index = self.index_of(&sent.event.position.event_id);
         self.inbox[index].sent.event.plans = sent.event.plans;
@@ -209,12 +205,10 @@ impl World {
 
     /// Cuts a byte from the stored order of every entity.
     pub(crate) fn damage(&mut self) {
-        for json in self
-            .entities
-            .values_mut()
-            .filter_map(|state| state.origins.as_mut())
-        {
-            json.pop();
+        for state in self.entities.values_mut() {
+            if let Some(json) = &mut state.origins {
+                json.pop();
+            }
         }
     }
 
@@ -275,22 +269,21 @@ impl World {
     }
 
     /// Locks what an event needs, decides it, runs its writes, and saves the order.
-    fn transact(
-        &mut self,
-        event: &OrderEvent<'static>,
-        occasion: DecisionMode,
-    ) -> Decision<'static> {
+    fn transact(&mut self, event: &OrderEvent<'static>, mode: DecisionMode) -> Decision<'static> {
         let mut snapshot = self.locked_for(event);
-        let decision = self.ask(&mut snapshot, Some(event), |snapshot| {
-            decide(event, occasion, snapshot)
-        });
-        let mut decision = decision.unwrap();
+        let mut decision = self
+            .ask(&mut snapshot, Some(event), |snapshot| {
+                decide(event, mode, snapshot)
+            })
+            .unwrap();
+
         if decision.disposition == Disposition::Apply {
             for (plan, write) in &decision.writes {
                 self.write(event, *plan, write);
             }
             snapshot.record(std::mem::take(&mut decision.changes));
         }
+
         self.entries.extend(snapshot.entries.changed());
         self.entities.extend(snapshot.entities);
         self.owners = snapshot.owners.unwrap().by_key;
@@ -318,6 +311,7 @@ impl World {
                 .entry(id.shape.clone())
                 .or_insert(owner.map(Arc::new));
         }
+
         let mut locks = self
             .ask(&mut snapshot, None, |snapshot| snapshot.locks(&[event]))
             .unwrap();
@@ -327,11 +321,10 @@ impl World {
         self.lock(&mut snapshot, &locks.rows, &[]);
         locks.add_shared(&snapshot);
         self.lock(&mut snapshot, &locks.rows, &locks.lists);
+
         for id in &locks.rows {
-            if let Some(changes) = self
-                .ask(&mut snapshot, None, |snapshot| snapshot.adopt(id))
-                .unwrap()
-            {
+            let adopted = self.ask(&mut snapshot, None, |snapshot| snapshot.adopt(id));
+            if let Some(changes) = adopted.unwrap() {
                 snapshot.record(changes);
             }
         }
@@ -347,8 +340,9 @@ impl World {
             let state = self.entity(&owner);
             snapshot.entities.entry(owner).or_insert(state).is_shared = true;
         }
-        let rows = rows.iter().filter(|id| snapshot.entries.row(id).is_none());
-        let rows = snapshot.owners.as_ref().unwrap().with_lists(rows);
+
+        let unlocked = rows.iter().filter(|id| snapshot.entries.row(id).is_none());
+        let rows = snapshot.owners.as_ref().unwrap().with_lists(unlocked);
         for (key, entry) in snapshot.entries.to_lock(&rows, lists) {
             snapshot
                 .entries
@@ -374,6 +368,7 @@ impl World {
                 !needs.is_empty() && needs.iter().all(|need| !loaded.contains(need)),
                 "{needs:?}"
             );
+
             self.loads += 1;
             for need in needs {
                 self.load(snapshot, event, need.clone());
@@ -400,13 +395,11 @@ impl World {
                     columns: vec!["id".into()],
                 }]);
             }
+
             MissingFact::Row(id) => {
                 let json = self.entries.get(&LockedEntries::row_key(&id));
-                facts.rows.insert(
-                    id,
-                    json.map(|json| SharedRow::decode(json).unwrap())
-                        .unwrap_or_default(),
-                );
+                let row = json.map(|json| SharedRow::decode(json).unwrap());
+                facts.rows.insert(id, row.unwrap_or_default());
             }
             MissingFact::Entity(key) => _ = facts.entities.insert(key.clone(), self.entity(&key)),
             MissingFact::History(key) => {
@@ -427,40 +420,36 @@ impl World {
                 let since = waiting.map(|event| event.received_at_ms).min();
                 facts.waiting_since.insert((key, version), since);
             }
+
             MissingFact::Admission(name) => {
-                let OrderEvent {
-                    seq,
-                    received_at_ms: received_at,
-                    ..
-                } = self.inbox[self.index_of(&name.event_id)].sent.event;
-                facts.admissions.insert(
-                    name,
-                    Some(AdmissionTime {
-                        seq,
-                        received_at_ms: received_at,
-                    }),
-                );
+                let event = &self.inbox[self.index_of(&name.event_id)].sent.event;
+                let time = AdmissionTime {
+                    seq: event.seq,
+                    received_at_ms: event.received_at_ms,
+                };
+                facts.admissions.insert(name, Some(time));
             }
             MissingFact::Attempts(seq) => {
-                _ = facts
-                    .attempts
-                    .insert(seq, self.stored(seq).attempts.clone())
+                let attempts = self.stored(seq).attempts.clone();
+                facts.attempts.insert(seq, attempts);
             }
             MissingFact::Payload(seq) => {
                 _ = facts.payloads.insert(seq, Some(self.stored(seq).payload()))
             }
             MissingFact::Past(seq) => {
                 let stored = self.stored(seq);
-                facts.past.insert(
-                    seq,
-                    stored.has_body.then(|| stored.sent.event.clone().into()),
-                );
+                let past = if stored.has_body {
+                    Some(stored.sent.event.clone().into())
+                } else {
+                    None
+                };
+                facts.past.insert(seq, past);
             }
             MissingFact::Ran(seq) => _ = facts.ran.insert(seq, Some(self.stored(seq).ran.clone())),
+
             MissingFact::Answer(question) => {
-                _ = facts
-                    .answers
-                    .insert(question.clone(), self.answer(question))
+                let answer = self.answer(question.clone());
+                facts.answers.insert(question, answer);
             }
             MissingFact::Table(index, need) => {
                 self.read_table(facts, &event.unwrap().plans[index], index, need)
@@ -482,9 +471,8 @@ impl World {
                 .extend(ids.into_iter().map(|id| (id.clone(), Ok(has(&id))))),
             MissingTableFact::FoundLater(id) => _ = facts.found_later.insert(id.clone(), has(&id)),
             MissingTableFact::Exists(element) => {
-                _ = facts
-                    .exists
-                    .insert((index, element), has(plan.row(element).unwrap()))
+                let exists = has(plan.row(element).unwrap());
+                facts.exists.insert((index, element), exists);
             }
             MissingTableFact::ParentExists => _ = facts.parent_exists.insert(index, false),
             MissingTableFact::Required => _ = facts.required.insert(index, Vec::new()),
@@ -520,11 +508,11 @@ impl World {
     }
 
     fn history(&self, key: &EntityKey) -> Vec<EventSummary> {
-        let events = self
-            .inbox
+        self.inbox
             .iter()
-            .filter(|stored| stored.sent.event.entity == *key);
-        events.map(Stored::summary).collect()
+            .filter(|stored| stored.sent.event.entity == *key)
+            .map(Stored::summary)
+            .collect()
     }
 
     /// Lists an entity's events with some versions that are pending, or else those that are not.
@@ -556,7 +544,8 @@ impl World {
         if change == RowChange::Delete && !write.is_widened {
             self.rows.remove(&id);
             return;
-        } else if write.if_absent.is_some() && !self.rows.contains_key(&id) {
+        }
+        if write.if_absent.is_some() && !self.rows.contains_key(&id) {
             assert_ne!(
                 write.if_absent,
                 Some(IfAbsent::Refill),
@@ -564,8 +553,10 @@ impl World {
             );
             return;
         }
-        let given_by = |event: &OrderEvent<'_>, change| {
-            (change != RowChange::Delete).then(|| event.position.event_id.clone())
+
+        let given_by = |event: &OrderEvent<'_>, change| match change {
+            RowChange::Delete => None,
+            _ => Some(event.position.event_id.clone()),
         };
         let mut columns: BTreeMap<_, _> = values
             .columns
@@ -579,13 +570,12 @@ impl World {
                 Replacement::Version(version) => columns.insert(name, Some(version.to_string())),
                 Replacement::Past(at) => {
                     let past = &self.stored(at.seq).sent.event;
-                    columns.insert(
-                        name,
-                        given_by(past, values_of(&past.plans[at.plan], at.element).0),
-                    )
+                    let (past_change, _) = values_of(&past.plans[at.plan], at.element);
+                    columns.insert(name, given_by(past, past_change))
                 }
             };
         }
+
         let row = self.rows.entry(id).or_default();
         for (name, value) in columns {
             match value {
@@ -627,17 +617,18 @@ impl Stored {
 
     fn payload(&self) -> PayloadFacts {
         let event = &self.sent.event;
+        let document = if self.has_body {
+            self.sent.document.clone()
+        } else {
+            None
+        };
         PayloadFacts {
             is_placed: event.is_timed(),
             received_at_ms: event.received_at_ms,
             remapped: event.remapped.clone(),
             has_body: self.has_body,
             sequence: event.sequence,
-            document: self
-                .has_body
-                .then(|| self.sent.document.clone())
-                .flatten()
-                .map(String::into_bytes),
+            document: document.map(String::into_bytes),
         }
     }
 }

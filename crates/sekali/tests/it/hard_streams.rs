@@ -92,6 +92,7 @@ impl Stream {
             for _ in 0..EVENTS {
                 events.push(random_event(&mut rng, number, unversioned));
             }
+
             // Add a tie at the highest position, with a new id. On every other entity, the type may differ too.
             let of_entity = &events[first..];
             let mut tied = of_entity
@@ -101,7 +102,9 @@ impl Stream {
                 .clone();
             tied.id = random_id(&mut rng);
             tied.title = random_id(&mut rng);
-            tied.rank = if number % 2 == 0 { 1 } else { tied.rank };
+            if number % 2 == 0 {
+                tied.rank = 1;
+            }
             events.push(tied);
         }
         rng.shuffle(&mut events);
@@ -120,12 +123,12 @@ impl Stream {
                 self.events
                     .iter()
                     .filter(|b| a.entity == b.entity && a != *b)
-                    .into_iter()
                     .any(|b| holds(a, b))
             })
         };
         let same_position = |a: &Event, b: &Event| a.version == b.version && a.at == b.at;
         let ids: Vec<_> = self.events.iter().map(|event| &event.id).collect();
+
         let kinds = [
             (
                 "versions and times disagree",
@@ -163,6 +166,7 @@ impl Stream {
                 !ids.is_sorted() && ids.iter().any(|id| !id.is_ascii()),
             ),
         ];
+
         kinds
             .iter()
             .filter(|(_, holds)| !holds)
@@ -213,6 +217,7 @@ impl Stream {
             .collect();
         let found = rig.query("select entity, title, event from docs").await;
         let mut mismatches = differences("row", &rows, found);
+
         let entity = |event: &Event| {
             let version = event
                 .version
@@ -234,7 +239,8 @@ impl Stream {
 
     /// Lists events whose status or reason is impossible in every arrival order.
     pub(crate) async fn wrong_reasons(&self, rig: &Rig) -> Vec<String> {
-        let sql = "select event_id, processing_status, status_reason, source_version is not null from webhook_inbox";
+        let sql = "select event_id, processing_status, status_reason, source_version is not null \
+                   from webhook_inbox";
         let rows = rig.query(sql).await;
         assert_eq!(rows.len(), self.events.len());
         let is_wrong = |row: &Vec<String>| {
@@ -256,14 +262,19 @@ impl Stream {
 }
 
 fn random_event(rng: &mut fastrand::Rng, entity: usize, unversioned: f64) -> Event {
-    let version = (rng.f64() >= unversioned).then(|| rng.u32(1..6));
+    let version = if rng.f64() >= unversioned {
+        Some(rng.u32(1..6))
+    } else {
+        None
+    };
     let has_time = version.is_none() || rng.f64() > 0.15;
+
     Event {
         id: random_id(rng),
         entity: format!("doc-{entity}"),
         rank: [0, 1, 1, 2][rng.usize(..4)],
         version,
-        at: has_time.then(|| rng.u32(..6)),
+        at: if has_time { Some(rng.u32(..6)) } else { None },
         title: random_id(rng),
     }
 }

@@ -95,6 +95,7 @@ fn run(seed: u64) -> [usize; 2] {
         let wrong = [run.take(step), run.wrong()].concat();
         assert_eq!(wrong, [""; 0], "seed {seed}, after {steps:?}");
     }
+
     // Send everything again, as senders do if they got no answer.
     for body in run.events.all() {
         let request = vec![(0, vec![body.clone()])];
@@ -109,6 +110,7 @@ fn run(seed: u64) -> [usize; 2] {
     ]
     .concat();
     assert_eq!(wrong, [""; 0], "seed {seed}, at the end of {steps:?}");
+
     run.world.replay_and_accept();
     run.world.drain();
     assert_eq!(
@@ -192,15 +194,13 @@ impl Run {
             CommitSide::After
         };
         let after = [0, 0, 1000, 4000][self.rng.usize(..4)];
-        let (sent, node) = (self.requests(), self.rng.usize(..world::NODES));
-        (
-            sent,
-            NodeFault {
-                node,
-                after: Duration::from_micros(after),
-                side,
-            },
-        )
+        let sent = self.requests();
+        let fault = NodeFault {
+            node: self.rng.usize(..world::NODES),
+            after: Duration::from_micros(after),
+            side,
+        };
+        (sent, fault)
     }
 
     fn send(

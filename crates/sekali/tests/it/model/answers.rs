@@ -60,22 +60,28 @@ impl Answers {
         before: &BTreeSet<String>,
         after: &BTreeSet<String>,
     ) {
-        let bodies = sent
-            .iter()
-            .zip(outcomes)
-            .filter(|(_, of)| of.is_none())
-            .flat_map(|((_, bodies), _)| bodies);
-        for body in bodies.filter(|body| !before.contains(&body.id)) {
-            self.unanswered[usize::from(after.contains(&body.id))] += 1;
+        let [lost, stored] = &mut self.unanswered;
+        for ((_, bodies), outcomes) in sent.iter().zip(outcomes) {
+            if outcomes.is_some() {
+                continue;
+            }
+            for body in bodies.iter().filter(|body| !before.contains(&body.id)) {
+                if after.contains(&body.id) {
+                    *stored += 1;
+                } else {
+                    *lost += 1;
+                }
+            }
         }
     }
 
     /// Lists the events whose answers contradict each other.
     pub(super) fn wrong(&self) -> Vec<String> {
         let is_wrong = |answered: &Answered| {
-            let known = answered.duplicates + answered.inconsistent;
+            let has_duplicates = answered.duplicates + answered.inconsistent > 0;
             // A duplicate implies another delivery that was accepted or went unanswered.
-            answered.accepted > 1 || (known > 0 && answered.accepted + answered.unknown == 0)
+            let may_be_stored = answered.accepted + answered.unknown > 0;
+            answered.accepted > 1 || (has_duplicates && !may_be_stored)
         };
         self.by_id
             .iter()

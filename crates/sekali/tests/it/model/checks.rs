@@ -32,6 +32,7 @@ impl World {
                 violations.push(format!("{what}: {found:?}"));
             }
         }
+
         violations.extend(self.changed(seen));
         let bodies = &seen.bodies;
         for (id, body) in answers.answered() {
@@ -43,14 +44,17 @@ impl World {
                 Some(_) => {}
             }
         }
+
         violations.extend(self.out_of_order());
         violations
     }
 
     /// Lists the events whose immutable fields have changed.
     fn changed(&self, seen: &mut Seen) -> Vec<String> {
-        const EVENTS: &str = "select i.seq, i.event_id, i.source, i.entity_type, i.entity_id, i.source_version, \
-            i.event_type, i.received_at, cast(body as text) from webhook_inbox i join webhook_payloads p on p.seq = i.seq";
+        const EVENTS: &str = "select i.seq, i.event_id, i.source, i.entity_type, i.entity_id, \
+            i.source_version, i.event_type, i.received_at, cast(body as text) \
+            from webhook_inbox i join webhook_payloads p on p.seq = i.seq";
+
         let mut changed = Vec::new();
         for row in self.rows(EVENTS) {
             seen.bodies.insert(row[1].clone(), row[8].clone());
@@ -84,6 +88,7 @@ impl World {
         let all = || sent.iter().flat_map(|(_, bodies)| bodies);
         let times = |id: &str| all().filter(|body| body.id == id).count();
         let is_new = |id: &str| !before.contains(id) && times(id) == 1;
+
         let mut torn = Vec::new();
         for (_, bodies) in sent {
             let there = bodies
@@ -105,16 +110,20 @@ impl World {
             .concat()
             .into_iter()
             .collect();
+
         let mut mismatches = Vec::new();
         let rows = self.rows("select entity, event, title from docs");
         let mut expected = events.expected(&stored);
         for row in rows {
-            if expected.remove(&row[0]).as_ref().map(|row| &row[..]) != Some(&row[1..]) {
+            let wanted = expected.remove(&row[0]);
+            let is_right = wanted.is_some_and(|wanted| wanted[..] == row[1..]);
+            if !is_right {
                 mismatches.push(format!("{row:?} is not what it should be"));
             }
         }
         let missing = expected.into_iter();
         mismatches.extend(missing.map(|row| format!("{row:?} is missing")));
+
         let refused = events.refused();
         const ENDS: &str = "select event_id, processing_status, status_reason from webhook_inbox";
         for row in self.rows(ENDS) {

@@ -64,6 +64,7 @@ impl Events {
                     _ => format!("title {number}"),
                 },
             };
+
             if rng.u8(..5) == 0 {
                 let title = format!("another title {number}");
                 bodies.push(Body {
@@ -74,6 +75,7 @@ impl Events {
             }
             bodies.push(body);
         }
+
         rng.shuffle(&mut bodies);
         Self { bodies }
     }
@@ -96,6 +98,7 @@ impl Events {
                 *known = body;
             }
         }
+
         greatest
             .into_iter()
             .filter(|(_, body)| !body.is_delete)

@@ -39,6 +39,7 @@ impl FaultInjector {
         let (Database::Postgres(url) | Database::MySql(url)) = database else {
             return (Self::default(), database.clone());
         };
+
         let address = url.rsplit('@').next().unwrap().split('/').next().unwrap();
         let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
         let proxy = Proxy::start(port);

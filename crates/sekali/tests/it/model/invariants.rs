@@ -4,16 +4,19 @@
 pub(super) const INVARIANTS: &[(&str, &str)] = &[
     (
         "an event has no payload",
-        "select i.event_id from webhook_inbox i left join webhook_payloads p on p.seq = i.seq where p.seq is null",
+        "select i.event_id from webhook_inbox i left join webhook_payloads p on p.seq = i.seq \
+         where p.seq is null",
     ),
     (
         "an event was not accepted exactly once",
         "select i.event_id from webhook_inbox i left join webhook_deliveries d \
-         on d.inbox_seq = i.seq and d.outcome = 'accepted' group by i.seq, i.event_id having count(d.id) <> 1",
+         on d.inbox_seq = i.seq and d.outcome = 'accepted' group by i.seq, i.event_id \
+         having count(d.id) <> 1",
     ),
     (
         "an event was applied more than once",
-        "select i.event_id from webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq and a.status = 'processed' \
+        "select i.event_id from webhook_inbox i \
+         join webhook_attempts a on a.inbox_seq = i.seq and a.status = 'processed' \
          group by i.seq, i.event_id having count(*) > 1",
     ),
     (
@@ -23,7 +26,8 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
     (
         "an event is processed without the attempt that did it, or the other way round",
         "select i.event_id from webhook_inbox i left join webhook_attempts a \
-         on a.inbox_seq = i.seq and a.status = 'processed' group by i.seq, i.event_id, i.processing_status \
+         on a.inbox_seq = i.seq and a.status = 'processed' \
+         group by i.seq, i.event_id, i.processing_status \
          having (i.processing_status = 'processed' and count(a.id) = 0) \
          or (i.processing_status <> 'processed' and count(a.id) > 0)",
     ),
@@ -33,9 +37,12 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
          where (processing_status in ('processed', 'ignored_out_of_order') and \
          (next_attempt_at is not null or lease_until is not null or processed_at is null)) \
          or (processing_status = 'dead_letter' and \
-         (next_attempt_at is null or next_attempt_at <> 253402300799000 or lease_until is not null or processed_at is null)) \
-         or (processing_status = 'processing' and (lease_token is null or lease_until is null or next_attempt_at is null)) \
-         or (processing_status = 'failed' and (next_attempt_at is null or lease_until is not null)) \
+         (next_attempt_at is null or next_attempt_at <> 253402300799000 \
+         or lease_until is not null or processed_at is null)) \
+         or (processing_status = 'processing' \
+         and (lease_token is null or lease_until is null or next_attempt_at is null)) \
+         or (processing_status = 'failed' \
+         and (next_attempt_at is null or lease_until is not null)) \
          or (processing_status = 'received' and lease_until is not null)",
     ),
     (
@@ -47,7 +54,8 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
     ),
     (
         "a chunk has a wrong count or half a lease",
-        "select id from webhook_parcels where events <= 0 or events <> length(seqs) - length(replace(seqs, ',', '')) + 1 \
+        "select id from webhook_parcels \
+         where events <= 0 or events <> length(seqs) - length(replace(seqs, ',', '')) + 1 \
          or (lease_token is null) <> (lease_until is null)",
     ),
     (
@@ -62,30 +70,38 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
     ),
     (
         "an entity is older than an event that was applied to it",
-        "select i.event_id from webhook_inbox i join webhook_entities e on e.entity_id = i.entity_id \
-         where i.processing_status = 'processed' and (e.version is null or e.version < i.source_version)",
+        "select i.event_id from webhook_inbox i \
+         join webhook_entities e on e.entity_id = i.entity_id \
+         where i.processing_status = 'processed' \
+         and (e.version is null or e.version < i.source_version)",
     ),
     (
         "an event was ignored as too old but is newer than its entity",
-        "select i.event_id from webhook_inbox i join webhook_entities e on e.entity_id = i.entity_id \
+        "select i.event_id from webhook_inbox i \
+         join webhook_entities e on e.entity_id = i.entity_id \
          where i.processing_status = 'ignored_out_of_order' and e.version < i.source_version",
     ),
     (
         "an entity's last event was not applied",
-        "select e.entity_id from webhook_entities e left join webhook_inbox i on i.event_id = e.last_event_id \
-         where e.last_event_id is not null and (i.seq is null or i.processing_status <> 'processed')",
+        "select e.entity_id from webhook_entities e \
+         left join webhook_inbox i on i.event_id = e.last_event_id \
+         where e.last_event_id is not null \
+         and (i.seq is null or i.processing_status <> 'processed')",
     ),
     (
         "two attempts at an event have the same number",
-        "select inbox_seq from webhook_attempts where attempt > 0 group by inbox_seq, attempt having count(*) > 1",
+        "select inbox_seq from webhook_attempts where attempt > 0 group by inbox_seq, attempt \
+         having count(*) > 1",
     ),
     (
         "an attempt's number exceeds its event's count",
-        "select i.event_id from webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq where a.attempt > i.attempts",
+        "select i.event_id from webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq \
+         where a.attempt > i.attempts",
     ),
     (
         "a variant was answered but not stored",
-        "select d.inbox_seq from webhook_deliveries d left join webhook_variants v on v.inbox_seq = d.inbox_seq \
+        "select d.inbox_seq from webhook_deliveries d \
+         left join webhook_variants v on v.inbox_seq = d.inbox_seq \
          where d.outcome = 'rejected_inconsistent_duplicate' and v.id is null",
     ),
     (

@@ -114,10 +114,7 @@ impl World {
             claims: 0,
             errors: Arc::default(),
         };
-        let first = match store_name().as_str() {
-            "sqlite" => 1,
-            _ => NODES,
-        };
+
         let made = world.runtime.block_on(async {
             let store = world
                 .open(world.db.database.clone(), false, Schema::Make)
@@ -128,7 +125,8 @@ impl World {
             store
         });
         world.store = Some(made);
-        world.nodes = (0..first).map(|node| world.node(node)).collect();
+        let node_count = if store_name() == "sqlite" { 1 } else { NODES };
+        world.nodes = (0..node_count).map(|node| world.node(node)).collect();
         world
     }
 
@@ -141,6 +139,7 @@ impl World {
             allow_unsafe_durability: true,
             ..StoreOptions::serving(database)
         };
+
         let end = Instant::now() + PATIENCE;
         loop {
             match Store::open(options.clone()).await {
@@ -179,6 +178,7 @@ impl World {
             workers: 2,
             ..EngineOptions::new(Sources::default())
         };
+
         let is_file = matches!(self.db.database, Database::Sqlite(_));
         let (injector, database) = FaultInjector::wrap(&self.db.database);
         let engine = runtime.block_on(async {
@@ -186,6 +186,7 @@ impl World {
             injector.install(&store).await;
             Engine::start(store, options).await.unwrap()
         });
+
         Node {
             runtime,
             engine,
@@ -234,7 +235,9 @@ impl World {
                 .iter()
                 .map(|body| delivery(source, body, now_ms))
                 .collect();
-            let (admission, errors) = (node.engine.admission().clone(), self.errors.clone());
+
+            let admission = node.engine.admission().clone();
+            let errors = self.errors.clone();
             node.runtime.spawn(async move {
                 match admission.admit_all(deliveries).await {
                     Ok(receipts) => Some(receipts.iter().map(|receipt| receipt.outcome).collect()),
@@ -254,12 +257,15 @@ impl World {
         sent: Vec<Request>,
         fault: NodeFault,
     ) -> Vec<Option<Vec<Outcome>>> {
-        let (index, answers) = (self.index(fault.node), self.send(sent));
+        let index = self.index(fault.node);
+        let answers = self.send(sent);
         std::thread::sleep(fault.after);
         self.inject(index, fault.side);
+
         let node = self.nodes.remove(index);
         node.runtime.shutdown_timeout(PATIENCE);
         drop((node.engine, node.injector));
+
         let outcomes = self.await_all(answers);
         let node = self.node(index);
         self.nodes.insert(index, node);
@@ -272,7 +278,8 @@ impl World {
         sent: Vec<Request>,
         fault: NodeFault,
     ) -> Vec<Option<Vec<Outcome>>> {
-        let (index, answers) = (self.index(fault.node), self.send(sent));
+        let index = self.index(fault.node);
+        let answers = self.send(sent);
         std::thread::sleep(fault.after);
         self.inject(index, fault.side);
         self.nodes[index].injector.disarm();
@@ -284,9 +291,13 @@ impl World {
     fn inject(&self, index: usize, side: CommitSide) {
         const MORE: Duration = Duration::from_millis(20);
         let injector = &self.nodes[index].injector;
-        let (hits, began) = (injector.hits(), Instant::now());
+        let hits_before = injector.hits();
+        let began = Instant::now();
         injector.arm(side);
-        while injector.hits() == hits || (injector.hits() < hits + 3 && began.elapsed() < MORE) {
+
+        let has_hit = || injector.hits() != hits_before;
+        let waits_for_more = || injector.hits() < hits_before + 3 && began.elapsed() < MORE;
+        while !has_hit() || waits_for_more() {
             assert!(
                 began.elapsed() < PATIENCE,
                 "seed {}: nothing commits",
@@ -322,6 +333,7 @@ impl World {
              lease_until = {until}, next_attempt_at = {until}, lease_token = '{token}' \
              where processing_status in ('received', 'failed') and next_attempt_at is not null"
         );
+
         let store = self.store.as_ref().unwrap();
         self.runtime.block_on(async {
             for sql in [chunks, scheduled] {
@@ -341,14 +353,15 @@ impl World {
     /// Advances the clock until nothing is pending.
     pub(super) fn drain(&self) {
         let store = self.store.as_ref().unwrap();
+        let pending = || {
+            self.runtime
+                .block_on(store.read(ReadDepth))
+                .unwrap()
+                .pending()
+        };
+
         let began = Instant::now();
-        while self
-            .runtime
-            .block_on(store.read(ReadDepth))
-            .unwrap()
-            .pending()
-            > 0
-        {
+        while pending() > 0 {
             assert!(
                 began.elapsed() < PATIENCE,
                 "seed {}: events stay pending",
@@ -367,11 +380,13 @@ impl World {
 }
 
 fn delivery(source: &Arc<Source>, body: &Body, now_ms: i64) -> Delivery {
-    let (headers, body) = (HeaderMap::new(), body.json().into());
+    let headers = HeaderMap::new();
+    let body = body.json().into();
     let request = sekali_verify::Request::post(&headers, &body);
     let Ok(verified) = source.verify(&request, now_ms, &NoDocuments) else {
         panic!("an unsigned source takes everything");
     };
+
     let arrival = Arrival {
         headers: &headers,
         url: None,

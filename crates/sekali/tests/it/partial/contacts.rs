@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use crate::fixtures::differences;
 use crate::support::query;
 
-pub(crate) const TABLE: &str = "create table contacts (entity text primary key, version bigint, email text, name text, \
-    plan varchar(20) not null default 'free', city varchar(20) default 'nowhere', bio text);";
+pub(crate) const TABLE: &str = "create table contacts (entity text primary key, version bigint, \
+    email text, name text, plan varchar(20) not null default 'free', \
+    city varchar(20) default 'nowhere', bio text);";
 
 pub(crate) const EFFECTS: &str = r#"
 [[source.effect]]
@@ -59,11 +60,15 @@ pub(crate) async fn mismatches(store: &Store, table: &str) -> Vec<String> {
         join webhook_payloads p on p.seq = i.seq where processing_status <> 'dead_letter'";
     let mut events = query(store, sql).await;
     events.sort_by_key(|event| (event[0].parse::<i64>().unwrap(), event[1].clone()));
+
     let mut rows = BTreeMap::new();
     for event in events {
         let body: Value = serde_json::from_str(&event[2]).unwrap();
-        let (entity, data) = (body["entity"].as_str().unwrap(), &body["data"]);
-        let (is_update, has_profile) = (body["type"] == "doc.updated", data["has_profile"] == true);
+        let entity = body["entity"].as_str().unwrap();
+        let data = &body["data"];
+        let is_update = body["type"] == "doc.updated";
+        let has_profile = data["has_profile"] == true;
+
         if body["type"] == "doc.deleted" {
             rows.remove(entity);
         } else if is_update || has_profile {
@@ -81,12 +86,13 @@ pub(crate) async fn mismatches(store: &Store, table: &str) -> Vec<String> {
                 (4, has_profile, data.get("city"), "-"),
                 (5, has_profile, Some(&data["bio"]), "-"),
             ] {
-                if let Some(value) = value.filter(|_| runs) {
+                if runs && let Some(value) = value {
                     row[column] = value.as_str().unwrap_or(null).into();
                 }
             }
         }
     }
+
     differences(
         table,
         &rows,
@@ -104,45 +110,29 @@ pub(crate) async fn rebuild(store: &Store, sources: &Sources, into: &str) {
 
 /// Replays every event that was applied, and accepts every variant.
 pub(crate) async fn replay_and_accept(store: &Store, sources: &Sources, clock: &Clock) {
-    let seqs = query(
-        store,
-        "select seq from webhook_inbox where processing_status <> 'dead_letter'",
-    )
-    .await;
-    let seqs = seqs
-        .concat()
-        .iter()
-        .map(|seq| seq.parse().unwrap())
-        .collect();
-    store
-        .write(Redrive {
-            seqs,
-            force: true,
-            note: None,
-        })
-        .await
-        .unwrap();
-    let ids = query(store, "select distinct event_id from webhook_variants")
-        .await
-        .concat();
+    let applied = "select seq from webhook_inbox where processing_status <> 'dead_letter'";
+    let seqs = query(store, applied).await.concat();
+    let redrive = Redrive {
+        seqs: seqs.iter().map(|seq| seq.parse().unwrap()).collect(),
+        force: true,
+        note: None,
+    };
+    store.write(redrive).await.unwrap();
+
+    let with_variants = "select distinct event_id from webhook_variants";
+    let ids = query(store, with_variants).await.concat();
     assert!(!ids.is_empty());
+
+    let source = sources.iter().next().unwrap();
     for id in ids {
-        for variant in store
-            .read(ShowEvent { id, source: None })
-            .await
-            .unwrap()
-            .variants
-        {
-            let event = sekali::identify::restore(sources.iter().next().unwrap(), &variant, clock)
-                .unwrap()
-                .into();
-            store
-                .write(AcceptVariant {
-                    id: variant.id,
-                    event,
-                })
-                .await
-                .unwrap();
+        let story = store.read(ShowEvent { id, source: None }).await.unwrap();
+        for variant in story.variants {
+            let event = sekali::identify::restore(source, &variant, clock).unwrap();
+            let accept = AcceptVariant {
+                id: variant.id,
+                event: event.into(),
+            };
+            store.write(accept).await.unwrap();
         }
     }
 }

@@ -54,19 +54,24 @@ pub(super) fn generate(seed: u64, tables: &mut Tables) -> (Vec<String>, Vec<Even
         gone: Vec::new(),
     };
     let inserts = shop.rows_from_before();
-    let (mut events, mut versions) = (Vec::new(), BTreeMap::<String, i64>::new());
+
+    let mut events = Vec::new();
+    let mut versions = BTreeMap::<String, i64>::new();
     for step in 0..STEPS {
         let Some((kind, entity, mut body)) = shop.happening() else {
             continue;
         };
+
         let version = versions.entry(entity.clone()).or_default();
         *version += 1;
         let gate = if shop.rng.u8(..10) == 0 { ".gated" } else { "" };
         body["id"] = format!("e{seed}-{step}").into();
         body["type"] = format!("{kind}{gate}").into();
         body["family"] = kind.split('.').next().into();
-        (body["entity"], body["version"]) = (entity.into(), (*version).into());
+        body["entity"] = entity.into();
+        body["version"] = (*version).into();
         body["at"] = (1_790_000_000 + step).into();
+
         let event = Event {
             source: if kind == "plan.set" {
                 "billing"
@@ -89,33 +94,44 @@ impl HistoryGenerator<'_> {
                 ["c", "o", "x", "i"].map(|kind| format!("{kind}{}-{number}", self.seed));
             if self.rng.bool() {
                 inserts.push(format!(
-                    "insert into customers (code, name, credits) values ('{customer}', 'before', 0)"
+                    "insert into customers (code, name, credits) \
+                     values ('{customer}', 'before', 0)"
                 ));
                 self.now
                     .customers
                     .insert(customer, json!({ "name": "before", "credits": 0 }));
             }
+
             if self.rng.bool() {
-                inserts.push(format!("insert into bills (bill_code, standing, attempt) values ('{bill}', 'paid', 'before')"));
+                inserts.push(format!(
+                    "insert into bills (bill_code, standing, attempt) \
+                     values ('{bill}', 'paid', 'before')"
+                ));
                 self.now
                     .bills
                     .insert(bill, json!({ "state": "paid", "attempt": "before" }));
             }
+
             if self.rng.bool() {
                 continue;
             }
             inserts.push(format!(
                 "insert into orders (code, remark) values ('{order}', 'before')"
             ));
+
             let of_order = format!("from orders where code = '{order}'");
             // No event ever has the second item.
             for sku in ["a", "z"] {
-                inserts.push(format!("insert into items (order_n, sku, quantity) select n, '{sku}', {OLD_QUANTITY} {of_order}"));
+                inserts.push(format!(
+                    "insert into items (order_n, sku, quantity) \
+                     select n, '{sku}', {OLD_QUANTITY} {of_order}"
+                ));
                 self.now.lines.insert(
                     format!("{order} {sku}"),
                     json!({ "quantity": OLD_QUANTITY }),
                 );
             }
+
             inserts.push(format!(
                 "insert into parcels (order_n, code) select n, '{parcel}' {of_order}"
             ));
@@ -160,51 +176,59 @@ impl HistoryGenerator<'_> {
     }
 
     fn customer(&mut self) -> Happening {
-        let (code, mut body) = (self.pick("c"), json!({}));
+        let code = self.pick("c");
+        let mut body = json!({});
         self.maybe(&mut body, "name");
+
         let email = format!("m{}-{}", self.seed, self.rng.u8(..3));
-        if self.rng.bool()
-            && self
-                .now
-                .customers
-                .values()
-                .all(|row| row["email"] != *email)
-        {
+        let is_free = self
+            .now
+            .customers
+            .values()
+            .all(|row| row["email"] != *email);
+        if self.rng.bool() && is_free {
             body["email"] = email.into();
         }
-        (!self.gone.contains(&code)).then_some(("customer.set", code, body))
+
+        if self.gone.contains(&code) {
+            return None;
+        }
+        Some(("customer.set", code, body))
     }
 
     fn delete(&mut self, kind: &str, event: &'static str) -> Happening {
         let code = self.pick(kind);
-        if !self.now.customers.contains_key(&code) && !self.now.orders.contains_key(&code) {
+        let exists = self.now.customers.contains_key(&code) || self.now.orders.contains_key(&code);
+        if !exists {
             return None;
         }
-        self.gone
-            .extend((code == self.first(kind)).then(|| code.clone()));
+        if code == self.first(kind) {
+            self.gone.push(code.clone());
+        }
         Some((event, code, json!({})))
     }
 
     fn plan(&mut self) -> Happening {
         let customer = self.pick("c");
         let body = json!({ "customer": customer, "plan": format!("plan {}", self.rng.u16(..)) });
-        self.now
-            .customers
-            .contains_key(&customer)
-            .then(|| ("plan.set", self.pick("s"), body))
+        if !self.now.customers.contains_key(&customer) {
+            return None;
+        }
+        Some(("plan.set", self.pick("s"), body))
     }
 
     fn purchase(&mut self) -> Happening {
         let customer = self.first("c");
         let body = json!({ "customer": customer, "amount": self.rng.u8(1..) });
-        self.now
-            .customers
-            .contains_key(&customer)
-            .then(|| ("purchase.paid", self.pick("b"), body))
+        if !self.now.customers.contains_key(&customer) {
+            return None;
+        }
+        Some(("purchase.paid", self.pick("b"), body))
     }
 
     fn order(&mut self) -> Happening {
-        let (code, mut body) = (self.pick("o"), json!({}));
+        let code = self.pick("o");
+        let mut body = json!({});
         self.maybe(&mut body, "remark");
         match self.rng.u8(..4) {
             0 => body["customer"] = Value::Null,
@@ -213,49 +237,61 @@ impl HistoryGenerator<'_> {
             }
             _ => {}
         }
+
         if self.rng.u8(..4) > 0 {
-            let line = |sku| {
-                self.rng
-                    .bool()
-                    .then(|| json!({ "sku": sku, "quantity": self.rng.u8(1..) }))
-            };
-            let lines: Vec<Value> = ["a", "b", "c"].into_iter().filter_map(line).collect();
+            let mut lines = Vec::new();
+            for sku in ["a", "b", "c"] {
+                if self.rng.bool() {
+                    lines.push(json!({ "sku": sku, "quantity": self.rng.u8(1..) }));
+                }
+            }
             body["lines"] = json!({ "data": lines, "has_more": self.rng.u8(..6) == 0 });
         }
+
         if self.rng.bool() {
             body["parcels"] = self.parcels(&code).into();
         }
-        (!self.gone.contains(&code)).then_some(("order.set", code, body))
+
+        if self.gone.contains(&code) {
+            return None;
+        }
+        Some(("order.set", code, body))
     }
 
     /// Lists some of the parcels that no other order has.
     fn parcels(&mut self, order: &str) -> Vec<Value> {
-        let parcel = |number| {
+        let mut parcels = Vec::new();
+        for number in 0..2 {
             let code = format!("x{}-{number}", self.seed);
             let is_free = self
                 .now
                 .parcels
                 .get(&code)
                 .is_none_or(|row| row["order"] == order);
-            (is_free && self.rng.bool())
-                .then(|| json!({ "code": code, "weight": self.rng.u8(1..) }))
-        };
-        (0..2).filter_map(parcel).collect()
+            if is_free && self.rng.bool() {
+                parcels.push(json!({ "code": code, "weight": self.rng.u8(1..) }));
+            }
+        }
+        parcels
     }
 
     fn line(&mut self) -> Happening {
-        let (order, sku) = (self.pick("o"), ["a", "b", "c"][self.rng.usize(..3)]);
+        let order = self.pick("o");
+        let sku = ["a", "b", "c"][self.rng.usize(..3)];
         let body = json!({ "order": order, "sku": sku, "quantity": self.rng.u8(1..) });
-        self.now
-            .lines
-            .contains_key(&format!("{order} {sku}"))
-            .then(|| ("line.changed", self.pick("l"), body))
+        if !self.now.lines.contains_key(&format!("{order} {sku}")) {
+            return None;
+        }
+        Some(("line.changed", self.pick("l"), body))
     }
 
     /// Adds an item or a parcel to the first order, without its list.
     fn single_child(&mut self) -> Happening {
         let order = self.first("o");
-        self.now.orders.get(&order)?;
+        if !self.now.orders.contains_key(&order) {
+            return None;
+        }
+
         if self.rng.bool() {
             let sku = self.rng.choice(["a", "d"]);
             let body = json!({ "order": order, "sku": sku, "quantity": self.rng.u8(1..) });
@@ -267,9 +303,9 @@ impl HistoryGenerator<'_> {
 
     /// A note belongs to the first order. Once that is deleted, it moves to an order that stays.
     fn note(&mut self) -> Happening {
-        let (first, lasting) = (self.first("o"), self.first("k"));
+        let first = self.first("o");
         let order = if self.gone.contains(&first) {
-            lasting
+            self.first("k")
         } else {
             first
         };
@@ -292,6 +328,7 @@ impl HistoryGenerator<'_> {
             .attempts
             .get(&code)
             .and_then(|row| row["state"].as_str());
+
         let next: &[&str] = match (state, number) {
             (None, 0) => &["OPEN", "PAID"],
             (None, _) => &["OPEN", "EXPIRED"],
@@ -300,6 +337,7 @@ impl HistoryGenerator<'_> {
             (Some("PAID"), _) => &["PAID", "REFUND", "EXPIRED"],
             (Some(_), _) => return None,
         };
+
         let body = json!({ "bill": bill, "attempt": code, "state": self.rng.choice(next) });
         let entity = if bill == self.first("i") { bill } else { code };
         Some(("attempt.set", entity, body))

@@ -35,82 +35,53 @@ impl Tables {
         let text = |name: &str| event[name].as_str().unwrap().to_owned();
         let code = text("entity");
         match kind {
-            "customer.set" => copy(
-                self.customers
+            "customer.set" => {
+                let row = self
+                    .customers
                     .entry(code)
-                    .or_insert(json!({ "credits": 0 })),
-                event,
-                &["name", "email"],
-            ),
+                    .or_insert(json!({ "credits": 0 }));
+                copy(row, event, &["name", "email"]);
+            }
             "customer.deleted" => {
                 self.customers.remove(&code);
-                for order in self
-                    .orders
-                    .values_mut()
-                    .filter(|order| order["customer"] == *code)
-                {
-                    order["customer"] = Value::Null;
+                for order in self.orders.values_mut() {
+                    if order["customer"] == *code {
+                        order["customer"] = Value::Null;
+                    }
                 }
             }
-            "plan.set" => copy(
-                self.customers.get_mut(&text("customer")).unwrap(),
-                event,
-                &["plan"],
-            ),
+            "plan.set" => {
+                let row = self.customers.get_mut(&text("customer")).unwrap();
+                copy(row, event, &["plan"]);
+            }
             "purchase.paid" => {
                 let credits = &mut self.customers.get_mut(&text("customer")).unwrap()["credits"];
                 *credits = (credits.as_i64().unwrap() + event["amount"].as_i64().unwrap()).into();
             }
-            "order.set" => {
-                copy(
-                    self.orders.entry(code.clone()).or_default(),
-                    event,
-                    &["remark", "customer"],
-                );
-                if let Some(parcels) = event["parcels"].as_array() {
-                    self.parcels.retain(|_, parcel| parcel["order"] != *code);
-                    for parcel in parcels {
-                        let row = json!({ "order": code, "weight": parcel["weight"] });
-                        self.parcels
-                            .insert(parcel["code"].as_str().unwrap().to_owned(), row);
-                    }
-                }
-                if event["lines"]["has_more"] == false {
-                    self.drop_lines(&code);
-                }
-                for line in event["lines"]["data"].as_array().into_iter().flatten() {
-                    self.lines.insert(
-                        format!("{code} {}", line["sku"].as_str().unwrap()),
-                        line.clone(),
-                    );
-                }
-            }
+
+            "order.set" => self.set_order(&code, event),
             "order.deleted" => {
                 self.orders.remove(&code);
                 self.parcels.retain(|_, parcel| parcel["order"] != *code);
                 self.drop_lines(&code);
             }
-            "line.changed" => copy(
-                self.lines
-                    .get_mut(&format!("{} {}", text("order"), text("sku")))
-                    .unwrap(),
-                event,
-                &["quantity"],
-            ),
+            "line.changed" => {
+                let key = format!("{} {}", text("order"), text("sku"));
+                copy(self.lines.get_mut(&key).unwrap(), event, &["quantity"]);
+            }
             "line.added" => {
                 let key = format!("{} {}", text("order"), text("sku"));
                 self.lines.insert(key, event.clone());
             }
-            "parcel.set" => copy(
-                self.parcels.entry(code).or_default(),
-                event,
-                &["order", "weight"],
-            ),
-            "note.set" => copy(
-                self.notes.entry(code).or_default(),
-                event,
-                &["order", "words", "author"],
-            ),
+            "parcel.set" => {
+                let row = self.parcels.entry(code).or_default();
+                copy(row, event, &["order", "weight"]);
+            }
+            "note.set" => {
+                let row = self.notes.entry(code).or_default();
+                copy(row, event, &["order", "words", "author"]);
+            }
+
             "payment.opened" | "payment.set" => {
                 let row = self.payments.entry(code).or_default();
                 copy(row, event, &["state", "amount"]);
@@ -118,6 +89,29 @@ impl Tables {
             }
             "attempt.set" => self.attempt(text("attempt"), event),
             other => panic!("{other}"),
+        }
+    }
+
+    fn set_order(&mut self, code: &str, event: &Value) {
+        let row = self.orders.entry(code.to_owned()).or_default();
+        copy(row, event, &["remark", "customer"]);
+
+        if let Some(parcels) = event["parcels"].as_array() {
+            self.parcels.retain(|_, parcel| parcel["order"] != *code);
+            for parcel in parcels {
+                let row = json!({ "order": code, "weight": parcel["weight"] });
+                self.parcels
+                    .insert(parcel["code"].as_str().unwrap().to_owned(), row);
+            }
+        }
+
+        let has_all_lines = event["lines"]["has_more"] == false;
+        if has_all_lines {
+            self.drop_lines(code);
+        }
+        for line in event["lines"]["data"].as_array().into_iter().flatten() {
+            let key = format!("{code} {}", line["sku"].as_str().unwrap());
+            self.lines.insert(key, line.clone());
         }
     }
 
@@ -131,16 +125,16 @@ impl Tables {
         if bill["attempt"] == "before" && event["state"] != "PAID" {
             return;
         }
+
         let merit = |attempt: &Value| {
             ["EXPIRED", "OPEN", "REFUND", "PAID"]
                 .iter()
                 .position(|state| attempt["state"] == *state)
         };
-        let own = self
+        let best = self
             .attempts
             .values()
-            .filter(|attempt| attempt["bill"] == event["bill"]);
-        let best = own
+            .filter(|attempt| attempt["bill"] == event["bill"])
             .max_by_key(|attempt| (merit(attempt), attempt["at"].as_i64()))
             .unwrap();
         *bill = json!({ "state": best["state"], "attempt": best["attempt"] });
@@ -168,6 +162,7 @@ impl Tables {
             ("payments", &self.payments, &["state", "amount", "shipped"]),
             ("bills", &self.bills, &["state", "attempt"]),
         ];
+
         let mut all = Vec::new();
         for (table, rows, names) in tables {
             for (key, row) in rows {

@@ -42,7 +42,8 @@ const TABLES: [(&str, &str); 7] = [
     // The oracle does not know which bills the application has shipped. Those must not be PAID again.
     (
         "bills",
-        "select bill_code, case when standing = 'SHIPPED' then 'PAID' when is_shipped = 1 and standing = 'PAID' then 'UNSHIPPED' \
+        "select bill_code, case when standing = 'SHIPPED' then 'PAID' \
+         when is_shipped = 1 and standing = 'PAID' then 'UNSHIPPED' \
          else standing end, attempt from bills",
     ),
 ];
@@ -64,14 +65,11 @@ fn shop(revision: u8, has_versions: bool, names: &Names) -> Vec<Source> {
         ""
     };
     let map = format!(
-        "{{ {version}event_id = '/id', event_type = '/type', entity_type = '{entity_type}', entity_id = '/entity', \
-         occurred_at = '/at', time_unit = 'seconds' }}"
+        "{{ {version}event_id = '/id', event_type = '/type', entity_type = '{entity_type}', \
+         entity_id = '/entity', occurred_at = '/at', time_unit = 'seconds' }}"
     );
-    sources(
-        &names
-            .translate(include_str!("shop.toml"))
-            .replace("MAP", &map),
-    )
+    let config = names.translate(include_str!("shop.toml"));
+    sources(&config.replace("MAP", &map))
 }
 
 /// Returns the seed in the id of an event or the code of a row.
@@ -96,14 +94,17 @@ struct Run {
 }
 
 pub(super) async fn play(seeds: &[u64]) {
-    let (mut rng, mut tables) = (Rng::with_seed(seeds[0]), Tables::default());
-    let (mut inserts, mut events) = (Vec::new(), Vec::new());
+    let mut rng = Rng::with_seed(seeds[0]);
+    let mut tables = Tables::default();
+    let mut inserts = Vec::new();
+    let mut events = Vec::new();
     for seed in seeds {
-        let shop = generate(*seed, &mut tables);
-        inserts.extend(shop.0);
-        events.extend(shop.1);
+        let (shop_inserts, shop_events) = generate(*seed, &mut tables);
+        inserts.extend(shop_inserts);
+        events.extend(shop_events);
     }
     rng.shuffle(&mut events);
+
     let has_versions = rng.bool();
     let options = Options {
         setup: include_str!("shop.sql"),
@@ -118,6 +119,7 @@ pub(super) async fn play(seeds: &[u64]) {
     } else {
         Some(rig.second_node(shop(0, has_versions, &names)).await)
     };
+
     let expected = tables.rows().into_iter().collect();
     let mut run = Run {
         rig,
@@ -132,6 +134,7 @@ pub(super) async fn play(seeds: &[u64]) {
         expected,
         log: Vec::new(),
     };
+
     let mut sent = 0;
     while sent < run.events.len() {
         let most = [4, 12, 80][run.rng.usize(..3)];
@@ -140,6 +143,7 @@ pub(super) async fn play(seeds: &[u64]) {
         sent = next;
         run = run.interfere(sent).await;
     }
+
     run.finish().await;
     run.audit().await;
     run.rig.engine.stop(PATIENCE).await;
@@ -213,7 +217,11 @@ impl Run {
                 "prune"
             }
             10 | 11 => {
-                self.script("update bills set standing = 'SHIPPED', is_shipped = 1 where standing = 'PAID' and attempt <> 'before'").await;
+                self.script(
+                    "update bills set standing = 'SHIPPED', is_shipped = 1 \
+                     where standing = 'PAID' and attempt <> 'before'",
+                )
+                .await;
                 "shipping"
             }
             12 => {
@@ -237,6 +245,7 @@ impl Run {
                 .filter(|other| other.body["entity"] == event.body["entity"]);
             own.all(|other| other.body["at"].as_i64() <= event.body["at"].as_i64())
         };
+
         let notes = self.events[sent..]
             .iter()
             .filter(|event| event.kind() == "note.set");
@@ -253,6 +262,7 @@ impl Run {
         let Some(statement) = self.names.rename(table, column) else {
             return self;
         };
+
         self.rig.rest().await;
         self.rig.script(&statement).await.unwrap();
         let table = self.names.translate(table);
@@ -265,6 +275,7 @@ impl Run {
             RebuildScope::Order,
         );
         rebuild.await.unwrap().pass(None, |_| {}).await.unwrap();
+
         if let Some(other) = self.other.take() {
             other.stop(PATIENCE).await;
             self.other = Some(self.rig.second_node(self.sources()).await);
@@ -279,7 +290,8 @@ impl Run {
     async fn pick(&mut self, condition: &str, most: usize) -> Vec<i64> {
         let sql = format!(
             "select i.seq from webhook_inbox i join webhook_payloads p on p.seq = i.seq \
-             where processing_status in ('processed', 'ignored_out_of_order') and {condition} order by event_id"
+             where processing_status in ('processed', 'ignored_out_of_order') and {condition} \
+             order by event_id"
         );
         let mut seqs = self.seqs(&sql).await;
         self.rng.shuffle(&mut seqs);
@@ -348,6 +360,7 @@ impl Run {
         self.replay(usize::MAX).await;
         self.finish().await;
         self.check("a replay").await;
+
         if !self.has_pruned {
             self.script("update notes set words = 'spoilt' where words is not null")
                 .await;
@@ -357,6 +370,7 @@ impl Run {
             .await;
         }
         self.rebuild_all("a repair").await;
+
         self.erase("1 = 1", 25).await;
         self.rebuild_all("erasing").await;
         self.prune().await;
@@ -397,28 +411,35 @@ impl Run {
     async fn check(&self, after: &str) {
         let mut found = BTreeSet::new();
         for (table, sql) in TABLES {
-            found.extend(
-                self.rig
-                    .query(&self.names.translate(sql))
-                    .await
-                    .iter()
-                    .map(|row| format!("{table} {}", row.join(" "))),
-            );
+            for row in self.rig.query(&self.names.translate(sql)).await {
+                found.insert(format!("{table} {}", row.join(" ")));
+            }
         }
-        let open = "select event_id, processing_status, error_message from webhook_inbox where processing_status in ('received', 'failed', 'dead_letter')";
+
+        let open = "select event_id, processing_status, error_message from webhook_inbox \
+                    where processing_status in ('received', 'failed', 'dead_letter')";
         let open = self.rig.query(open).await;
+
         // A row cannot get values back from a pruned event. Its shop is excused only if an attempt says so.
-        let warned = "select event_id from webhook_attempts join webhook_inbox on seq = inbox_seq where decisions like '%no longer stored%'";
+        let warned = "select event_id from webhook_attempts join webhook_inbox on seq = inbox_seq \
+                      where decisions like '%no longer stored%'";
         let warned = self.rig.query(warned).await.concat();
-        let counts = |row: &&String| {
-            !self.has_pruned
-                || warned
+        let is_excused = |row: &str| {
+            self.has_pruned
+                && warned
                     .iter()
-                    .all(|id| seed_of(id) != seed_of(row.split(' ').nth(1).unwrap()))
+                    .any(|id| seed_of(id) == seed_of(row.split(' ').nth(1).unwrap()))
         };
-        let (lacking, surplus) = (
-            Vec::from_iter(self.expected.difference(&found).filter(counts)),
-            Vec::from_iter(found.difference(&self.expected).filter(counts)),
+
+        let lacking = Vec::from_iter(
+            self.expected
+                .difference(&found)
+                .filter(|row| !is_excused(row)),
+        );
+        let surplus = Vec::from_iter(
+            found
+                .difference(&self.expected)
+                .filter(|row| !is_excused(row)),
         );
         let Some(first) = lacking
             .iter()
@@ -429,10 +450,12 @@ impl Run {
         else {
             return;
         };
+
         let seed = seed_of(first);
         let story = self.story(seed).await;
         panic!(
-            "seed {seed}, after {after}:\nlacking {lacking:?}\nsurplus {surplus:?}\nunsettled {open:?}\noperator {:?}\n{story}",
+            "seed {seed}, after {after}:\nlacking {lacking:?}\nsurplus {surplus:?}\n\
+             unsettled {open:?}\noperator {:?}\n{story}",
             self.log
         );
     }
@@ -440,7 +463,8 @@ impl Run {
     /// Lists the attempts at a shop's events, in the order in which they were made.
     async fn story(&self, seed: &str) -> String {
         let sql = format!(
-            "select i.event_id, i.seq, i.entity_type, a.status, a.reason, a.decisions from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
+            "select i.event_id, i.seq, i.entity_type, a.status, a.reason, a.decisions \
+             from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
              where i.event_id like 'e{seed}-%' and a.status <> 'received' order by a.id"
         );
         let line = |row: &Vec<String>| {
