@@ -24,8 +24,11 @@ struct Application {
 
 impl Application {
     fn start(port: u16, language: &'static str) -> Self {
-        let (folder, address) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{port}"));
-        let (ledger, listen) = (folder.path().join("ledger"), address.clone());
+        let folder = tempfile::tempdir().unwrap();
+        let address = format!("127.0.0.1:{port}");
+        let ledger = folder.path().join("ledger");
+        let listen = address.clone();
+
         let command = move || {
             let file = |name: &str| Path::new(EXAMPLE).join(name);
             let mut command = match language {
@@ -46,6 +49,7 @@ impl Application {
                 .stderr(Stdio::null());
             command
         };
+
         let process = command().spawn().unwrap();
         let application = Self {
             command: Box::new(command),

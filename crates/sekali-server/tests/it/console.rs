@@ -136,6 +136,7 @@ fn some_events(server: &Server) {
         200
     );
     server.wait_applied();
+
     server.break_table("orders");
     assert_eq!(
         hook("fails", order("o-3", 1, "paid")).send(server).status,

@@ -273,6 +273,7 @@ async fn take_some(url: &str, taken: &mut Vec<(String, String)>) -> bool {
         .await
         .unwrap();
     let channel = broker.open_channel(None).await.unwrap();
+
     let is_empty = loop {
         let get = BasicGetArguments::new("orders");
         let (found, properties, body) = match channel.basic_get(get).await {
@@ -290,6 +291,7 @@ async fn take_some(url: &str, taken: &mut Vec<(String, String)>) -> bool {
         let id = properties.message_id().unwrap().clone();
         taken.push((id, String::from_utf8(body).unwrap()));
     };
+
     let _ = broker.close().await;
     is_empty
 }

@@ -105,6 +105,7 @@ pub(crate) fn tables_with(store: &TestStore, text: &str) -> Vec<String> {
             "select table_name, column_name from information_schema.columns where table_schema = database() and table_name like 'webhook%' and data_type <> 'bigint'"
         }
     };
+
     let holds = |line: &str| {
         let (table, column) = line.split_once('|').unwrap();
         let condition = match store.kind {
@@ -116,14 +117,9 @@ pub(crate) fn tables_with(store: &TestStore, text: &str) -> Vec<String> {
         };
         format!("select distinct '{table}.{column}' as place from {table} where {condition}")
     };
-    let found = store.query(
-        &store
-            .query(columns)
-            .lines()
-            .map(holds)
-            .collect::<Vec<_>>()
-            .join(" union all "),
-    );
+
+    let queries = Vec::from_iter(store.query(columns).lines().map(holds));
+    let found = store.query(&queries.join(" union all "));
     found.lines().map(str::to_owned).collect()
 }
 
@@ -137,6 +133,7 @@ fn with_traces_of_jane(store: &TestStore) -> Server {
     ] {
         apply(&server, store, &event);
     }
+
     assert_has(
         &send(&server, &event(JANE, 100, "Jane Variant")),
         "inconsistent",
@@ -148,6 +145,7 @@ fn with_traces_of_jane(store: &TestStore) -> Server {
     eventually("it is kept", || {
         store.query("select count(*) from webhook_rejected_requests") == "1"
     });
+
     server.start.succeeds(&[
         "events",
         "replay",

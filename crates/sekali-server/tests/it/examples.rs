@@ -50,6 +50,7 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
             .env("APPLICATION_SECRET", APPLICATION_SECRET)
             .file("events.jsonl", research::EVENTS)
             .serve();
+
         // A slow statement says nothing about the example.
         let warns = |line: &str| line.contains("WARN") && !line.contains("slow statement");
         assert!(
@@ -58,6 +59,7 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
         );
         server
     };
+
     research_sync(store, &serve("research-sync"));
     twins_pay_once(store, &serve("payments"));
     answers_are_stored(&application, &serve("response-caching"));

@@ -35,7 +35,8 @@ create table if not exists unfinished (id varchar(64) not null);
 /// Returns an effect that keeps a row of `objects`. `when` is a TOML array, and the others are pointers.
 fn upsert(when: &str, id: &str, state: &str) -> String {
     format!(
-        "[[source.effect]]\nkind = 'upsert'\nwhen = {when}\ntable = 'objects'\nkey.id = '{id}'\ncolumns.state = '{state}'\n"
+        "[[source.effect]]\nkind = 'upsert'\nwhen = {when}\ntable = 'objects'\nkey.id = '{id}'\n\
+         columns.state = '{state}'\n"
     )
 }
 
@@ -77,6 +78,7 @@ impl Api {
             let mut state = shared.lock().unwrap();
             let line = format!("{} {}", request.route, request.header("stripe-context"));
             state.requests.push(line.trim_end().to_owned());
+
             let (status, body) = match (state.failure, state.answers.get(&request.route)) {
                 _ if state.forbidden.contains(&request.route) => (403, "{}".to_owned()),
                 (None, Some(answer)) => (200, answer.to_string()),
@@ -86,6 +88,7 @@ impl Api {
                 .retry_after
                 .map(|seconds| ("retry-after".into(), seconds.into()));
             drop(state);
+
             eventually("the answer is released", || !shared.lock().unwrap().is_held);
             Reply {
                 status,
@@ -213,14 +216,18 @@ impl<'s> ApiShop<'s> {
 
     /// Returns the detail code of each dead letter.
     fn dead_letters(&self) -> String {
-        self.settled("select coalesce(status_detail, status_reason) from webhook_inbox where processing_status = 'dead_letter'")
+        self.settled(
+            "select coalesce(status_detail, status_reason) from webhook_inbox \
+             where processing_status = 'dead_letter'",
+        )
     }
 }
 
 impl Drop for ApiShop<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let inbox = "select event_id, event_type, processing_status, status_reason, error_message from webhook_inbox order by seq limit 20";
+            let inbox = "select event_id, event_type, processing_status, status_reason, \
+                         error_message from webhook_inbox order by seq limit 20";
             println!("{}", self.store.query(inbox));
         }
     }

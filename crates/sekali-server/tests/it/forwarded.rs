@@ -43,6 +43,7 @@ impl Application {
         command
             .stdout(std::process::Stdio::null())
             .stderr(std::process::Stdio::null());
+
         let process = command.spawn().unwrap();
         let application = Self {
             process,

@@ -176,10 +176,11 @@ impl<'s> StripeShop<'s> {
     /// Makes the key lack the right to read a kind of object.
     fn forbid(&self, kinds: &'static str) {
         self.stripe.intercept(move |request| {
-            request
-                .route
-                .ends_with(kinds)
-                .then(|| stripe::reply(403, &json!({})))
+            if request.route.ends_with(kinds) {
+                Some(stripe::reply(403, &json!({})))
+            } else {
+                None
+            }
         });
     }
 

@@ -78,9 +78,11 @@ fn kills_lose_nothing_that_was_answered_and_apply_nothing_twice() {
 
 /// Sends from several connections and kills the process at a random moment.
 fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::Rng) -> Strike {
-    let (stopped, next) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stopped = AtomicBool::new(false);
+    let next = AtomicUsize::new(0);
     let address = server.address().to_owned();
     let delay = Duration::from_millis(dice.u64(10..200));
+
     std::thread::scope(|scope| {
         for _ in 0..SENDERS {
             let connection = Connection::open(&address);
@@ -95,11 +97,13 @@ fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::R
         server.kill9();
         stopped.store(true, Ordering::SeqCst);
     });
+
     let stored: BTreeSet<String> = server
         .column("select event_id from webhook_inbox", &[])
         .into_iter()
         .collect();
-    let (sent, prefix) = (sent.lock().unwrap(), format!("r{round}-"));
+    let sent = sent.lock().unwrap();
+    let prefix = format!("r{round}-");
     Strike {
         claimed: server.count(CLAIMED, &[]),
         unanswered: sent

@@ -86,6 +86,7 @@ fn rounds_of(fault: Fault, kind: Kind) {
         Fault::Kill => 2,
         Fault::Stop | Fault::StopShortly | Fault::Database | Fault::Redis => 1,
     };
+
     for round in 0..rounds(usual) {
         let provider = Provider::new(round);
         let addresses = fleet.addresses();
@@ -94,6 +95,7 @@ fn rounds_of(fault: Fault, kind: Kind) {
             Fault::StopShortly => Some(Stopped::in_transaction(&mut fleet, &provider)),
             _ => None,
         };
+
         std::thread::scope(|scope| {
             let load = scope.spawn(|| provider.send_all(&addresses));
             if stopped.is_none() {
@@ -110,9 +112,11 @@ fn rounds_of(fault: Fault, kind: Kind) {
             }
             load.join().unwrap();
         });
+
         fleet.wait_applied();
         check::holds(&fleet, &provider);
-        let (sent, overtaken) = (provider.summary(), fleet.taken_over());
+        let sent = provider.summary();
+        let overtaken = fleet.taken_over();
         let in_vain = counted::rolled_back_writes(&fleet.database);
         println!(
             "{kind:?}, {fault:?}, round {round}: {sent}; so far {overtaken} taken over, {in_vain} writes in vain"

@@ -25,6 +25,7 @@ fn every_kind() -> Server {
         assert_eq!(reply.outcome(), expected, "{id}");
         server.wait_applied();
     };
+
     say("created", typed("created", "o-1", 2), "accepted");
     say("updated", typed("updated", "o-1", 3), "accepted");
     say("stale", typed("updated", "o-1", 1), "accepted");
@@ -35,11 +36,13 @@ fn every_kind() -> Server {
     say("created", other, "rejected_inconsistent_duplicate");
     say("replay", typed("updated", "o-1", 3), "rejected_replay");
     say("unusable", "{}".to_owned(), "rejected_malformed");
+
     let stranger =
         hook("forged", typed("created", "o-1", 9)).secret("not-ours-and-not-for-production");
     assert_eq!(stranger.send(&server).status, 401);
     let late = hook("late", typed("created", "o-1", 9)).timestamp(at - 400);
     assert_eq!(late.send(&server).status, 400);
+
     server.break_table("orders");
     say("failing", typed("created", "o-3", 1), "accepted");
     assert_eq!(server.status("failing"), "dead_letter");

@@ -24,19 +24,16 @@ fn send(server: &Server, source: &str, body: impl AsRef<[u8]>, arguments: &[&str
         .replacen("127.0.0.1:0", server.address(), 1);
     std::fs::write(server.folder().join("send.toml"), config).unwrap();
     std::fs::write(server.folder().join("body.json"), body).unwrap();
-    let output = server.run(
-        &[
-            &["send", "-c", "send.toml", "--source", source, "body.json"],
-            arguments,
-        ]
-        .concat(),
-    );
+
+    let send = ["send", "-c", "send.toml", "--source", source, "body.json"];
+    let output = server.run(&[&send, arguments].concat());
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
 fn with_preset(preset: &str, more: &str) -> Start {
     Start::new(&format!(
-        "[[source]]\nid = '{preset}'\npreset = '{preset}'\nrevision = 2\nsecrets = ['env:SECRET']\n{more}"
+        "[[source]]\nid = '{preset}'\npreset = '{preset}'\nrevision = 2\n\
+         secrets = ['env:SECRET']\n{more}"
     ))
     .env("SECRET", SECRET)
 }

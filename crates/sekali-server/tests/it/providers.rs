@@ -75,11 +75,11 @@ fn table(preset: &Preset, more: &str) -> String {
         .into_iter()
         .map(|(name, value)| format!("{name} = \"{value}\""))
         .collect();
-    let secrets = if preset
+    let has_outside_keys = preset
         .schemes
         .iter()
-        .all(|scheme| scheme.has_outside_keys())
-    {
+        .all(|scheme| scheme.has_outside_keys());
+    let secrets = if has_outside_keys {
         String::new()
     } else {
         format!("secrets = [\"env:{}\"]", variable(preset))
@@ -159,6 +159,7 @@ fn send_as_is(server: &Server, request: &Outgoing) -> Reply {
         head.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
     }
     head.extend(format!("Content-Length: {}\r\n\r\n", request.body.len()).bytes());
+
     let mut connection = Connection::open(server.address());
     connection.write(&[&head[..], &request.body].concat());
     let reply = if request.method == http::Method::HEAD {

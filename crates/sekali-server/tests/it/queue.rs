@@ -110,6 +110,7 @@ fn a_chunk_that_commits_late_is_never_skipped(kind: Kind) {
 fn commit_late(kind: Kind, seed: usize) {
     const SENDERS: usize = 24;
     const EACH: usize = 12;
+
     let pair = Pair::start(kind);
     let rest = commit_delay(kind, seed);
     pair.database.sql(&match kind {
@@ -122,6 +123,7 @@ fn commit_late(kind: Kind, seed: usize) {
             "create trigger late after insert on webhook_parcels for each row do sleep({rest})"
         ),
     });
+
     at_once(SENDERS, |sender| {
         for number in 0..EACH {
             let id = format!("e-{sender}-{number}");
@@ -134,6 +136,7 @@ fn commit_late(kind: Kind, seed: usize) {
             });
         }
     });
+
     pair.wait_applied();
     pair.assert_first_attempts(SENDERS * EACH);
 }

@@ -125,6 +125,7 @@ fn console(server: &Server) -> impl Fn(&str) -> Reply {
     let address = server.admin_address();
     let login = Connection::open(&address).ask("POST /login", &[], &format!("token={token}"));
     let bearer = format!("Bearer {token}");
+
     move |path: &str| {
         let (cookie, _) = login.header("set-cookie").unwrap().split_once(';').unwrap();
         let header = if path.starts_with("/api/") {

@@ -11,7 +11,9 @@ use crate::support::asked;
 fn assert_generated(name: &str, tables: usize, table: impl Fn(&str) -> Option<String>) {
     let path = format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(&path).unwrap();
-    let (mut generated, mut written) = (String::new(), 0);
+
+    let mut generated = String::new();
+    let mut written = 0;
     let mut lines = page.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
         generated += line;

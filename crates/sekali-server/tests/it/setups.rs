@@ -107,6 +107,7 @@ impl Case {
     fn play(&self) {
         let store = TestStore::migrated_sqlite();
         let setup = Setup::new(&store, &self.schema);
+
         let mut options = vec!["--json --before before.sql".to_owned()];
         options.extend(
             self.scenario
@@ -118,9 +119,11 @@ impl Case {
             options.push(format!("{number}.json"));
         }
         setup.write("before.sql", &self.before);
+
         assert_has(&setup.init(&self.init), &self.says);
         setup.folder.confirm_guesses("sekali.toml");
         let report = setup.test(&options.join(" ")).json();
+
         let is_fine =
             |case: &Value| case["result"] == "ok" || (self.by_arrival && case["name"] == "orders");
         let has_rows = report["rows"].as_object() == Some(&self.rows);

@@ -83,6 +83,7 @@ fn send_until_ended(address: &str, lane: usize, stopped: &AtomicBool) -> Vec<Str
             break;
         };
         drop(stream);
+
         let reply = std::panic::catch_unwind(|| hook(&id, order(&id, 1, "paid")).send_to(address));
         match reply {
             Ok(Some(reply)) if reply.status == 202 => accepted.push(id),

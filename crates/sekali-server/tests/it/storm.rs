@@ -45,8 +45,10 @@ fn runs() -> std::ops::Range<usize> {
 
 impl Handler {
     fn start(fault: &str) -> Self {
-        let (store, port) = (TestStore::sqlite(), free_port());
+        let store = TestStore::sqlite();
+        let port = free_port();
         store.run(SCHEMA);
+
         let mut command = Command::new(program("python3", "python3", &[]));
         command.arg(concat!(
             env!("CARGO_MANIFEST_DIR"),

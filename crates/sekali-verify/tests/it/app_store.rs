@@ -49,11 +49,10 @@ fn params(name: &str, purpose: &[u64], is_ca: bool) -> CertificateParams {
 impl Chain {
     /// Generates a chain with Apple's curves. With `skips_issuer`, the root signs the signing certificate itself.
     fn with(edit: Edit, skips_issuer: bool) -> Self {
-        let (mut leaf, mut issuer) = (
-            params("fake leaf", &[11, 1], false),
-            params("fake issuer", &[2, 1], true),
-        );
+        let mut leaf = params("fake leaf", &[11, 1], false);
+        let mut issuer = params("fake issuer", &[2, 1], true);
         edit(&mut leaf, &mut issuer);
+
         let authority_key = || KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap();
         let root =
             CertifiedIssuer::self_signed(params("fake root", &[0], true), authority_key()).unwrap();

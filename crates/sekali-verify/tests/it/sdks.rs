@@ -24,6 +24,7 @@ fn verifies(recorded: &Value, body: &str) -> bool {
         future_ms: 1000,
     };
     let verifier = Verifier::new(&preset.schemes, &secrets, settings, window).unwrap();
+
     let headers: HeaderMap = recorded["headers"]
         .as_object()
         .unwrap()

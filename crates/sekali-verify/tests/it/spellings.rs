@@ -14,10 +14,8 @@ fn mac(secret: &str, text: &str) -> String {
 }
 
 fn verifies(preset: &str, url: &str, pairs: &[(&'static str, &str)]) -> bool {
-    let (preset, secrets) = (
-        Preset::find(preset).unwrap(),
-        [Secret::new(SECRET).unwrap()],
-    );
+    let preset = Preset::find(preset).unwrap();
+    let secrets = [Secret::new(SECRET).unwrap()];
     let verifier = Verifier::new(
         &preset.schemes,
         &secrets,
@@ -25,7 +23,9 @@ fn verifies(preset: &str, url: &str, pairs: &[(&'static str, &str)]) -> bool {
         preset.window(),
     )
     .unwrap();
-    let (headers, body) = (headers(pairs), Bytes::from_static(b"{}"));
+
+    let headers = headers(pairs);
+    let body = Bytes::from_static(b"{}");
     let request = Request {
         url,
         ..Request::post(&headers, &body)

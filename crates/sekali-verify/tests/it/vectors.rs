@@ -63,6 +63,7 @@ impl<'v> Case<'v> {
     fn new(vector: &'v Value) -> Self {
         let preset = Preset::find(text(vector, "provider")).expect("every provider has a preset");
         let params = &vector["params"];
+
         let body = match &vector["body_base64"] {
             Value::String(text) => base64::prelude::BASE64_STANDARD.decode(text).unwrap(),
             _ => text(vector, "body").as_bytes().to_vec(),
@@ -71,6 +72,7 @@ impl<'v> Case<'v> {
         let method: Method = text(vector, "method").parse().unwrap();
         let query = url.split_once('?').map(|(_, query)| query);
         let body = payload(&method, query, &body.into());
+
         let tail = match params["path_template"].as_str() {
             Some(template) => {
                 let front = &template[..template.find('{').unwrap()];
@@ -85,6 +87,7 @@ impl<'v> Case<'v> {
             (_, Value::Null) => None,
             (_, set) => Some(set.to_string()),
         };
+
         Self {
             preset,
             verifier: verifier(vector, preset, params),
@@ -135,6 +138,7 @@ impl<'v> Case<'v> {
                 Err(rejection) => Outcome::Rejected(outcome_name(&rejection)),
             };
         }
+
         match self.verify() {
             Ok(verified) => match read::events(self, verified.body()) {
                 Ok(events) => Outcome::Events(events),
@@ -159,33 +163,33 @@ fn verifier(vector: &Value, preset: &Preset, params: &Value) -> Verifier {
             _ => {}
         }
     }
+
     let mut secrets: Vec<Secret> = match &params["secrets"] {
         Value::Array(all) => all
             .iter()
             .filter_map(Value::as_str)
             .map(to_secret)
             .collect(),
-        _ => Some(text(vector, "secret"))
-            .filter(|secret| !secret.is_empty())
-            .map(to_secret)
-            .into_iter()
-            .collect(),
+        _ => match text(vector, "secret") {
+            "" => Vec::new(),
+            secret => vec![to_secret(secret)],
+        },
     };
-    // PayPal's and SNS's keys are fetched. The `secret` of their vectors is really a setting.
-    if preset.schemes.iter().all(|scheme| scheme.is_asymmetric())
-        && !secrets.is_empty()
-        && Verifier::new(
+
+    let build = |secrets: &[Secret]| {
+        Verifier::new(
             &preset.schemes,
-            &secrets,
+            secrets,
             settings.clone(),
             window(preset, params),
         )
-        .is_err()
-    {
+    };
+    // PayPal's and SNS's keys are fetched. The `secret` of their vectors is really a setting.
+    let is_asymmetric = preset.schemes.iter().all(|scheme| scheme.is_asymmetric());
+    if is_asymmetric && !secrets.is_empty() && build(&secrets).is_err() {
         secrets.clear();
     }
-    Verifier::new(&preset.schemes, &secrets, settings, window(preset, params))
-        .unwrap_or_else(|problem| panic!("{}: {problem}", text(vector, "id")))
+    build(&secrets).unwrap_or_else(|problem| panic!("{}: {problem}", text(vector, "id")))
 }
 
 fn to_secret(secret: &str) -> Secret {
@@ -354,6 +358,7 @@ fn reply_differences(reply: &Reply, response: &Value) -> Vec<String> {
             .get(name)
             .map(|value| value.to_str().unwrap().to_owned())
     };
+
     let mut lines = differ("status", &response["status"], &reply.status.into());
     lines.extend(differ(
         "content_type",
@@ -363,6 +368,7 @@ fn reply_differences(reply: &Reply, response: &Value) -> Vec<String> {
     for (name, value) in response["headers"].as_object().into_iter().flatten() {
         lines.extend(differ(name, value, &header(name).into()));
     }
+
     let body = String::from_utf8(reply.body.to_vec()).unwrap();
     lines.extend(differ("body", &response["body"], &body.clone().into()));
     if !response["json"].is_null() {

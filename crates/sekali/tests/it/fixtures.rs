@@ -26,8 +26,8 @@ pub(crate) fn events() -> Vec<(String, String)> {
 /// Compares the table and the tombstones with the expected final state.
 pub(crate) async fn mismatches(rig: &Rig) -> Vec<String> {
     let (documents, entities) = expected();
-    let sql = "select entity_id, current_source_version, source_url, source_content_hash, summary, last_event_id, \
-        updated_at from research_documents";
+    let sql = "select entity_id, current_source_version, source_url, source_content_hash, \
+        summary, last_event_id, updated_at from research_documents";
     let mut mismatches = differences("document", &documents, rig.query(sql).await);
     let sql = "select entity_id, version, last_event_id, deleted from webhook_entities";
     mismatches.extend(differences("entity", &entities, rig.query(sql).await));
@@ -38,7 +38,8 @@ type Rows = BTreeMap<String, Vec<String>>;
 
 fn expected() -> (Rows, Rows) {
     let all: BTreeMap<String, Value> = serde_json::from_str(FINAL).unwrap();
-    let (mut documents, mut entities) = (Rows::new(), Rows::new());
+    let mut documents = Rows::new();
+    let mut entities = Rows::new();
     for (id, document) in all {
         let text = |name: &str| document[name].as_str().unwrap().to_owned();
         let is_deleted = document["deleted"].as_bool().unwrap();
@@ -49,6 +50,7 @@ fn expected() -> (Rows, Rows) {
             u8::from(is_deleted).to_string(),
         ];
         entities.insert(id.clone(), entity.to_vec());
+
         if !is_deleted {
             let row = [
                 version,
@@ -78,7 +80,8 @@ pub(crate) fn differences(
     keys.into_iter()
         .filter(|key| expected.get(*key) != found.get(*key))
         .map(|key| {
-            let (expected, found) = (expected.get(key), found.get(key));
+            let expected = expected.get(key);
+            let found = found.get(key);
             format!("{what} {key}: expected {expected:?}, found {found:?}")
         })
         .collect()

@@ -41,6 +41,7 @@ impl Handler for Ledger {
         let credit = "update balances set amount = amount + ? where id = ?";
         tx.execute(credit, &[amount.into(), account.as_str().into()])
             .await?;
+
         match fails.as_deref() {
             Some("later") if event.attempt == 1 => Err(HandlerError::retry_after(
                 Duration::from_secs(90),

@@ -26,11 +26,13 @@ pub(crate) async fn deliver_shuffled(
         deliveries.extend(std::iter::repeat_n(event.clone(), copies));
     }
     rng.shuffle(&mut deliveries);
+
     let len = deliveries.len().div_ceil(CONNECTIONS);
     let connections: Vec<_> = deliveries
         .chunks(len)
         .map(|connection| {
-            let (rig, connection) = (Arc::clone(rig), connection.to_vec());
+            let rig = Arc::clone(rig);
+            let connection = connection.to_vec();
             tokio::spawn(async move {
                 let mut outcomes = Vec::with_capacity(connection.len());
                 for (id, body) in connection {
@@ -40,6 +42,7 @@ pub(crate) async fn deliver_shuffled(
             })
         })
         .collect();
+
     let mut outcomes: HashMap<String, Vec<Outcome>> = HashMap::new();
     for connection in connections {
         for (id, outcome) in connection.await.unwrap() {

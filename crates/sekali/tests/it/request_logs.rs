@@ -184,7 +184,9 @@ async fn prune(rig: &Rig, audit_ms: Option<i64>) -> Pruned {
         audit_ms,
         keys_ms: None,
     };
-    let (mut from, mut all) = (Cursor::default(), Pruned::default());
+
+    let mut from = Cursor::default();
+    let mut all = Pruned::default();
     while !from.is_done() {
         let prune = Prune {
             retention,

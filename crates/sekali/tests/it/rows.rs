@@ -28,7 +28,8 @@ fn config(settings: &str, effects: &str) -> String {
         .collect();
     format!(
         "[[source]]\nid = 'app'\nunsigned = true\n{settings}\neffect = [{}]\n\
-         map = {{ event_id = '/e', event_type = '/type', entity_id = '/id', occurred_at = '/at', time_unit = 'seconds' }}",
+         map = {{ event_id = '/e', event_type = '/type', entity_id = '/id', occurred_at = '/at', \
+         time_unit = 'seconds' }}",
         effects.join(",\n")
     )
 }
@@ -71,12 +72,10 @@ impl Shop {
 
     async fn admit(&self, at: i64, kind: &str, entity: &str, mut body: Value) -> String {
         let id = format!("e{}", self.sent.fetch_add(1, Ordering::Relaxed) + 1);
-        (body["e"], body["type"], body["id"], body["at"]) = (
-            json!(id),
-            json!(kind),
-            json!(entity),
-            json!(1_790_000_000 + at),
-        );
+        body["e"] = json!(id);
+        body["type"] = json!(kind);
+        body["id"] = json!(entity);
+        body["at"] = json!(1_790_000_000 + at);
         self.rig.accept("app", body.to_string()).await;
         id
     }

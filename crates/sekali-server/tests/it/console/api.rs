@@ -31,6 +31,7 @@ fn fits(api: &Value, schema: &Value, value: &Value) -> bool {
         Value::Object(_) => "object",
     };
     let fields = || value.as_object().into_iter().flatten();
+
     let mut rules = schema.as_object().into_iter().flatten();
     rules.all(|(keyword, rule)| match (keyword.as_str(), rule) {
         ("$ref", Value::String(to)) => fits(api, api.pointer(&to[1..]).unwrap(), value),

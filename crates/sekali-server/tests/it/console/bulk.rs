@@ -36,6 +36,7 @@ impl Operator {
         let shared = answer.clone();
         let status = move |_: &_| (shared.load(Ordering::SeqCst), String::new());
         let port = Application::with_headers(0, headers, status).port();
+
         let config = format!(
             "{ORDERS}\n[[source.effect]]\nkind = \"message\"\nto = \"there\"\n[[destination]]\nid = \"there\"\n\
              retry = {{ base = \"24h\", cap = \"24h\", max_attempts = 5 }}\nkind = \"http\"\n \
@@ -48,6 +49,7 @@ impl Operator {
                 "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz",
             )
             .serve();
+
         let console = Console {
             address: server.admin_address(),
             server,

@@ -44,6 +44,7 @@ fn send(store: &TestStore, server: &Server, event_type: &str, numbers: Range<u32
     };
     let lines: Vec<_> = numbers.map(line).collect();
     std::fs::write(server.folder().join("events.jsonl"), lines.join("\n")).unwrap();
+
     let url = server.url("/hooks/stripe");
     server.start.succeeds(&[
         "send",

@@ -93,10 +93,13 @@ fn fail_once(console: &Console) {
         assert!(reply.status < 300, "{}", reply.text());
         reply.text()
     };
+
     eventually("the worker had the message", || {
         let lent = ask("lease", r#"{"max": 10}"#.to_owned());
         let lent: Value = serde_json::from_str(&lent).unwrap();
-        let failed = lent["messages"].as_array().unwrap().iter().map(|message| {
+
+        let mut had_it = false;
+        for message in lent["messages"].as_array().unwrap() {
             let is_fine = message["event_id"] == "fine";
             let reason = if is_fine {
                 "nobody is called paid"
@@ -106,9 +109,9 @@ fn fail_once(console: &Console) {
             let lease = &message["lease"];
             let fail = json!({ "lease": lease, "reason": reason, "retry_after": "1ms" });
             ask("fail", fail.to_string());
-            is_fine
-        });
-        failed.collect::<Vec<_>>().contains(&true)
+            had_it |= is_fine;
+        }
+        had_it
     });
 }
 

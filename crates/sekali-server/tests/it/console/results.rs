@@ -45,12 +45,14 @@ impl ConsoleWithResults {
         ] {
             model.script(id, result, "no such plan");
         }
+
         let config = model.config(Route::Message, &format!("{SOURCE}\n{UPSERT}"));
         let table =
             "create table if not exists kept (id varchar(40) primary key, plan varchar(40))";
         let server = store
             .receiver(&format!("{config}{RETRY_LATE}{ADMIN}"), table)
             .serve();
+
         for (id, kind, entity, version) in [
             ("fine", "paid", "a", 2),
             ("old", "paid", "a", 1),
@@ -69,6 +71,7 @@ impl ConsoleWithResults {
         store.wait_applied();
         let answered = "select count(*) from webhook_outbox where error_message is not null";
         eventually("every message is answered", || store.query(answered) == "7");
+
         let console = Console {
             address: server.admin_address(),
             server,

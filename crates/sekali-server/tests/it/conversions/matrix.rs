@@ -29,7 +29,9 @@ fn cases(file: &str, store: usize) -> Vec<Case> {
         env!("CARGO_MANIFEST_DIR")
     ))
     .unwrap();
-    let (mut cases, mut column_type) = (Vec::new(), "");
+
+    let mut cases = Vec::new();
+    let mut column_type = "";
     for line in text
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
@@ -91,8 +93,11 @@ fn write_all(store: &TestStore, cases: &[Case]) -> HashMap<String, String> {
         }
         Some(Kind::MySql(_)) => "cast(val as char)",
     };
-    let (mut config, mut schema, mut events, mut queries) =
-        (source(""), String::new(), Vec::new(), Vec::new());
+
+    let mut config = source("");
+    let mut schema = String::new();
+    let mut events = Vec::new();
+    let mut queries = Vec::new();
     for (table, cases) in cases
         .chunk_by(|one, next| one.column_type == next.column_type)
         .enumerate()
@@ -105,7 +110,11 @@ fn write_all(store: &TestStore, cases: &[Case]) -> HashMap<String, String> {
             "create table t{table} (id varchar(20) primary key, val {});",
             cases[0].column_type
         );
-        queries.push(format!("select id, coalesce(nullif({text}, ''), case when val is null then 'null' else 'empty' end) from t{table}"));
+        queries.push(format!(
+            "select id, coalesce(nullif({text}, ''), \
+             case when val is null then 'null' else 'empty' end) from t{table}"
+        ));
+
         for Case { value, .. } in cases {
             let number = events.len() / 2;
             schema += &format!("insert into t{table} (id) values ('update{number}');");
@@ -117,6 +126,7 @@ fn write_all(store: &TestStore, cases: &[Case]) -> HashMap<String, String> {
             }
         }
     }
+
     store.run(&schema);
     let server = store.receiver(&config, "").serve();
     for event in events {
@@ -125,6 +135,7 @@ fn write_all(store: &TestStore, cases: &[Case]) -> HashMap<String, String> {
     let untried =
         "select count(*) from webhook_inbox where processing_status in ('received', 'processing')";
     eventually("every event was tried", || store.query(untried) == "0");
+
     let utc = match store.kind {
         None => "",
         Some(Kind::Postgres) => "set timezone = 'UTC';",

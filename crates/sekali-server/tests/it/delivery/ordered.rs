@@ -26,9 +26,11 @@ fn start(destination: &str) -> Server {
          [[destination]]\nid = \"there\"\norder = \"entity\"\n\
          retry = {{ base = \"100ms\", cap = \"200ms\", max_attempts = 100 }}\n{destination}\n"
     );
+
     let mut events = String::new();
     for number in 0..messages() {
-        let (entity, version) = (number % ENTITIES, number / ENTITIES + 1);
+        let entity = number % ENTITIES;
+        let version = number / ENTITIES + 1;
         // The first event of one entity.
         let status = if number == 7 { "poison" } else { "new" };
         let event = format!(
@@ -36,6 +38,7 @@ fn start(destination: &str) -> Server {
         );
         writeln!(events, "{event}").unwrap();
     }
+
     Start::new(&config)
         .env("APPLICATION_SECRET", SECRET)
         .file("events.jsonl", events)
@@ -68,7 +71,8 @@ fn run(server: &Server, mut now_and_then: impl FnMut()) {
 /// Compares the order of the received message ids with the outbox.
 fn assert_in_order(server: &Server, taken: impl IntoIterator<Item = String>, given_up: usize) {
     let db = server.db();
-    let sql = "select 'msg_' || seq || '_' || nonce, order_key from webhook_outbox where processing_status = 'processed' order by seq";
+    let sql = "select 'msg_' || seq || '_' || nonce, order_key from webhook_outbox \
+               where processing_status = 'processed' order by seq";
     let mut statement = db.prepare(sql).unwrap();
     let keys: Vec<(String, i64)> = statement
         .query_map([], |row| {
@@ -78,17 +82,21 @@ fn assert_in_order(server: &Server, taken: impl IntoIterator<Item = String>, giv
         .map(Result::unwrap)
         .collect();
     assert_eq!(keys.len(), messages() - given_up);
+
     let mut expected: BTreeMap<i64, Vec<&String>> = BTreeMap::new();
     for (id, key) in &keys {
         expected.entry(*key).or_default().push(id);
     }
     let key_of: BTreeMap<&String, i64> = keys.iter().map(|(id, key)| (id, *key)).collect();
-    let (mut seen, mut found) = (HashSet::new(), BTreeMap::<i64, Vec<String>>::new());
+
+    let mut seen = HashSet::new();
+    let mut found = BTreeMap::<i64, Vec<String>>::new();
     for id in taken {
         if seen.insert(id.clone()) {
             found.entry(key_of[&id]).or_default().push(id);
         }
     }
+
     assert_eq!(found.len(), ENTITIES);
     for (key, ids) in found {
         assert_eq!(ids.iter().collect::<Vec<_>>(), expected[&key]);

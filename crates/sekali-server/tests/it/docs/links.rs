@@ -86,6 +86,7 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
         "corpus",
         "seeds",
     ];
+
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let entry = entry.unwrap();

@@ -13,8 +13,10 @@ use crate::support::{
 };
 
 fn play(example: &str, env: &[(&'static str, String)]) -> Page {
-    let (port, folder) = (free_port(), format!("{ROOT}/examples/handlers/{example}"));
+    let port = free_port();
+    let folder = format!("{ROOT}/examples/handlers/{example}");
     let read = |file| std::fs::read_to_string(format!("{folder}/{file}")).unwrap();
+
     let mut page = Page::new("127.0.0.1:8001", port);
     let cache = page.folder.path().join("cache").display().to_string();
     page.env.extend([
@@ -23,6 +25,7 @@ fn play(example: &str, env: &[(&'static str, String)]) -> Page {
         ("XDG_CACHE_HOME", cache),
     ]);
     page.env.extend_from_slice(env);
+
     run(Command::new("cp")
         .arg("-r")
         .arg(format!("{folder}/."))

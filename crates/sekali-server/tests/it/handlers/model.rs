@@ -37,12 +37,11 @@ impl State {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let (id, position) = (text("/id"), text("/order/position"));
-        if let Some(answer) = self
-            .scripted
-            .get(id.split('@').next().unwrap())
-            .filter(|_| head["latest_only"] == false)
-        {
+        let id = text("/id");
+        let position = text("/order/position");
+        let runs_each = head["latest_only"] == false;
+
+        if runs_each && let Some(answer) = self.scripted.get(id.split('@').next().unwrap()) {
             return answer.clone();
         }
         if head["latest_only"] == true && !self.receipts.contains(&text("/first_key")) {
@@ -52,11 +51,14 @@ impl State {
         if !self.receipts.insert(text("/key")) {
             return json!({ "result": "done", "duplicate": true });
         }
-        let (mut ran, mut late) = (Vec::new(), Vec::new());
-        if head["latest_only"] == false {
+
+        let mut ran = Vec::new();
+        let mut late = Vec::new();
+        if runs_each {
             self.counted.push(id.clone());
             ran.push("count");
         }
+
         let newest = self.latest.entry(text("/entity")).or_default();
         if newest.0 <= position {
             *newest = (position, id);
@@ -82,14 +84,12 @@ impl Model {
             let head: Value = serde_json::from_str(line).unwrap();
             let mut answer = shared.lock().unwrap().answer(&head);
             eventually("the answer may be sent", || {
-                shared
-                    .lock()
-                    .unwrap()
-                    .held
-                    .as_deref()
-                    .is_none_or(|held| head["type"] != held)
+                let held = &shared.lock().unwrap().held;
+                held.as_deref().is_none_or(|held| head["type"] != held)
             });
-            (answer["sekali"], answer["key"]) = (1.into(), head["key"].clone());
+
+            answer["sekali"] = 1.into();
+            answer["key"] = head["key"].clone();
             (200, answer.to_string())
         });
         Self { server, state }
@@ -159,7 +159,8 @@ pub(super) fn config_at(port: u16, route: Route, source: &str) -> String {
     let (mode, rest) = match route {
         Route::Message => (
             "",
-            "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'",
+            "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\n\
+             kind = 'app'",
         ),
         Route::Forward => ("mode = 'sync'", "[source.forward]\nformat = 'app'"),
     };
@@ -169,6 +170,7 @@ pub(super) fn config_at(port: u16, route: Route, source: &str) -> String {
 /// Waits until no event and no message is pending.
 pub(crate) fn settle(store: &TestStore) {
     store.wait_applied();
-    let pending = "select count(*) from webhook_outbox where processing_status in ('received', 'processing', 'failed')";
+    let pending = "select count(*) from webhook_outbox \
+                   where processing_status in ('received', 'processing', 'failed')";
     eventually("no message is pending", || store.query(pending) == "0");
 }

@@ -102,7 +102,11 @@ fn shop<'s>(store: &'s TestStore, application: &SlowApplication) -> (Shop<'s>, O
 
     let shop = Shop::serve(store, store.receiver(&config, ""));
     let is_shared = !store.url.starts_with("sqlite");
-    let other_node = is_shared.then(|| store.receiver(&config, "").serve());
+    let other_node = if is_shared {
+        Some(store.receiver(&config, "").serve())
+    } else {
+        None
+    };
     (shop, other_node)
 }
 

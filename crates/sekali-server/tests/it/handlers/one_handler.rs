@@ -58,7 +58,8 @@ impl<'s> PythonShop<'s> {
         handlers: &str,
         config: impl FnOnce(u16) -> String,
     ) -> Self {
-        let (folder, port) = (TempDir::new().unwrap(), free_port());
+        let folder = TempDir::new().unwrap();
+        let port = free_port();
         std::fs::write(folder.path().join("deployed"), handlers).unwrap();
         let process = Group::start(
             Language::Python
@@ -71,6 +72,7 @@ impl<'s> PythonShop<'s> {
         eventually("the application listens", || {
             Connection::try_open(&format!("127.0.0.1:{port}")).is_ok()
         });
+
         let start = store.receiver(&config(port), "");
         Self {
             shop: Shop::serve(store, start.with_short_timings()),

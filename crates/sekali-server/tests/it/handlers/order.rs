@@ -133,6 +133,7 @@ pub(super) fn tied_stories() -> Vec<Vec<Value>> {
         ("y", ("active", "due"), AT),
         ("last", ("due", "active"), AT),
     ];
+
     let mut stories = Vec::new();
     for changes in [&chain[..], &circle[..]] {
         for order in permutations(changes.len()) {
@@ -245,11 +246,13 @@ fn agrees_with_a_table(
     let seed = fastrand::u64(..);
     println!("seed {seed}");
     let mut dice = fastrand::Rng::with_seed(seed);
+
     for route in ROUTES {
         let model = Model::start();
         let sekali = store
             .receiver(&model.config(route, &format!("{source}\n{KEEPS}")), KEPT)
             .serve();
+
         let mut stories = BTreeMap::new();
         for entity in
             (0..asked("SEKALI_HANDLER_STORIES", 12)).map(|number| format!("{route:?}{number}"))
@@ -258,15 +261,15 @@ fn agrees_with_a_table(
             dice.shuffle(&mut events);
             stories.insert(entity, events);
         }
+
         for step in 0..5 {
             stories
                 .values()
                 .for_each(|events| send(&sekali, &events[step]));
             settle(store);
-            let (kept, latest) = (
-                store.query("select entity, event from kept"),
-                model.latest(),
-            );
+
+            let kept = store.query("select entity, event from kept");
+            let latest = model.latest();
             for (entity, events) in &stories {
                 let row = format!("{entity}|{}", latest[entity]);
                 assert!(
@@ -601,23 +604,18 @@ fn after_steps(model: &Model, route: Route, effects: &str, steps: &[&str]) -> St
             KEPT,
         )
         .serve();
+
     for step in steps {
         match step.split(' ').collect::<Vec<_>>()[..] {
             [id, before, after, second] if id.len() == 1 => {
-                send_as_stripe(
-                    &sekali,
-                    &change(
-                        "sub",
-                        id,
-                        (before, after),
-                        AT + second.parse::<i64>().unwrap(),
-                    ),
-                );
+                let at = AT + second.parse::<i64>().unwrap();
+                send_as_stripe(&sekali, &change("sub", id, (before, after), at));
             }
             ref command => drop(sekali.start.succeeds(command)),
         }
         settle(&store);
     }
+
     if !effects.is_empty() {
         assert_eq!(
             store.query("select event from kept"),

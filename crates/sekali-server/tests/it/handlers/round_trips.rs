@@ -23,7 +23,8 @@ struct Counted {
 }
 
 fn start(language: Language, database: &TestStore) -> Counted {
-    let (folder, port) = (TempDir::new().unwrap(), free_port());
+    let folder = TempDir::new().unwrap();
+    let port = free_port();
     let (proxy, url) = database.recorded();
     let address = format!("127.0.0.1:{port}");
     let interpreter = || {
@@ -64,6 +65,7 @@ fn start(language: Language, database: &TestStore) -> Counted {
     eventually("the application listens", || {
         Connection::try_open(&address).is_ok()
     });
+
     let config = config(port)
         .replace("\"shop\"", "\"research\"")
         .replace("/sekali\"", "/hooks/research\"");

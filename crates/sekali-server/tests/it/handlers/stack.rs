@@ -94,6 +94,7 @@ impl App {
         for name in files {
             File::create(folder.path().join(name)).unwrap();
         }
+
         let mut app = Self {
             stack,
             database_url: database_url.to_owned(),
@@ -156,6 +157,7 @@ impl App {
             built.current_dir(self.folder.path()).envs(variables);
             return built;
         }
+
         if language == Language::Php {
             command
                 .args(["-S", &self.address()])
@@ -198,6 +200,7 @@ impl App {
             .append(true)
             .open(self.file("log"))
             .unwrap();
+
         let mut process = Group::start(self.server().stdout(log.try_clone().unwrap()).stderr(log));
         eventually("the application listens", || {
             assert!(

@@ -349,10 +349,8 @@ impl Setup {
 
     /// Storms the application with a scenario, which must pass and leave `row`.
     fn storm(&self, provider: &Provider, (scenario, row): (&str, &str), options: &[&str]) {
-        let (reset, check) = (
-            self.project.spelled(provider.reset),
-            self.project.spelled(provider.check),
-        );
+        let reset = self.project.spelled(provider.reset);
+        let check = self.project.spelled(provider.check);
         let url = self.sekali.url(&format!("/hooks/{}", provider.name));
         let database = &self.project.database.url;
         let name = database
@@ -362,6 +360,7 @@ impl Setup {
             .split('?')
             .next()
             .unwrap();
+
         let mut arguments = vec!["storm", &url, "--source", provider.name];
         arguments.extend(["--scenario", scenario, "--database", database]);
         arguments.extend(["--destroy", name, "--reset", &reset, "--check", &check]);
@@ -369,6 +368,7 @@ impl Setup {
         let ended = Ended::of(&self.sekali.start, &arguments);
         ended.expect(0, &["ok    calm", "ok    handlers"]);
         assert_has(&ended.text, "ok    rollback");
+
         // Every other case has ended like the calm one.
         let (_, left) = ended.text.split_once("the events leave ").unwrap();
         let fields = left.lines().next().unwrap().split(", ");

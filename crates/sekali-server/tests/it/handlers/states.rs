@@ -63,6 +63,7 @@ impl Provider {
             "failed" => ("expire", "407", "failed"),
             _ => ("refund", "200", "refunded"),
         };
+
         match self {
             Self::Midtrans => {
                 let signed = format!("{order}{code}10.00{ORDERS_SECRET}");

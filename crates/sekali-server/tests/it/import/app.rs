@@ -23,6 +23,7 @@ impl App {
         let folder = TempDir::new().unwrap();
         let port = free_port();
         std::fs::write(folder.path().join("deployed"), handlers).unwrap();
+
         let mut python = Language::Python.interpreter(folder.path(), "");
         python
             .args(["-c", include_str!("../handlers/one_handler/app.py")])
@@ -32,8 +33,10 @@ impl App {
         eventually("the application listens", || {
             Connection::try_open(&format!("127.0.0.1:{port}")).is_ok()
         });
+
         let config = format!(
-            "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'\n url = 'http://127.0.0.1:{port}/'\nsecret = 'env:SECRET'\n"
+            "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\n\
+             kind = 'app'\n url = 'http://127.0.0.1:{port}/'\nsecret = 'env:SECRET'\n"
         );
         Self {
             config,

@@ -74,6 +74,7 @@ impl<'s> History<'s> {
             types,
             id,
         } = setup;
+
         store.run(&format!("{LEDGER_TABLE}{schema}"));
         let init = Start::new("").env("URL", &store.url);
         let line = format!(
@@ -85,28 +86,42 @@ impl<'s> History<'s> {
         let written = init
             .read("new.toml")
             .replace(&format!("id = \"{preset}\""), "id = 'shop'")
-            .replace(&format!("{}_WEBHOOK_SECRET", preset.to_uppercase()), "SECRET")
-            .replace("[source.api]", &format!("[source.api]\nca_file = 'ca.pem'\nread = {{ lag = '0s', interval = '1ms' }}\n {api}"))
+            .replace(
+                &format!("{}_WEBHOOK_SECRET", preset.to_uppercase()),
+                "SECRET",
+            )
+            .replace(
+                "[source.api]",
+                &format!(
+                    "[source.api]\nca_file = 'ca.pem'\n\
+                     read = {{ lag = '0s', interval = '1ms' }}\n {api}"
+                ),
+            )
             .replace("\"15m\"", "'1s'\nmargin = '0s'")
             .replace("\"5m\"", "'1s'");
+
         let handlers = Vec::from_iter(
             types
                 .iter()
                 .map(|own| format!("each shop on_{} {own}", own.replace('.', "_"))),
         );
         let app = App::start(&handlers.join("\n"));
+
         let accepted = if api.contains("fetch") {
             "accept_fetched = true\n"
         } else {
             ""
         };
         let config = format!(
-            "{written}\n[[source.effect]]\nkind = 'sql'\nwhen = {types:?}\norder = 'none'\n{accepted}\
-             statements = ['insert into ledger (kind, id) values (:kind, :id)']\nparameters = {{ kind = 'event:type', id = '{id}' }}\n{}\n\
+            "{written}\n[[source.effect]]\nkind = 'sql'\nwhen = {types:?}\norder = 'none'\n\
+             {accepted}\
+             statements = ['insert into ledger (kind, id) values (:kind, :id)']\n\
+             parameters = {{ kind = 'event:type', id = '{id}' }}\n{}\n\
              [alerts]\nevery = '1s'\n",
             app.config
                 .replace("to = 'app'\n", &format!("to = 'app'\n{accepted}"))
         );
+
         Self {
             shop: Shop::serve(store, prepare(store, &config, "")),
             app,

@@ -33,6 +33,7 @@ impl Business {
     fn act(&mut self) {
         let number = self.random.usize(1..=self.customers);
         let status = self.random.choice(["active", "past_due", "unpaid"]);
+
         match self.random.u8(..10) {
             0 => {
                 self.customers += 1;

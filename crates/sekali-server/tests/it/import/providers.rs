@@ -25,6 +25,7 @@ fn repairs(
                 None => reply(404, &json!({})),
             },
         );
+
     let config = format!(
         "edition = 2\n[[source]]\nid = 'shop'\n{keys}\n[source.api]\nkey = 'file:api.key'\n url = 'https://localhost:{}'\nca_file = 'ca.pem'\n\
          [[source.effect]]\nkind = 'upsert'\nwhen = ['{when}']\ntable = 'customers'\nkey.id = '{id}'\ncolumns.name = '{value}'\n",
@@ -33,6 +34,7 @@ fn repairs(
     let store = TestStore::sqlite();
     let start =
         prepare(&store, &config, SCHEMA).env("SECRET", "whsec_ZmFrZS1zZWNyZXQtZm9yLWltcG9ydHMh");
+
     run(&start, "migrate");
     store.run("insert into customers (id, name) values ('a', 'wrong'), ('b', 'wrong')");
     assert_has(&run(&start, "import shop --yes"), "2 written, 0 left\n");

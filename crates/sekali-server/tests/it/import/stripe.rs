@@ -80,6 +80,7 @@ impl Stripe {
             ..Account::default()
         };
         (1..=count).for_each(|number| account.add_customer(number, LONG_AGO));
+
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stripe = Self {
             port: listener.local_addr().unwrap().port(),
@@ -101,7 +102,8 @@ impl Stripe {
     pub(super) fn source(&self, more: &str) -> String {
         format!(
             "edition = 2\n[[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:SECRET']\n\
-             api = {{ key = 'file:api.key', url = '{}', ca_file = 'ca.pem', read = {{ lag = '0s', interval = '1ms' }} }}\n{more}",
+             api = {{ key = 'file:api.key', url = '{}', ca_file = 'ca.pem', read = {{ lag = '0s', \
+             interval = '1ms' }} }}\n{more}",
             self.url()
         )
     }
@@ -109,7 +111,8 @@ impl Stripe {
     /// Makes a config file that `init` has written call this stand-in, and receive at the path to which [`send`] posts.
     pub(crate) fn redirect(&self, config: &str) -> String {
         let api = format!(
-            "[source.api]\n url = '{}'\nca_file = 'ca.pem'\nread = {{ lag = '0s', interval = '1ms' }}\n",
+            "[source.api]\n url = '{}'\nca_file = 'ca.pem'\n\
+             read = {{ lag = '0s', interval = '1ms' }}\n",
             self.url()
         );
         config
@@ -139,6 +142,7 @@ impl Stripe {
         for (name, value) in fields.as_object().unwrap() {
             previous[name] = std::mem::replace(&mut object[name], value.clone());
         }
+
         let mut event = json!({
             "object": "event", "type": event_type, "created": now() - age, "livemode": true, "api_version": VERSION, "account": object["account"],
             "data": { "object": shown(object), "previous_attributes": previous },
@@ -178,20 +182,29 @@ impl Account {
     pub(super) fn add_customer(&mut self, number: usize, created: i64) {
         let [customer, subscription, invoice, line] =
             ["cus", "sub", "in", "il"].map(|prefix| format!("{prefix}_{number}"));
-        self.add(json!({ "object": "customer", "id": customer, "created": created, "name": format!("Name {number}"), "email": format!("{number}@example.com") }));
+        self.add(json!({
+            "object": "customer", "id": customer, "created": created,
+            "name": format!("Name {number}"), "email": format!("{number}@example.com")
+        }));
+
         let status = if number.is_multiple_of(3) {
             "canceled"
         } else {
             "active"
         };
-        self.add(json!({ "object": "subscription", "id": subscription, "created": created, "customer": customer, "status": status }));
+        self.add(json!({
+            "object": "subscription", "id": subscription, "created": created,
+            "customer": customer, "status": status
+        }));
+
         let status = if number.is_multiple_of(2) && created == LONG_AGO {
             "paid"
         } else {
             "open"
         };
         self.add(json!({
-            "object": "invoice", "id": invoice, "created": created, "customer": customer, "status": status, "total": 1990, "currency": "eur",
+            "object": "invoice", "id": invoice, "created": created, "customer": customer,
+            "status": status, "total": 1990, "currency": "eur",
             "lines": [{ "id": line, "amount": 1990 }],
         }));
     }
@@ -203,19 +216,16 @@ impl Account {
 
     fn answer_about_thin_events(&mut self, path: &str, request: &TlsRequest) -> Reply {
         let time = |name| {
-            Some(
-                request
-                    .parameter(name)?
-                    .parse::<jiff::Timestamp>()
-                    .unwrap()
-                    .as_second(),
-            )
+            let at: jiff::Timestamp = request.parameter(name)?.parse().unwrap();
+            Some(at.as_second())
         };
+
         let events = self.lists.entry("event".to_owned()).or_default();
         let body = match path {
             _ if request.header("stripe-version").is_empty() => return reply(400, &json!({})),
             "event_destinations" => json!({ "next_page_url": null, "data": [{
-                "webhook_endpoint": { "url": "https://example.com/hooks/shop" }, "status": "enabled", "enabled_events": ["*"], "event_payload": "thin",
+                "webhook_endpoint": { "url": "https://example.com/hooks/shop" },
+                "status": "enabled", "enabled_events": ["*"], "event_payload": "thin",
             }] }),
             "events" => {
                 let end = request
@@ -228,7 +238,11 @@ impl Account {
                     .iter()
                     .rev()
                     .filter(|event| window.contains(&event["created"].as_i64().unwrap()));
-                let next = (start > 0).then(|| format!("/v2/core/events?page={start}"));
+                let next = if start > 0 {
+                    Some(format!("/v2/core/events?page={start}"))
+                } else {
+                    None
+                };
                 json!({ "data": Vec::from_iter(listed.map(thin)), "next_page_url": next })
             }
             _ => {
@@ -248,6 +262,7 @@ impl Account {
         if let Some(path) = request.route.strip_prefix("GET /v2/core/") {
             return self.answer_about_thin_events(path, request);
         }
+
         let is_own = |object: &Value| {
             object["account"].as_str().unwrap_or_default() == request.header("stripe-account")
         };
@@ -255,10 +270,12 @@ impl Account {
         let path = Vec::from_iter(route.strip_prefix("GET /v1/").unwrap().split('/'));
         let after = request.parameter("starting_after");
         let len = self.page_len;
+
         let body = match path[..] {
-            ["webhook_endpoints"] => json!({ "has_more": false, "data": [
-                { "id": "we_1", "url": "https://example.com/hooks/shop", "status": "enabled", "enabled_events": ["*"] },
-            ] }),
+            ["webhook_endpoints"] => json!({ "has_more": false, "data": [{
+                "id": "we_1", "url": "https://example.com/hooks/shop",
+                "status": "enabled", "enabled_events": ["*"]
+            }] }),
             [kinds] => {
                 let all = self
                     .lists
@@ -266,14 +283,13 @@ impl Account {
                     .or_default();
                 let end = after.map_or(all.len(), |id| self.places[id].1);
                 let is_listed = |object: &&Value| {
-                    is_own(object)
-                        && object["deleted"] != true
-                        && request
-                            .parameter("active")
-                            .is_none_or(|active| object["active"] == (active == "true"))
-                        && (kinds != "subscriptions"
-                            || object["status"] != "canceled"
-                            || request.parameter("status") == Some("all"))
+                    let matches_active = request
+                        .parameter("active")
+                        .is_none_or(|active| object["active"] == (active == "true"));
+                    let is_hidden = kinds == "subscriptions"
+                        && object["status"] == "canceled"
+                        && request.parameter("status") != Some("all");
+                    is_own(object) && object["deleted"] != true && matches_active && !is_hidden
                 };
                 page(all[..end].iter().rev().filter(is_listed), len)
             }

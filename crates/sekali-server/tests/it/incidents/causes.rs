@@ -42,6 +42,7 @@ fn answer(mut stream: TcpStream) -> Option<()> {
     if !reader.fill_buf().ok()?.starts_with(b"POST") {
         return stream.write_all(b"HTTP/1.1 400 No TLS\r\n\r\n").ok();
     }
+
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let len = head
@@ -50,6 +51,7 @@ fn answer(mut stream: TcpStream) -> Option<()> {
     let mut body = vec![0; len.parse().ok()?];
     reader.read_exact(&mut body).ok()?;
     let request: Value = serde_json::from_slice(body.split(|byte| *byte == b'\n').next()?).ok()?;
+
     let library = |result: &str, error: Value, ran: &[&str]| {
         let handlers = json!([
             { "name": "add_credits", "kind": "each", "source": "orders", "types": ["order.*"] },
@@ -60,6 +62,7 @@ fn answer(mut stream: TcpStream) -> Option<()> {
     let refused = |message: &str| library("refused", json!({ "message": message }), &[]);
     let page = format!("<!DOCTYPE html><p>{QUOTE}</p>");
     let has_handler = request["type"] == "order.updated" || request["type"] == "customer.created";
+
     let (status, header, body) = match head[0].split(['/', ' ']).nth(2)? {
         "secret" => (
             401,
@@ -103,6 +106,7 @@ fn answer(mut stream: TcpStream) -> Option<()> {
         "hang" => (200, None, library("done", Value::Null, &[])),
         _ => return None,
     };
+
     let header = header.map_or_else(String::new, |header| header + "\r\n");
     let len = body.len();
     let answer = format!(
@@ -114,12 +118,14 @@ fn answer(mut stream: TcpStream) -> Option<()> {
 /// Starts the application, and returns the function that gives the settings for one of its routes.
 fn application() -> impl Fn(&str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, closed) = (listener.local_addr().unwrap().port(), free_port());
+    let port = listener.local_addr().unwrap().port();
+    let closed = free_port();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             std::thread::spawn(|| answer(stream));
         }
     });
+
     move |route| {
         let scheme = if route == "tls" { "https" } else { "http" };
         let port = if route == "stopped" { closed } else { port };

@@ -54,14 +54,23 @@ impl Watched {
         );
         let server = prepare(Start::new("").with_real_timeouts())
             .file("sekali.toml", with_patient_limits(config))
-            .file("schema.sql", "create table if not exists orders (id varchar(40) primary key, status varchar(20))")
+            .file(
+                "schema.sql",
+                "create table if not exists orders (id varchar(40) primary key, \
+                 status varchar(20))",
+            )
             .file("secret", ORDERS_SECRET)
-            .env("APP_SECRET", "whsec_bm90LWEtcmVhbC1zZWNyZXQtb2YtdGhpcy10ZXN0")
+            .env(
+                "APP_SECRET",
+                "whsec_bm90LWEtcmVhbC1zZWNyZXQtb2YtdGhpcy10ZXN0",
+            )
             .serve();
+
         let token = server.run(&["token", "create", "eve"]).stdout;
         let form = format!("token={}", String::from_utf8(token).unwrap().trim());
         let login = Connection::open(&server.admin_address()).ask("POST /login", &[], &form);
         let (cookie, _) = login.header("set-cookie").unwrap().split_once(';').unwrap();
+
         let watched = Self {
             load: Load::start(server.address()),
             cookie: cookie.to_owned(),
@@ -127,14 +136,19 @@ impl Watched {
                 .next()
                 .and_then(Result::ok)
                 .expect(&said);
-            let is_it = |problem: &Value| {
+
+            let is_expected = |problem: &Value| {
                 problem["kind"] == kind
                     && problem["detail"].is_string()
                     && problem.to_string().contains(cause)
             };
-            (!is_well && verdict["problems"].as_array().unwrap().iter().any(is_it))
-                .then_some(())
-                .ok_or(said)
+            let names_it = !is_well
+                && verdict["problems"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(is_expected);
+            if names_it { Ok(()) } else { Err(said) }
         });
         println!("{kind}: status after {took:.1?}");
     }
@@ -224,7 +238,9 @@ impl Load {
             secret: Mutex::new(ORDERS_SECRET.to_owned()),
             ..Shared::default()
         });
-        let (own, address) = (shared.clone(), address.to_owned());
+
+        let own = shared.clone();
+        let address = address.to_owned();
         let send = move || {
             // The last owner is gone if the test has failed.
             while Arc::strong_count(&own) > 1 {
@@ -233,6 +249,7 @@ impl Load {
                 let reply = Connection::try_open(&address)
                     .ok()
                     .and_then(|mut connection| delivery.send_on(&mut connection));
+
                 match reply.map(|reply| reply.status) {
                     Some(200 | 202) => {
                         own.acknowledged.fetch_add(1, Ordering::SeqCst);

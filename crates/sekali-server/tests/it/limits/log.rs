@@ -8,16 +8,15 @@ use crate::support::{Connection, Group, ORDERS, Start, eventually, hook, order};
 
 /// Starts a server that logs every delivery, and returns its address.
 fn serve(stderr: impl FnOnce(&Start) -> Stdio) -> (Group, Start, String) {
-    let (start, address) = (
-        Start::new(&format!(
-            "[log]\nlevel = 'debug'\nformat = 'json'\n{ORDERS}"
-        )),
-        format!("127.0.0.1:{}", sekali_testkit::free_port()),
-    );
+    let start = Start::new(&format!(
+        "[log]\nlevel = 'debug'\nformat = 'json'\n{ORDERS}"
+    ));
+    let address = format!("127.0.0.1:{}", sekali_testkit::free_port());
     let config = start
         .read("sekali.toml")
         .replacen("127.0.0.1:0", &address, 1);
     let start = start.file("sekali.toml", config);
+
     let server = Group::start(start.command(&["serve"]).stderr(stderr(&start)));
     eventually("it listens", || Connection::try_open(&address).is_ok());
     (server, start, address)

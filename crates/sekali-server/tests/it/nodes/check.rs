@@ -7,20 +7,24 @@ use super::provider::Provider;
 use crate::support::counted;
 
 /// Events that were not applied exactly once, as far as the receiver's own rows tell.
-const ATTEMPTS: &str = "select i.event_id from webhook_inbox i left join webhook_attempts a on a.inbox_seq = i.seq \
+const ATTEMPTS: &str = "select i.event_id from webhook_inbox i \
+    left join webhook_attempts a on a.inbox_seq = i.seq \
     group by i.event_id having sum(case when a.status = 'processed' then 1 else 0 end) <> 1 \
     or sum(case when a.status = 'dead_letter' then 1 else 0 end) <> 0";
 
 /// Events whose acceptance was not noted exactly once.
-const ACCEPTED: &str = "select i.event_id from webhook_inbox i left join webhook_deliveries d on d.inbox_seq = i.seq \
+const ACCEPTED: &str = "select i.event_id from webhook_inbox i \
+    left join webhook_deliveries d on d.inbox_seq = i.seq \
     group by i.event_id having sum(case when d.outcome = 'accepted' then 1 else 0 end) <> 1";
 
 /// Orders that were written with an older version after a newer one.
 const BACKWARDS: &str = "select later.entity_id from order_writes earlier join order_writes later \
-    on later.entity_id = earlier.entity_id and later.id > earlier.id and later.version <= earlier.version";
+    on later.entity_id = earlier.entity_id and later.id > earlier.id \
+    and later.version <= earlier.version";
 
 /// Entities whose position is not that of their order.
-const POSITIONS: &str = "select o.entity_id from orders o left join webhook_entities e on e.entity_id = o.entity_id \
+const POSITIONS: &str = "select o.entity_id from orders o \
+    left join webhook_entities e on e.entity_id = o.entity_id \
     where e.version is null or e.version <> o.version or e.last_event_id <> o.last_event_id";
 
 /// The spread of the receive times in a round, in milliseconds. It shows the clock skew.
@@ -42,6 +46,7 @@ pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
         "select event_id, processing_status from webhook_inbox",
     );
     let runs = pairs(fleet, "select event_id, runs from runs");
+
     for event in provider.sent() {
         let id = &event.id;
         let status = inbox.get(id).map(String::as_str);
@@ -52,11 +57,13 @@ pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
     assert!(twice.is_empty(), "applied more than once: {twice:?}");
     let [stored, ran] = [&inbox, &runs].map(|map| map.keys().collect::<Vec<_>>());
     assert_eq!(stored, ran, "what is in the inbox was applied");
+
     let orders = pairs(fleet, "select entity_id, version from orders");
     for (entity, version) in provider.newest() {
         let written = orders.get(entity).map(String::as_str);
         assert_eq!(written, Some(&*version.to_string()), "{entity}");
     }
+
     for (sql, what) in [
         (ATTEMPTS, "not one attempt that applied it"),
         (ACCEPTED, "not accepted once"),
@@ -64,6 +71,7 @@ pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
     ] {
         assert_eq!(lines(sql), [""; 0], "{what}");
     }
+
     if database.numbers_rise() {
         assert_eq!(
             lines(BACKWARDS),
@@ -77,6 +85,7 @@ pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
             "{in_vain} writes were rolled back, {most} may be"
         );
     }
+
     let first = provider.sent().next().unwrap().id.split('-').next();
     let clocks = database.count(&format!("{CLOCKS}'{}-%'", first.unwrap()));
     assert!(

@@ -38,12 +38,14 @@ impl Fleet {
         let redis = Redis::start(&[]);
         let nodes: Vec<Server> = std::thread::scope(|scope| {
             let start = |number: usize| {
-                let (url, redis) = (url(&database, number), redis.url());
+                let url = url(&database, number);
+                let redis = redis.url();
                 scope.spawn(move || node(&url, &redis, USERS[number].1))
             };
             let starts: [_; NODES] = std::array::from_fn(start);
             starts.map(|node| node.join().unwrap()).into()
         });
+
         let addresses = nodes.iter().map(|node| node.address().to_owned());
         Self {
             addresses: Arc::new(RwLock::new(addresses.collect())),
@@ -136,6 +138,7 @@ impl Fleet {
             let status = node.wait_ended();
             assert!(status.success(), "{status}");
         }
+
         for table in ["webhook_inbox", "webhook_parcels"] {
             let held = format!("select count(*) from {table} where lease_token is not null");
             assert_eq!(self.database.count(&held), 0, "leases were not released");

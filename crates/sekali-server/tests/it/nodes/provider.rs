@@ -99,7 +99,7 @@ impl Provider {
         few.enumerate().map(send).collect()
     }
 
-    /// Every event of the round, and the highest version of each entity.
+    /// Lists every event of the round.
     pub(super) fn sent(&self) -> impl Iterator<Item = &Event> {
         self.events.iter()
     }
@@ -123,7 +123,8 @@ impl Provider {
         let [accepted, duplicate, unavailable, unanswered] =
             std::array::from_fn(|index| self.counts[index].load(Ordering::SeqCst));
         format!(
-            "{accepted} accepted, {duplicate} duplicates, {unavailable} unavailable, {unanswered} without an answer"
+            "{accepted} accepted, {duplicate} duplicates, {unavailable} unavailable, \
+             {unanswered} without an answer"
         )
     }
 
@@ -173,6 +174,7 @@ impl Provider {
                 Some(reply) => panic!("{}", reply.says()),
                 None => self.count(Count::Unanswered),
             }
+
             match reply {
                 Some(Reply {
                     status: status @ (200 | 202),

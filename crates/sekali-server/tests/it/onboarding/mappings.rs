@@ -8,7 +8,8 @@ use crate::support::{Start, TestStore, assert_has};
 
 /// Runs `init` on a table `TABLE (…)`, sends events, and returns its rows and what `init` printed. The first event is the sample.
 fn rows(source: &str, arguments: &str, table: &str, events: &[&str]) -> (String, String) {
-    let (store, name) = (TestStore::sqlite(), table.split(' ').next().unwrap());
+    let store = TestStore::sqlite();
+    let name = table.split(' ').next().unwrap();
     store.run(&format!("create table {table}"));
     let sample = serde_json::from_str(events[0]).unwrap_or(Value::Null);
     let (server, printed) = init(
@@ -17,6 +18,7 @@ fn rows(source: &str, arguments: &str, table: &str, events: &[&str]) -> (String,
         &format!("--table {name} {arguments}"),
         &sample,
     );
+
     for event in events {
         assert_has(&send(&server, source, event, &[]), "1 sent");
         store.wait_applied();
@@ -30,7 +32,8 @@ fn preset_rows(preset: &str, table: &str, events: &[&str]) -> String {
 
 /// Like [`preset_rows`], with `sekali test`, for a provider whose signature only it can make.
 fn tested_rows(preset: &str, table: &str, events: [Value; 2]) -> Value {
-    let (store, name) = (TestStore::sqlite(), table.split(' ').next().unwrap());
+    let store = TestStore::sqlite();
+    let name = table.split(' ').next().unwrap();
     store.run(&format!("create table {table}"));
     let start = Start::new("").file("events.jsonl", format!("{}\n{}", events[0], events[1]));
     let run = |line: String| start.succeeds(&Vec::from_iter(line.split(' ')));
@@ -39,6 +42,7 @@ fn tested_rows(preset: &str, table: &str, events: [Value; 2]) -> Value {
         store.url
     ));
     start.confirm_guesses("new.toml");
+
     let tested = run(format!(
         "test --config new.toml --database {} events.jsonl --json",
         store.url

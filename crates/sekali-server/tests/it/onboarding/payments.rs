@@ -55,15 +55,8 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
     let objects = preset.payloads().objects;
     let mut with_attempts = objects
         .iter()
-        .filter_map(|(name, object)| {
-            Some((
-                name,
-                object
-                    .states
-                    .as_ref()
-                    .filter(|states| states.attempt.is_some())?,
-            ))
-        })
+        .filter_map(|(name, object)| Some((name, object.states.as_ref()?)))
+        .filter(|(_, states)| states.attempt.is_some())
         .peekable();
     assert_eq!(
         with_attempts.peek().is_some(),
@@ -71,6 +64,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
         "{}",
         preset.name
     );
+
     let mut played = 0;
     for (object, states) in with_attempts {
         let store = TestStore::migrated_sqlite();
@@ -97,6 +91,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
         if key == "order_id" && !written.contains("states.attempt") {
             return 0;
         }
+
         let has_refunds = !states.refunded.is_empty();
         assert_eq!(
             printed.contains("a refunded payment stays paid"),
@@ -109,6 +104,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
         } else {
             &states.paid
         };
+
         std::fs::write(
             folder.folder.path().join(&file),
             written
@@ -117,6 +113,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
                 .collect::<String>(),
         )
         .unwrap();
+
         for (scenario, expected) in [
             ("two-attempts", &states.paid),
             ("two-payments", &states.paid),
@@ -134,6 +131,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             if scenario == "two-attempts" && ended.text.contains("no effect matches") {
                 break;
             }
+
             let rows = ended.expect(0, &[]).json()["rows"]["orders"].take();
             let text = |column: &str| rows[0][column].as_str().unwrap_or_default();
             let is_expected = expected.iter().any(|pattern| {
@@ -150,6 +148,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             played += 1;
         }
     }
+
     assert!(played >= 2 || !has("two-attempts"), "{}", preset.name);
     played
 }

@@ -42,6 +42,7 @@ impl HeldConnections {
 fn take_one(harness: &Harness, kind: Kind) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", harness.database.port())).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
+
     let is_taken = match kind {
         Kind::Postgres => {
             let names = format!("user\0{USER}\0database\0{USER}\0\0");
@@ -57,7 +58,7 @@ fn take_one(harness: &Harness, kind: Kind) -> Option<TcpStream> {
             stream.read_exact(&mut greeting).is_ok() && greeting[4] != 0xff
         }
     };
-    is_taken.then_some(stream)
+    if is_taken { Some(stream) } else { None }
 }
 
 /// Reads what PostgreSQL says until it waits for a query, or has refused.

@@ -75,7 +75,10 @@ impl SmallDisk {
 
     /// Mounts an empty disk for a SQLite file. Returns `None` if that is not allowed.
     pub(crate) fn at(place: &Path) -> Option<Self> {
-        mount(place, "root").then(|| Self {
+        if !mount(place, "root") {
+            return None;
+        }
+        Some(Self {
             place: Some(place.to_owned()),
         })
     }

@@ -128,9 +128,11 @@ impl Harness {
     /// Resends the unacknowledged events, as a sender does, until all are applied and the node is ready.
     fn resend_open(&self) {
         eventually("everything is acknowledged", || {
-            let open = self.sent.lock().unwrap().clone().into_iter();
-            let open: Vec<String> = open
-                .filter_map(|(id, is_acknowledged)| (!is_acknowledged).then_some(id))
+            let sent = self.sent.lock().unwrap().clone();
+            let open: Vec<String> = sent
+                .into_iter()
+                .filter(|(_, is_acknowledged)| !is_acknowledged)
+                .map(|(id, _)| id)
                 .collect();
             for ids in open.chunks(AT_ONCE) {
                 self.send_at_once(ids);
@@ -154,6 +156,7 @@ impl Harness {
             ran, ids,
             "everything was acknowledged in the end, and applied"
         );
+
         let twice = "select event_id from runs where runs <> 1";
         assert_eq!(
             self.database.lines(twice),

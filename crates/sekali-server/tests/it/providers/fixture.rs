@@ -106,13 +106,17 @@ impl Fixture {
             "\n[[source]]\nid = '{id}'\npreset = '{}'\nsecrets = ['env:SECRET']\n",
             self.name
         );
-        text.extend(revision.map(|revision| format!("revision = {revision}\n")));
+        if let Some(revision) = revision {
+            writeln!(text, "revision = {revision}").unwrap();
+        }
         for (name, value) in settings(self.preset()) {
             writeln!(text, "settings.{name} = '{value}'").unwrap();
         }
         if !self.preset().can_sign() {
             text += "scheme = 'body-hmac'\nhandshake = []\n";
-            text.extend((!self.preset().replay_guard).then_some("replay_guard = false\n"));
+            if !self.preset().replay_guard {
+                text += "replay_guard = false\n";
+            }
         }
         text
     }
@@ -160,6 +164,7 @@ impl Fixture {
                 value.parse().unwrap(),
             );
         }
+
         let signer = if self.preset().can_sign() {
             verifier(self.preset())
         } else {
@@ -171,6 +176,7 @@ impl Fixture {
             )
             .unwrap()
         };
+
         let at = now_ms() - ago.map_or(0, |ago| ago.0.as_millis().try_into().unwrap());
         let signed = signer
             .sign_request(request, at)
@@ -189,10 +195,11 @@ impl Fixture {
         let id = case.id();
         for name in &case.send {
             let reply = self.deliver(server, &id, &self.event(name), case.signed_ago);
-            if case
-                .status
-                .map_or(reply.status >= 300, |status| status != reply.status)
-            {
+            let is_expected = match case.status {
+                Some(status) => reply.status == status,
+                None => reply.status < 300,
+            };
+            if !is_expected {
                 return Err(format!(
                     "{name} is answered {} {}",
                     reply.status,
@@ -200,13 +207,17 @@ impl Fixture {
                 ));
             }
         }
-        let stored = server.column("select concat_ws(' ', event_id, processing_status, status_reason) from webhook_inbox where source = ?", &[&id]);
-        if stored.len() as i64 != case.events
-            || stored.iter().any(|event| {
-                event.contains("dead_letter")
-                    || (case.rows.is_empty() && event.contains("ignored_unmatched"))
-            })
-        {
+
+        let stored = server.column(
+            "select concat_ws(' ', event_id, processing_status, status_reason) from webhook_inbox \
+             where source = ?",
+            &[&id],
+        );
+        let is_wrong = |event: &String| {
+            event.contains("dead_letter")
+                || (case.rows.is_empty() && event.contains("ignored_unmatched"))
+        };
+        if stored.len() as i64 != case.events || stored.iter().any(is_wrong) {
             return Err(format!("stored are {stored:?}"));
         }
         Ok(case.table(server))
@@ -221,16 +232,16 @@ impl Case {
     }
 
     pub(super) fn effects(&self) -> String {
+        let key = self.key.as_deref().unwrap_or("event:entity_id");
+        let order = self.order.as_deref().unwrap_or("latest_wins");
         let effect = |kind: &str, when: &[String]| {
-            let (key, order) = (
-                self.key.as_deref().unwrap_or("event:entity_id"),
-                self.order.as_deref().unwrap_or("latest_wins"),
-            );
             format!(
-                "[[source.effect]]\nkind = '{kind}'\nwhen = {when:?}\norder = '{order}'\ntable = '{}'\nkey.id = '{key}'\n",
+                "[[source.effect]]\nkind = '{kind}'\nwhen = {when:?}\norder = '{order}'\n\
+                 table = '{}'\nkey.id = '{key}'\n",
                 self.id()
             )
         };
+
         let upsert = format!(
             "{}columns.value = {{ from = '{}', optional = true }}\n",
             effect("upsert", &self.when),

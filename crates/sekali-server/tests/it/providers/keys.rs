@@ -179,6 +179,7 @@ fn subscribe(server: &Server, id: &str, url: &str) {
         id,
         &format!(r#"{{"type":"subscribe","url":"{url}"}}"#),
     );
+
     let secret = Secret::new(crate::support::ORDERS_SECRET).unwrap();
     let window = Window {
         past_ms: 1,
@@ -192,6 +193,7 @@ fn subscribe(server: &Server, id: &str, url: &str) {
     )
     .unwrap();
     let signed = sender.sign_request(asked.clone(), 0).unwrap();
+
     assert_eq!(
         send_as_is(server, &asked).status,
         401,

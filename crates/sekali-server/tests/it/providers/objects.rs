@@ -118,12 +118,16 @@ fn fault(
 ) -> Option<String> {
     let count = |what: &str| server.count(&format!("select count({what}) from \"{name}\""), &[]);
     let events = || {
-        server.column("select concat_ws(' ', event_type, status_reason, error_message) from webhook_inbox where source = ?", &[&name])
+        let sql = "select concat_ws(' ', event_type, status_reason, error_message) \
+                   from webhook_inbox where source = ?";
+        server.column(sql, &[&name])
     };
+
     fixture.deliver(server, name, &fixture.event(&object.send), None);
     if count("*") != 1 {
         return Some(format!("no row: {:?}", events()));
     }
+
     let is_unexpected = |field: &&str| {
         (count(&format!("\"{}\"", column(field))) == 0) != object.null.contains_key(*field)
     };
@@ -137,8 +141,12 @@ fn fault(
             "null without a reason, or the reverse: {unexpected:?}"
         ));
     }
+
     if let Some(ended) = &object.ended {
         fixture.deliver(server, name, &fixture.event(ended), None);
     }
-    (!described.ended.is_empty() && count("*") > 0).then(|| format!("not deleted: {:?}", events()))
+    if !described.ended.is_empty() && count("*") > 0 {
+        return Some(format!("not deleted: {:?}", events()));
+    }
+    None
 }

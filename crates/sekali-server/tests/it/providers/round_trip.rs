@@ -17,10 +17,9 @@ fn send(server: &Server, preset: &Preset) -> serde_json::Value {
     let client = Start::new("")
         .env(&variable(preset), &secret(preset))
         .file("event.json", body);
-    let (url, from) = (
-        server.url(&format!("/hooks/{}", preset.name)),
-        format!("env:{}", variable(preset)),
-    );
+
+    let url = server.url(&format!("/hooks/{}", preset.name));
+    let from = format!("env:{}", variable(preset));
     let mut arguments: Vec<String> = [
         "send",
         "--url",
@@ -37,10 +36,12 @@ fn send(server: &Server, preset: &Preset) -> serde_json::Value {
     for (name, value) in settings(preset) {
         arguments.extend(["--setting".to_owned(), format!("{name}={value}")]);
     }
-    let kind = vector["headers"]["Content-Type"]
-        .as_str()
-        .filter(|_| preset.name != "braintree");
-    arguments.extend(kind.map(|kind| format!("--header=Content-Type:{kind}")));
+    if preset.name != "braintree"
+        && let Some(kind) = vector["headers"]["Content-Type"].as_str()
+    {
+        arguments.push(format!("--header=Content-Type:{kind}"));
+    }
+
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let ran = client.command(&arguments).output().unwrap();
     serde_json::from_slice(&ran.stdout)

@@ -124,12 +124,14 @@ fn table_of(name: &str) -> String {
 
 /// Runs `init` for a provider, and returns the source and the schema that it writes.
 fn init(start: &Start, preset: &Preset) -> (String, String) {
-    let (name, table) = (preset.name, table_of(preset.name));
+    let name = preset.name;
+    let table = table_of(name);
     let file = format!("{name}.toml");
     let arguments = ["init", &file, "--preset", name, "--table", &table];
     let ran = start.command(&arguments).output().unwrap();
     let said = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success(), "{name}: {said}");
+
     // Some vectors are test events.
     let written =
         super::init::without_store(&start.read(&file)).replace("environment = \"live\"", "");
@@ -155,15 +157,20 @@ fn deliver(server: &Server, preset: &Preset) {
         "orcid" => "orcid/0000-0002-7253-3645",
         name => name,
     };
+
     let mut event = request(server, path, body);
-    let headers = vector["headers"].as_object().filter(|_| own.is_none());
-    for (name, value) in headers.into_iter().flatten() {
-        let name: HeaderName = name.parse().unwrap();
-        let value: HeaderValue = value.as_str().unwrap().parse().unwrap();
-        if name != http::header::CONTENT_LENGTH {
-            event.headers.insert(name, value);
+    if own.is_none()
+        && let Some(headers) = vector["headers"].as_object()
+    {
+        for (name, value) in headers {
+            let name: HeaderName = name.parse().unwrap();
+            let value: HeaderValue = value.as_str().unwrap().parse().unwrap();
+            if name != http::header::CONTENT_LENGTH {
+                event.headers.insert(name, value);
+            }
         }
     }
+
     let signed = verifier(preset).sign_request(event, now_ms()).unwrap();
     let reply = send_as_is(server, &signed);
     assert!(reply.status < 300, "{}: {}", preset.name, reply.text());

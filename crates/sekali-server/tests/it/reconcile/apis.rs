@@ -68,14 +68,16 @@ fn link(account: &Account, request: &TlsRequest, name: &str, value: String) -> S
 pub(super) fn stripe(account: &mut Account, request: &TlsRequest) -> ApiResult {
     account.authorize(bearer(request))?;
     require(request.route == "GET /v1/events", 404)?;
+
     let second = |name: &str| {
         request
             .parameter(name)
             .and_then(|text| text.parse::<i64>().ok())
             .ok_or(400_u16)
     };
-    let list =
-        account.events(second("created[gte]")? * 1000..=second("created[lte]")? * 1000 + 999);
+    let from_ms = second("created[gte]")? * 1000;
+    let to_ms = second("created[lte]")? * 1000 + 999;
+    let list = account.events(from_ms..=to_ms);
     let len = account.page_len(request.parameter("limit"), 100)?;
     let page = page_after(list, request.parameter("starting_after"), len)?;
     let body = json!({ "object": "list", "data": page.bodies(), "has_more": page.has_more });
@@ -91,14 +93,17 @@ pub(super) fn github(account: &mut Account, request: &TlsRequest) -> ApiResult {
         account.authorize(bearer(request))?;
         ("/repos/acme/shop/hooks/7/", bearer(request))
     };
+
     let route = request.route.replacen(hook, "", 1);
     let summary = |attempt: &Attempt| {
         json!({
-            "id": attempt.id, "guid": attempt.event_id, "delivered_at": time(attempt.at_ms / 1000 * 1000),
+            "id": attempt.id, "guid": attempt.event_id,
+            "delivered_at": time(attempt.at_ms / 1000 * 1000),
             "redelivery": attempt.is_resend, "event": "issues", "action": attempt.body["action"],
             "repository_id": 5, "installation_id": attempt.body["installation"]["id"],
         })
     };
+
     if let Some(id) = id_in(&route, "POST deliveries/*/attempts") {
         account.resend(key, account.attempt(id)?)?;
         return Ok(reply(202, "{}"));
@@ -110,6 +115,7 @@ pub(super) fn github(account: &mut Account, request: &TlsRequest) -> ApiResult {
         detail["request"] = json!({ "headers": headers, "payload": attempt.body });
         return Ok(reply(200, detail));
     }
+
     require(route == "GET deliveries", 404)?;
     let len = account.page_len(request.parameter("per_page"), 100)?;
     let page = page_after(account.attempts(ALL_TIME), request.parameter("cursor"), len)?;
@@ -125,12 +131,14 @@ pub(super) fn github(account: &mut Account, request: &TlsRequest) -> ApiResult {
 fn is_app_token(token: &str) -> Option<bool> {
     let decode = |part: &str| BASE64_URL_SAFE_NO_PAD.decode(part).ok();
     let parse = |part: &str| serde_json::from_slice::<Value>(&decode(part)?).ok();
+
     let (signed, signature) = token.rsplit_once('.')?;
     let der = PrivateKeyDer::from_pem_slice(APP_KEY.as_bytes()).unwrap();
     let pair = RsaKeyPair::from_pkcs8(der.secret_der()).unwrap();
     UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, pair.public())
         .verify(signed.as_bytes(), &decode(signature)?)
         .ok()?;
+
     let (header, claims) = signed.split_once('.')?;
     let claims = parse(claims)?;
     Some(
@@ -151,14 +159,17 @@ pub(super) fn gitlab(account: &mut Account, request: &TlsRequest) -> ApiResult {
         let status = account.resend(key, attempt)?;
         return Ok(reply(201, json!({ "response_status": status })));
     }
+
     require(route == "GET events", 404)?;
     let len = account.page_len(request.parameter("per_page"), 20)?;
     let page = numbered_page(account.attempts(ALL_TIME), request, len)?;
     let items = page.render(|attempt| {
         json!({
-            "id": attempt.id, "url": ENDPOINT, "created_at": time(attempt.at_ms), "request_data": logged_by_gitlab(attempt),
+            "id": attempt.id, "url": ENDPOINT, "created_at": time(attempt.at_ms),
+            "request_data": logged_by_gitlab(attempt),
             "request_headers": {
-                "Idempotency-Key": attempt.event_id, "X-Gitlab-Event": gitlab_event(attempt), "X-Gitlab-Token": "[REDACTED]",
+                "Idempotency-Key": attempt.event_id, "X-Gitlab-Event": gitlab_event(attempt),
+                "X-Gitlab-Token": "[REDACTED]",
             },
         })
     });
@@ -192,11 +203,12 @@ pub(super) fn paypal(account: &mut Account, request: &TlsRequest) -> ApiResult {
         let body = json!({ "access_token": token(account.tokens_issued), "token_type": "Bearer" });
         return Ok(reply(200, body));
     }
-    require(
-        bearer(request) == token(account.tokens_issued) && account.token_uses_left > 0,
-        401,
-    )?;
+
+    let has_valid_token =
+        bearer(request) == token(account.tokens_issued) && account.token_uses_left > 0;
+    require(has_valid_token, 401)?;
     account.token_uses_left -= 1;
+
     let route = request.route.trim_end_matches('/');
     if let Some(id) = id_in(route, "POST /v1/notifications/webhooks-events/*/resend") {
         require(json_body(request)?["webhook_ids"] == json!(["WH-7"]), 400)?;
@@ -204,17 +216,18 @@ pub(super) fn paypal(account: &mut Account, request: &TlsRequest) -> ApiResult {
         account.resends += 1;
         return Ok(reply(202, event.body));
     }
+
     require(route == "GET /v1/notifications/webhooks-events", 404)?;
     let has_milliseconds = request.query.values().any(|value| value.contains('.'));
     require(!has_milliseconds, 400)?;
     let list = account.events(window(request, "start_time", "end_time")?);
-    let page = page_after(
-        list,
-        None,
-        account.page_len(request.parameter("page_size"), 100)?,
-    )?;
+    let len = account.page_len(request.parameter("page_size"), 100)?;
+    let page = page_after(list, None, len)?;
+
     let mut links = vec![json!({ "rel": "previous", "href": account.url })];
-    if let Some(last) = page.items.last().filter(|_| page.has_more) {
+    if page.has_more
+        && let Some(last) = page.items.last()
+    {
         // The end is inclusive, so the next page repeats this event.
         let next = link(account, request, "end_time", time(last.at_ms)).replace('?', "/?");
         links.push(json!({ "rel": "next", "href": next }));
@@ -231,7 +244,9 @@ pub(super) fn paddle(account: &mut Account, request: &TlsRequest) -> ApiResult {
         account.resend(bearer(request), attempt)?;
         return Ok(reply(202, r#"{"data":{"notification_id":"ntf_new"}}"#));
     }
-    let (window, after) = (window(request, "from", "to")?, request.parameter("after"));
+
+    let window = window(request, "from", "to")?;
+    let after = request.parameter("after");
     let len = account.page_len(request.parameter("per_page"), 200)?;
     let (data, page) = if request.route == "GET /events" {
         let page = page_after(account.events(window), after, len)?;
@@ -252,6 +267,7 @@ pub(super) fn paddle(account: &mut Account, request: &TlsRequest) -> ApiResult {
         });
         (data, page)
     };
+
     // The last page also has a link.
     let next = link(account, request, "after", page.cursor().unwrap_or_default());
     let meta = json!({ "pagination": { "next": next, "has_more": page.has_more } });
@@ -265,6 +281,7 @@ pub(super) fn polar(account: &mut Account, request: &TlsRequest) -> ApiResult {
         account.resend(bearer(request), account.event(id)?)?;
         return Ok(reply(202, "null"));
     }
+
     require(request.route == "GET /v1/webhooks/deliveries", 404)?;
     require(request.parameter("endpoint_id") == Some("endpoint-7"), 422)?;
     let after = parse_time(request.parameter("start_timestamp"))?;
@@ -274,8 +291,13 @@ pub(super) fn polar(account: &mut Account, request: &TlsRequest) -> ApiResult {
     let list = account.attempts(after + 1..=before - 1);
     let len = account.page_len(request.parameter("limit"), 100)?;
     let pagination = json!({ "total_count": list.len(), "max_page": list.len().div_ceil(len) });
+
     let items = numbered_page(list, request, len)?.render(|attempt| {
-        let payload = attempt.body.is_object().then(|| attempt.body.to_string());
+        let payload = if attempt.body.is_object() {
+            Some(attempt.body.to_string())
+        } else {
+            None
+        };
         let first = account.event(&attempt.event_id).unwrap();
         json!({
             "id": attempt.id.to_string(), "created_at": time(attempt.at_ms),
@@ -296,12 +318,14 @@ pub(super) fn square(account: &mut Account, request: &TlsRequest) -> ApiResult {
     require(request.route == "POST /v2/events", 404)?;
     let search = json_body(request)?;
     let bound = |name: &str| parse_time(search["query"]["filter"]["created_at"][name].as_str());
+
     let mut list = account.events(bound("start_at")?..=bound("end_at")?);
     if search["query"]["sort"]["order"] != "DESC" {
         list.reverse();
     }
     let len = account.page_len(search.get("limit").map(Value::to_string).as_deref(), 100)?;
     let page = page_after(list, search["cursor"].as_str(), len)?;
+
     let mut body = json!({});
     if !page.items.is_empty() {
         body["events"] = page.bodies();
@@ -318,6 +342,7 @@ pub(super) fn gocardless(account: &mut Account, request: &TlsRequest) -> ApiResu
         account.resend(bearer(request), account.attempt(id)?)?;
         return Ok(reply(200, json!({ "webhooks": { "id": id } })));
     }
+
     let window = window(request, "created_at[gte]", "created_at[lte]")?;
     let len = account.page_len(request.parameter("limit"), 500)?;
     let (mut body, page) = if request.route == "GET /events" {
@@ -328,10 +353,8 @@ pub(super) fn gocardless(account: &mut Account, request: &TlsRequest) -> ApiResu
         let page = page_after(account.attempts(window), request.parameter("after"), len)?;
         let mut webhooks = Vec::new();
         for attempt in &page.items {
-            let (at, sent) = (
-                time(attempt.at_ms),
-                json!({ "events": [attempt.body] }).to_string(),
-            );
+            let at = time(attempt.at_ms);
+            let sent = json!({ "events": [attempt.body] }).to_string();
             // The list cannot be filtered by endpoint.
             for (id, url) in [
                 (format!("other{}", attempt.id), "http://test/other"),

@@ -78,7 +78,8 @@ pub(crate) static STRIPE: Provider = Provider {
         })
     },
     sign: |attempt| {
-        let (at, body) = (now(), format!("{:#}", attempt.body));
+        let at = now();
+        let body = format!("{:#}", attempt.body);
         let signature = hex::encode(mac(&format!("{at}.{body}")));
         (
             vec![("Stripe-Signature", format!("t={at},v1={signature}"))],
@@ -170,7 +171,8 @@ pub(super) static PADDLE: Provider = Provider {
         })
     },
     sign: |attempt| {
-        let (at, mut body) = (now(), attempt.body.clone());
+        let at = now();
+        let mut body = attempt.body.clone();
         body["notification_id"] = json!(format!("ntf_{}", attempt.id));
         let signature = hex::encode(mac(&format!("{at}:{body}")));
         (
@@ -193,7 +195,9 @@ pub(super) static POLAR: Provider = Provider {
         json!({ "type": "order.updated", "timestamp": time(at_ms), "data": data })
     },
     sign: |attempt| {
-        let (id, at, body) = (attempt.event_id.clone(), now(), attempt.body.to_string());
+        let id = attempt.event_id.clone();
+        let at = now();
+        let body = attempt.body.to_string();
         let signature = BASE64_STANDARD.encode(mac(&format!("{id}.{at}.{body}")));
         let headers = vec![
             ("webhook-id", id),

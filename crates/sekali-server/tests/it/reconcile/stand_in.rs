@@ -73,10 +73,10 @@ impl LogPage<'_> {
 
     /// Returns the cursor of the next page, if there is one.
     pub(super) fn cursor(&self) -> Option<String> {
-        self.items
-            .last()
-            .filter(|_| self.has_more)
-            .map(|last| last.id.to_string())
+        if !self.has_more {
+            return None;
+        }
+        self.items.last().map(|last| last.id.to_string())
     }
 }
 
@@ -158,6 +158,7 @@ impl Account {
         if let Some(reply) = (self.fault)(request) {
             return reply;
         }
+
         if self.reset_at.take_if(|at| *at <= now()).is_some() {
             self.quota = QUOTA;
         }
@@ -174,7 +175,12 @@ impl Account {
             })
         };
         let reset_at = self.reset_at.unwrap_or(now() + 2);
-        self.reset_at = (self.quota == 0).then_some(reset_at);
+        self.reset_at = if self.quota == 0 {
+            Some(reset_at)
+        } else {
+            None
+        };
+
         let reply = result.unwrap_or_else(|status| echo(status, request));
         let (prefix, reset) = match provider.rate_limit {
             RateLimit::RetryAfter if reply.status == 429 => {
@@ -285,6 +291,7 @@ impl StandIn {
             token_uses_left: 0,
             fault: Box::new(|_| None),
         }));
+
         let shared = account.clone();
         let server = TlsServer::answering(listener, move |request| {
             shared.lock().unwrap().answer(request)
@@ -324,7 +331,8 @@ impl StandIn {
 
     /// Returns the table of the source `shop`. Its keys are dotted, because `Start` removes lines that start with `url`.
     pub(crate) fn source(&self, more: &str) -> String {
-        let (settings, url) = (self.provider.settings.join("\n"), self.url());
+        let settings = self.provider.settings.join("\n");
+        let url = self.url();
         format!(
             "
 [[source]]

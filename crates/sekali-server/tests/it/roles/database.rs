@@ -22,6 +22,7 @@ impl RoleDatabase {
     pub(super) fn postgres() -> Self {
         let owner = postgres::server().database();
         migrate(&owner);
+
         // Roles are global to the server, so each test needs its own names.
         let name = format!("test{}", fastrand::u32(..));
         let grants = POSTGRES.replace("sekali_", &format!("{name}_"));
@@ -29,11 +30,13 @@ impl RoleDatabase {
         let grants = grants
             .replace(&format!("{name}_events"), "sekali_events")
             .replace(&format!("{name}_deliveries"), "sekali_deliveries");
+
         // Again, as after a later migration.
         postgres::query(&owner, &grants);
         postgres::query(&owner, &grants);
         let own = format!("grant select, insert, update, delete on orders to {name}_receiver");
         postgres::query(&owner, &own);
+
         let url = |role: &str| owner.replace("postgres@", &format!("{name}_{role}@"));
         Self {
             kind: "postgres",
@@ -47,6 +50,7 @@ impl RoleDatabase {
     pub(super) fn mysql(flavor: Flavor) -> Self {
         let owner = mysql::server(flavor).database();
         migrate(&owner);
+
         let name = format!("test{}", fastrand::u32(..));
         let grants = MYSQL
             .replace("sekali_", &format!("{name}_"))
@@ -54,6 +58,7 @@ impl RoleDatabase {
             .replace(&format!("on {name}_deliveries"), "on sekali_deliveries");
         mysql::query(&owner, &grants);
         mysql::query(&owner, &grants);
+
         for role in ["receiver", "keeper", "reader"] {
             let sql = format!(
                 "alter user {name}_{role}@'%' identified by 'fake-password' account unlock"
@@ -62,6 +67,7 @@ impl RoleDatabase {
         }
         let own = format!("grant select, insert, update, delete on orders to {name}_receiver@'%'");
         mysql::query(&owner, &own);
+
         let url = |role: &str| owner.replace("sekali:", &format!("{name}_{role}:"));
         Self {
             kind: "mysql",

@@ -61,6 +61,7 @@ fn every_path(server: &Server) -> String {
         marked_body("no-entity", &format!("{{\"x\":\"{BODY}\"}}")),
         marked_body("big", &big),
     ];
+
     let answers = replies
         .iter()
         .map(|hook| {
@@ -69,6 +70,7 @@ fn every_path(server: &Server) -> String {
         })
         .collect();
     server.wait_applied();
+
     server.break_table("orders");
     assert_eq!(marked("missing", "o-2", 1).send(server).status, 202);
     eventually("it is given up", || {

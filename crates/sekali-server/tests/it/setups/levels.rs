@@ -79,11 +79,13 @@ fn play(preset: &Preset, object: &str, schema: &str, scenarios: &[&str]) {
         preset.name.to_uppercase().replace('-', "_")
     );
     setup.folder = setup.folder.env(&variable, &secret(preset));
+
     let printed = setup.init(&format!(
         "--preset {} --table things --object {object} --key id",
         preset.name
     ));
     assert_has(&printed, "gives:\n  things:\n");
+
     // These names mean something else in many tables, and the key is ours for every object.
     let written = setup.folder.read("sekali.toml");
     for mark in written
@@ -96,6 +98,7 @@ fn play(preset: &Preset, object: &str, schema: &str, scenarios: &[&str]) {
         );
     }
     setup.folder.confirm_guesses("sekali.toml");
+
     setup.run("check --strict=all").expect(0, &[]);
     for scenario in scenarios {
         let report = setup

@@ -56,6 +56,7 @@ impl<'s> Transcript<'s> {
             let name = file.unwrap().file_name().into_string().unwrap();
             start = start.file(&name, read(&name).unwrap());
         }
+
         let own = format!(
             "[server]\nlisten = '127.0.0.1:0'\ninternal_listen = '127.0.0.1:0'\n[store]\n{}\n",
             store.settings
@@ -130,9 +131,9 @@ impl<'s> Transcript<'s> {
         let mut server = self.start.take().unwrap().serve();
         self.text += "$ sekali serve\n";
         let log = server.log();
+        let is_warning = |line: &&str| line.contains(" WARN ") && line.contains(".warning");
         let until_ready = log.lines().take_while(|line| !line.contains(" ready "));
-        for line in until_ready.filter(|line| line.contains(" WARN ") && line.contains(".warning"))
-        {
+        for line in until_ready.filter(is_warning) {
             self.text += &format!("{}\n", line.split_once(" WARN ").unwrap().1);
         }
         self.text += &format!("\n{}", act(&server));
@@ -144,7 +145,7 @@ impl<'s> Transcript<'s> {
         self.store.run("delete from webhook_nodes");
     }
 
-    /// Has a server apply the events in `SOURCE.jsonl` of each source.
+    /// Runs a server that applies the events in `SOURCE.jsonl` of each source.
     pub(super) fn receive(&mut self, sources: &[&str]) {
         let store = self.store;
         self.serve(|server| {
@@ -174,6 +175,7 @@ impl<'s> Transcript<'s> {
             .text
             .replace(folder, "[folder]")
             .replace(file, "[database]");
+
         for &(pattern, mask) in MASKS {
             let replace = |found: &Captures<'_>| {
                 let is_of_case = found[0].starts_with("2026-01") || found[0].starts_with("17672");

@@ -15,17 +15,10 @@ pub(super) fn storm(
     [reset, check]: [&str; 2],
     more: &[&str],
 ) -> Ended {
-    let (url, name) = (
-        server.url(&format!("/hooks/{source}")),
-        store
-            .url
-            .split('?')
-            .next()
-            .unwrap()
-            .rsplit('/')
-            .next()
-            .unwrap(),
-    );
+    let url = server.url(&format!("/hooks/{source}"));
+    let location = store.url.split('?').next().unwrap();
+    let name = location.rsplit('/').next().unwrap();
+
     // A test machine is busy.
     let options = [
         "--source",

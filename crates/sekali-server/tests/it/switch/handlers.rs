@@ -129,7 +129,8 @@ struct Provider<'a> {
 
 impl Provider<'_> {
     fn send_all(&self) {
-        let (mut next, mut was_refused) = (0, false);
+        let mut next = 0;
+        let mut was_refused = false;
         eventually("all events are acknowledged", || {
             match self.send(next) {
                 Some(200) => {
@@ -187,7 +188,9 @@ fn start_handler(example: &Example<'_>, name: &str, address: &str) -> Group {
             .env("SEKALI_APP_SECRET", APP_SECRET);
         command
     };
-    let (mut command, script) = (interpreter(), example.language.script(name));
+
+    let mut command = interpreter();
+    let script = example.language.script(name);
     if example.language == Language::Php {
         if name == "after" {
             run(interpreter().args(["../vendor/bin/sekali-app", "migrate", &script]));

@@ -45,17 +45,20 @@ fn sells_each_book_once(database: &Database) -> i64 {
     database.sql(database.pick("grant all on orders, inventory to public", "select 1"));
     database.sql("insert into inventory values ('book', 10)");
     database.sql("insert into orders (id, sku) values ('o-1', 'book')");
+
     let url = database.url("shop");
-    let config = payments::EXAMPLE.replace("sqlite:payments.db", &url);
-    let config = config.replace("setup = \"schema.sql\"", "");
-    let config = config.replace(
-        "127.0.0.1:8686\"",
-        "127.0.0.1:0\"\ninternal_listen = \"127.0.0.1:0\"",
-    );
+    let config = payments::EXAMPLE
+        .replace("sqlite:payments.db", &url)
+        .replace("setup = \"schema.sql\"", "")
+        .replace(
+            "127.0.0.1:8686\"",
+            "127.0.0.1:0\"\ninternal_listen = \"127.0.0.1:0\"",
+        );
     let start = Start::new("").file("sekali.toml", with_patient_limits(config));
     let server = start
         .env("GATEWAY_WEBHOOK_SECRET", payments::SECRET)
         .serve();
+
     let says =
         |event, status| payments::send(&server, &payments::payment(event, "o-1", status)).says();
     assert_eq!(
@@ -69,6 +72,7 @@ fn sells_each_book_once(database: &Database) -> i64 {
     eventually("the refund that came early is made", || {
         database.count(ends) == 1
     });
+
     assert_eq!(says("e3", "SUCCESS"), "200 ignored_transition state_closed");
     assert_eq!(database.count("select stock from inventory"), 10);
     let functions = "select count(*) from pg_proc where proname like 'sekali%'";

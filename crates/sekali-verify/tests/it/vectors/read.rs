@@ -30,6 +30,7 @@ pub(super) fn events(case: &Case<'_>, body: &Bytes) -> Result<Vec<Event>, &'stat
     let opening = payloads.fold(decode.open(&request), |opening, payload| {
         opening.with_claims(&payload)
     });
+
     let json = opening.json().ok();
     let found: Option<Vec<Element>> = match &json {
         Some(_) if !case.preset.batch.is_empty() && all_hold(&case.preset.batch_when, &request) => {
@@ -37,6 +38,7 @@ pub(super) fn events(case: &Case<'_>, body: &Bytes) -> Result<Vec<Event>, &'stat
         }
         _ => None,
     };
+
     let whole = View::whole(&case.headers, Some(request), &opening, body);
     let Some(found) = found else {
         let lineage: Vec<&Json<'_>> = json.iter().collect();
@@ -59,6 +61,7 @@ fn read_event(
     let bytes = map.decode().inner_bytes(lineage.last().copied());
     let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
     let view = view.with_json(lineage, inner.as_ref());
+
     let read = |places: &Option<ValueSources>| -> Option<String> {
         places
             .iter()
@@ -71,12 +74,14 @@ fn read_event(
                     .map(str::to_owned)
             })
     };
+
     let ids = map.event_id.clone().unwrap_or_default();
     let places = ValueSources(ids.places().to_vec());
     let event_id = read(&Some(places));
     if event_id.is_none() && ids != EventIds::Minted {
         return Err("missing_field");
     }
+
     let occurred_at = read(&map.occurred_at);
     let offset = map.time_offset.as_ref().map(|offset| offset.as_str());
     let unit = map.time_unit.unwrap_or_default();
@@ -105,12 +110,14 @@ pub(super) fn differences(vector: &Value, events: &[Event]) -> Vec<String> {
             lines.push(format!("event_ids are {given:?} instead of {wanted:?}"));
         }
     }
+
     let Some(first) = events.first() else {
         return lines;
     };
     if !first.is_time_readable {
         lines.push(format!("the time {:?} cannot be read", first.occurred_at));
     }
+
     let is_batch_id = vector["event_ids"].is_array();
     let fields = [
         ("event_id", &first.event_id),

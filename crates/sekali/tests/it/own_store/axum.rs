@@ -274,18 +274,21 @@ async fn assert_ships_once(start: impl AsyncFn(Database, &'static str) -> (Engin
     ] {
         sqlx::query(sql).execute(&pool).await.unwrap();
     }
+
     let body = r#"{"event_id":"e1","order_id":"o-1","status":"SUCCESS"}"#;
     let mut mac = Hmac::<Sha256>::new_from_slice(SECRET.as_bytes()).unwrap();
     mac.update(body.as_bytes());
     let signature = hex::encode(mac.finalize().into_bytes());
     let expected = r#"{"message":"Webhook processed successfully"}"#;
     let send = async || ask(&app, "/hooks/gateway", &[("x-signature", &signature)], body).await;
+
     // These programs have the default timeouts, after which a sender has to come again.
     crate::support::eventually("it is answered", async || send().await.0 == StatusCode::OK).await;
     for _ in 0..3 {
         let (status, answer) = send().await;
         assert_eq!((status, answer.as_str()), (StatusCode::OK, expected));
     }
+
     let (status, _) = ask(&app, "/hooks/gateway", &[("x-signature", "00")], body).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     let stock: i64 = sqlx::query_scalar("select stock from inventory")

@@ -364,13 +364,15 @@ async fn node_of(url: &str, workers: usize, source: &str) -> Engine {
 }
 
 async fn admit(node: &Engine, id: &str) {
-    let (headers, body) = (HeaderMap::new(), format!(r#"{{"id":"{id}"}}"#).into());
+    let headers = HeaderMap::new();
+    let body = format!(r#"{{"id":"{id}"}}"#).into();
     let source = node.sources().get("docs").unwrap();
     let now_ms = node.clock().now_ms();
     let request = sekali_verify::Request::post(&headers, &body);
     let Ok(verified) = source.verify(&request, now_ms, &NoDocuments) else {
         panic!("an unsigned source takes everything");
     };
+
     let arrival = Arrival {
         headers: &headers,
         url: None,

@@ -111,6 +111,7 @@ impl TestDatabase {
                 .map(|row| row.unwrap())
                 .collect();
         }
+
         let (printed, between) = match self.kind {
             "postgres" => (postgres::query(&self.url, sql), '|'),
             _ => (mysql::query(&self.url, sql), '\t'),
@@ -153,6 +154,7 @@ impl TestDatabase {
                  from information_schema.columns where table_schema = database() order by table_name, ordinal_position"
             }
         };
+
         let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for row in self.rows(sql) {
             // The databases disagree on which columns of a view are nullable.
@@ -191,6 +193,7 @@ impl TestDatabase {
                  where table_schema = database() group by table_name, index_name, non_unique"
             }
         };
+
         self.rows(sql)
             .into_iter()
             .map(|row| row[0].clone())

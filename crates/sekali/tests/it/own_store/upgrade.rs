@@ -54,6 +54,7 @@ fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
         _ => (format!("x'{hash}'"), "x'7b7d'"),
     };
     let due_at = due_at - i64::try_from(numbers.start).unwrap();
+
     let mut sql = "begin; ".to_owned();
     for (index, (status, state)) in OLD_STATES.iter().enumerate() {
         let numbers = series(kind, numbers.start + index, numbers.end - 1);
@@ -64,6 +65,7 @@ fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
              select 'old', '', concat('e-', n), 't', '', '', 0, {hash}, {hash}, 1, '{status}', {state} from ({numbers}) numbered; "
         );
     }
+
     sql + &format!(
         "insert into webhook_payloads (seq, headers, body) select seq, '{{}}', {body} from webhook_inbox i \
          where not exists (select 1 from webhook_payloads p where p.seq = i.seq); commit;"
@@ -154,6 +156,7 @@ async fn start(url: &str) -> Engine {
         }],
     });
     let source = Source::build(serde_json::from_value(config).unwrap(), &|_| unreachable!());
+
     let store = Store::open(StoreOptions {
         allow_unsafe_durability: true,
         ..StoreOptions::serving(Database::parse(url).unwrap())
@@ -216,20 +219,24 @@ async fn events_of_the_first_schema_continue_on_mariadb() {
 
 async fn assert_events_continue(kind: &'static str, schema: &str) {
     let old = OldDatabase::new(kind, schema);
-    let (mut per_state, mut events) = (per_state(), per_state() * OLD_STATES.len());
+    let mut per_state = per_state();
+    let mut events = per_state * OLD_STATES.len();
     old.write(0..events, 1);
     let engine = start(&old.url).await;
     let store = engine.store().clone();
     wait_until_done(&store, kind, events).await;
+
     // A node of the first version may still be running, except on SQLite.
     if kind != "sqlite" {
         let more = OLD_STATES.len() * 10;
         // A running node never schedules an event in the past.
         old.write(events..events + more, Clock::System.now_ms() + 1000);
-        (per_state, events) = (per_state + 10, events + more);
+        per_state += 10;
+        events += more;
         engine.wake();
         wait_until_done(&store, kind, more).await;
     }
+
     let count_with_status = |status: &str| {
         old.count(&format!(
             "webhook_inbox where processing_status = '{status}'"

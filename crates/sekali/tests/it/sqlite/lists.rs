@@ -31,6 +31,7 @@ impl Inbox {
         let path = dir.path().join("big.db");
         let options = StoreOptions::serving(Database::Sqlite(path.clone()));
         drop(Store::open(options).await.unwrap());
+
         let db = Connection::open(path).unwrap();
         let fill = "with recursive n (i) as (select 1 union all select i + 1 from n where i < ?) \
             insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, payload_hash, \
@@ -38,6 +39,7 @@ impl Inbox {
             't', '', '', 0, x'00', x'00', i * 1000, case when i % 10000 = 3 then 'dead_letter' else 'processed' end, \
             case when i % 10000 = 3 then 253402300799000 end from n";
         db.execute(fill, [events]).unwrap();
+
         let steps = Arc::<AtomicI64>::default();
         let counted = steps.clone();
         let count = move || {

@@ -27,11 +27,14 @@ impl Setup<'_> {
         head.as_object_mut()
             .unwrap()
             .extend(fields.as_object().unwrap().clone());
-        let (body, seconds) = (format!("{head}\n{event}"), now());
+
+        let body = format!("{head}\n{event}");
+        let seconds = now();
         let signer = Hmac::<Sha256>::new_from_slice(SECRET.as_bytes()).unwrap();
         let digest = signer
             .chain_update(format!("sekali-app-v1\n{seconds}\n{body}"))
             .finalize();
+
         let mut connection = Connection::open(&self.app.address());
         let request = format!(
             "POST /sekali HTTP/1.0\r\nHost: test\r\nContent-Type: application/octet-stream\r\nContent-Length: {}\r\n\

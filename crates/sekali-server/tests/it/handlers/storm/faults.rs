@@ -61,7 +61,8 @@ fn events(story: &[&str]) -> String {
 
 impl StormTarget {
     fn start() -> Self {
-        let (database, port) = (TestStore::sqlite(), free_port());
+        let database = TestStore::sqlite();
+        let port = free_port();
         database.run("create table accounts (credits integer, status text)");
         let sekali = Start::new(CONFIG)
             .env("SEKALI_APP_SECRET", SECRET)
@@ -71,6 +72,7 @@ impl StormTarget {
         mirror
             .execute_batch("create table mirror (event text)")
             .unwrap();
+
         let mut command = Language::Python.interpreter(sekali.folder(), &database.url);
         command
             .arg(concat!(

@@ -81,7 +81,8 @@ struct Port {
 
 impl Port {
     fn start(name: &str, store: &TestStore) -> Self {
-        let (database, port) = (TestStore::sqlite(), free_port());
+        let database = TestStore::sqlite();
+        let port = free_port();
         database.run(SCHEMA);
         let sekali = store
             .receiver(CONFIG, "")

@@ -49,9 +49,14 @@ impl Business<'_> {
             } else {
                 "paid"
             };
-            let object = json!({ "object": kind, "id": id, "created": now() - age, "status": status, "amount": 900, "amount_refunded": 0 });
+            let object = json!({
+                "object": kind, "id": id, "created": now() - age, "status": status,
+                "amount": 900, "amount_refunded": 0
+            });
             self.stripe.account().add(object);
-            self.paid.extend((kind == "charge").then(|| id.clone()));
+            if kind == "charge" {
+                self.paid.push(id.clone());
+            }
             (id, json!({}))
         };
 

@@ -31,17 +31,20 @@ fn assert_bounded(database: &Database, start: Start, most: i64) {
         config + "\n[admin]\n listen = '127.0.0.1:0'\n",
     );
     start.succeeds(&["migrate"]);
+
     let token = start
         .command(&["token", "create", "eve", "--role", "viewer"])
         .output()
         .unwrap();
     let token = format!("Bearer {}", String::from_utf8(token.stdout).unwrap().trim());
+
     let numbers = database.pick(
         "generate_series(1, 100000) n",
         "(select seq as n from seq_1_to_100000) numbers",
     );
     database.sql(&(EVENTS.replace("NUMBERS", numbers) + WATCHED));
     let server = start.serve();
+
     for statistics in [
         "select 1",
         database.pick("analyze", "analyze table webhook_inbox, webhook_payloads"),
