@@ -145,10 +145,13 @@ impl<'b> Turn<'b> {
     /// Returns whether each of two purchases has changed the check, and the end of the first has undone both.
     fn has_lost_both_purchases(&self) -> bool {
         let start = &self.baseline.before;
+        let first_changed_check = self.previous() != start;
+        let second_changed_check = self.previous() != self.decided();
+        let is_back_at_start = self.baseline.after == *start;
         self.aftermath == Aftermath::EarlierPurchaseEnds
-            && self.previous() != start
-            && self.previous() != self.decided()
-            && self.baseline.after == *start
+            && first_changed_check
+            && second_changed_check
+            && is_back_at_start
     }
 
     fn find_doubt(&self) -> Option<Doubt<'b>> {
@@ -258,7 +261,8 @@ impl<'b> Turn<'b> {
 /// Compares two results. A time that replaces another is no difference, because a column such as `updated_at` changes with any event.
 fn differs_in_more_than_times(one: &State, other: &State) -> bool {
     let differs = |column: usize| {
-        let [ones, others] = [one, other].map(|state| state.column(column));
+        let ones = one.column(column);
+        let others = other.column(column);
         let has_only_times = ones.iter().chain(&others).all(|value| is_time(value));
         ones.len() != others.len() || (ones != others && !has_only_times)
     };

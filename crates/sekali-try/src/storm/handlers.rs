@@ -113,7 +113,7 @@ impl HandlerJudge {
             .filter(|message| is_pending(&message.status) && message.reason.is_none())
             .count();
 
-        findings.case = Some(if let Some(fault) = fault_of(faults) {
+        let case = if let Some(fault) = fault_of(faults) {
             fault
         } else if unanswered > 0 {
             let count = counted(unanswered, "message");
@@ -127,7 +127,8 @@ impl HandlerJudge {
             )
         } else {
             TrialCase::new(NAME, CaseResult::Ok, "none failed")
-        });
+        };
+        findings.case = Some(case);
         findings
     }
 
@@ -160,7 +161,8 @@ impl HandlerJudge {
                 }
                 CallOutcome::OvertakenAfterSilence => {
                     let note = format!(
-                        "{NAME}: {error}. Its retry was skipped as late, so the handler has never finished for this event"
+                        "{NAME}: {error}. Its retry was skipped as late, so the handler has never \
+                         finished for this event"
                     );
                     findings.prominent_notes.push(note);
                 }
@@ -197,12 +199,14 @@ fn judge_messages(
         let (Some(reason), Some(said)) = (&message.reason, &message.message) else {
             continue;
         };
+
         let is_unhandled = has_no_handler(message) && !handled.contains(&message.event_seq);
+        let was_never_sent = message.attempts == 0 && message.status == Status::DeadLetter.code();
         if is_unhandled || reason == Reason::WaitingForRow.code() {
             let id = message.event_id.as_ref();
             let request = id.and_then(|id| player.sent_ids.get(id));
             remarks.entry(said).or_default().extend(request);
-        } else if message.attempts == 0 && message.status == Status::DeadLetter.code() {
+        } else if was_never_sent {
             faults.push((CallOutcome::StillFailing, said.clone()));
         }
     }
@@ -326,8 +330,10 @@ impl CallOutcome {
         }
 
         let skipped = Vec::from_iter(late_in(last_answer));
+        if skipped.is_empty() {
+            return Self::Mended;
+        }
         match parse_error(&call.error) {
-            _ if skipped.is_empty() => Self::Mended,
             Some(RequestError::Failed {
                 handler: Some(failed),
                 ..
@@ -354,7 +360,9 @@ impl Findings {
     }
 
     pub(super) fn is_fault(&self) -> bool {
-        self.case.as_ref().map(|case| case.result) == Some(CaseResult::Fault)
+        self.case
+            .as_ref()
+            .is_some_and(|case| case.result == CaseResult::Fault)
     }
 
     pub(super) fn add_to(self, report: &mut TrialReport) {

@@ -2,6 +2,7 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sekali_model::text::unsafe_text::escape;
+use tokio::time::Instant;
 
 use super::StormReport;
 use super::round::{Request, RoundResult};
@@ -27,11 +28,14 @@ pub(super) fn page(storm: &StormReport, error: Option<&str>) -> String {
         .cases
         .iter()
         .filter(|case| case.result == CaseResult::Fault);
-    let title = match (error, report.count(CaseResult::Fault) == 0) {
-        (Some(_), _) => "The storm could not be completed",
-        (None, true) => "The endpoint passed the storm",
-        (None, false) => "The endpoint failed the storm",
+    let title = if error.is_some() {
+        "The storm could not be completed"
+    } else if report.count(CaseResult::Fault) == 0 {
+        "The endpoint passed the storm"
+    } else {
+        "The endpoint failed the storm"
     };
+
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -82,21 +86,29 @@ fn line(case: &TrialCase) -> Markup {
 fn timeline(round: &RoundResult) -> Markup {
     let mut requests: Vec<&Request> = round.requests.iter().collect();
     requests.sort_by_key(|request| request.exchange.sent);
+
     let began = requests.first().map(|request| request.exchange.sent);
-    let ms = |at| {
-        began.map_or(0.0, |began| {
-            std::time::Duration::as_secs_f64(&(at - began)) * 1000.0
-        })
-    };
+    let ms = |at: Instant| began.map_or(0.0, |began| (at - began).as_secs_f64() * 1000.0);
     let total = requests
         .iter()
         .map(|request| ms(request.exchange.ended))
         .fold(f64::EPSILON, f64::max);
+
     html! {
         table {
-            tr { th { "event" } th { "request" } th { "sent at" } th { "answer" } th.track { "timeline of " (format!("{total:.1} ms")) } }
+            tr {
+                th { "event" }
+                th { "request" }
+                th { "sent at" }
+                th { "answer" }
+                th.track { "timeline of " (format!("{total:.1} ms")) }
+            }
             @for Request { name, role, exchange, .. } in requests {
-                @let (start, end) = (ms(exchange.sent), ms(exchange.ended));
+                @let start = ms(exchange.sent);
+                @let end = ms(exchange.ended);
+                @let left = start / total * 100.0;
+                @let width = (end - start) / total * 100.0;
+                @let bar_style = format!("margin-left: {left:.2}%; width: {width:.2}%");
                 @let result = if exchange.answer.is_success() { "ok" } else { "failed" };
                 tr {
                     td { (escape(name)) }
@@ -104,8 +116,7 @@ fn timeline(round: &RoundResult) -> Markup {
                     td.short { (format!("{start:.1} ms")) }
                     td.short.(result) { (exchange.answer.word()) }
                     td.track.(result) {
-                        div.bar title=(format!("{:.1} ms", end - start))
-                            style=(format!("margin-left: {:.2}%; width: {:.2}%", start / total * 100.0, (end - start) / total * 100.0)) {}
+                        div.bar title=(format!("{:.1} ms", end - start)) style=(bar_style) {}
                     }
                 }
             }

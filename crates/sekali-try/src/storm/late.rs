@@ -21,10 +21,11 @@ pub(super) struct Stored {
 
 /// Lists the requests whose events were skipped as late, although nothing in their round explains that.
 pub(super) fn find(round: &[Stored], follows_states: bool) -> Vec<usize> {
-    let late = round
+    let mut requests: Vec<usize> = round
         .iter()
-        .filter(|own| is_unexplained(own, round, follows_states));
-    let mut requests = Vec::from_iter(late.map(|own| own.request));
+        .filter(|own| is_unexplained(own, round, follows_states))
+        .map(|own| own.request)
+        .collect();
     requests.dedup();
     requests
 }
@@ -74,8 +75,9 @@ fn is_surely_newer(event: &EventRow, other: &EventRow) -> bool {
         let arrival = row.received_at.saturating_mul(1_000_000);
         row.occurred_at.unwrap_or(arrival)
     };
-    match (event.source_version, other.source_version) {
-        (own, others @ Some(_)) if is_same_entity(event, other) => own > others,
-        _ => time(event) > time(other),
+    if other.source_version.is_some() && is_same_entity(event, other) {
+        event.source_version > other.source_version
+    } else {
+        time(event) > time(other)
     }
 }

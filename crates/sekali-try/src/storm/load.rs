@@ -21,15 +21,24 @@ impl Load {
         let running = stat
             .lines()
             .find_map(|line| line.strip_prefix("procs_running ")?.parse::<usize>().ok());
-        self.races += 1;
         // The storm itself counts as running.
-        self.busy +=
-            usize::from(has_one_core || running.is_some_and(|running| running > cores + 1));
+        let is_overloaded = running.is_some_and(|running| running > cores + 1);
+
+        self.races += 1;
+        if has_one_core || is_overloaded {
+            self.busy += 1;
+        }
     }
 
     pub(super) fn note(&self) -> Option<String> {
-        const NOTE: &str = "the machine had no free core, so a race may have been missed; repeat the storm on a quiet machine with two cores or more";
-        (self.busy * 2 > self.races).then(|| NOTE.to_owned())
+        const NOTE: &str = "the machine had no free core, so a race may have been missed; repeat \
+            the storm on a quiet machine with two cores or more";
+        let was_mostly_busy = self.busy * 2 > self.races;
+        if was_mostly_busy {
+            Some(NOTE.to_owned())
+        } else {
+            None
+        }
     }
 }
 

@@ -44,14 +44,21 @@ impl Loss {
 pub(super) fn find(requests: &[Vec<NewEvent>], stored: &[Stored]) -> Vec<Loss> {
     let loss = |request: usize, part, what, remedy| Loss {
         request,
-        part: (requests[request].len() > 1).then_some(part),
+        part: if requests[request].len() > 1 {
+            Some(part)
+        } else {
+            None
+        },
         what,
         remedy,
     };
 
     // Sekali records the outcome of a copy with the event that it was taken for.
-    let outcomes = stored.iter().flat_map(|event| &event.fate.deliveries);
-    let mut copies: Vec<Outcome> = outcomes.copied().collect();
+    let mut copies: Vec<Outcome> = stored
+        .iter()
+        .flat_map(|event| &event.fate.deliveries)
+        .copied()
+        .collect();
     let mut losses = Vec::new();
     let mut earlier: Vec<&NewEvent> = Vec::new();
     for (request, events) in requests.iter().enumerate() {
@@ -91,6 +98,7 @@ fn is_stored(
     if of_request.count() >= events.len() {
         return true;
     }
+
     let is_first = !earlier.iter().any(|other| has_same_id(other, event));
     let mut rows = stored.iter().map(|found| &found.fate.event);
     is_first && rows.any(|row| row.event_id == event.event_id)
@@ -105,8 +113,11 @@ fn dropped(
     copies: &mut Vec<Outcome>,
 ) -> Option<(&'static str, &'static str)> {
     let mut take = |outcome| {
-        let index = copies.iter().position(|copy| *copy == outcome);
-        index.map(|index| copies.swap_remove(index)).is_some()
+        let Some(index) = copies.iter().position(|copy| *copy == outcome) else {
+            return false;
+        };
+        copies.swap_remove(index);
+        true
     };
 
     if let Some(first) = earlier.iter().find(|other| has_same_id(other, event)) {

@@ -5,17 +5,18 @@ use super::cases::{DeliveryPattern, Kind, StormCase};
 use super::ending::Aftermath;
 use super::round::{AttackFault, Baseline, Player, RoundResult};
 
-const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events with one key run one after another";
-const OVERLAP: &str = "raise `Wait` while a row that another event creates is missing, or give the handlers `lock`, with a key such as the \
-     customer's id";
+const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events \
+    with one key run one after another";
+const OVERLAP: &str = "raise `Wait` while a row that another event creates is missing, or give the \
+    handlers `lock`, with a key such as the customer's id";
 pub(super) const STRICT: &str = "write only in the event's transaction, or in a task. Look for a \
     second client or database, another thread, a commit, or a table without transactions. In Go, \
     use `tx`, and never the `*sql.DB`. In Python, TypeScript and PHP, set the option `strict` of \
     Handlers, and wrap a write that is meant to survive a rollback in `outside`";
 
 /// The rule that a `latest` handler must follow.
-pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one event, because that event may be the only one \
-     that runs";
+pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one \
+    event, because that event may be the only one that runs";
 const ROW_FOR_EACH: &str =
     "keep a row for each of them, and derive the shared value from all of those rows";
 
@@ -37,11 +38,12 @@ pub(super) fn of(
             for_order(order, round, baseline, player)
         }
         (Kind::Burst, _) => format!(
-            "two handlers read a row, and one overwrites what the other wrote; {LOCK}, or change the row in one statement, as in `set n = n + 1`"
+            "two handlers read a row, and one overwrites what the other wrote; {LOCK}, or change \
+             the row in one statement, as in `set n = n + 1`"
         ),
         _ => format!(
-            "handlers run once for each event id, so the source's map.event_id must be the provider's id. If it is, different events have \
-             overlapped; {OVERLAP}"
+            "handlers run once for each event id, so the source's map.event_id must be the \
+             provider's id. If it is, different events have overlapped; {OVERLAP}"
         ),
     }
 }
@@ -54,18 +56,23 @@ pub(super) fn for_ending(aftermath: Aftermath, baseline: &Baseline, player: &Pla
     match aftermath {
         Aftermath::Nothing => "handle that event too".to_owned(),
         Aftermath::EarlierPurchaseEnds => format!(
-            "a user may have several orders or subscriptions, and the end of one must not take away what another gives; {ROW_FOR_EACH}"
+            "a user may have several orders or subscriptions, and the end of one must not take \
+             away what another gives; {ROW_FOR_EACH}"
         ),
         _ if player.follows_states() => format!(
-            "{ONE_HANDLER}. Or keep a row for each payment and refund in an `each` handler, and derive the status from those rows"
+            "{ONE_HANDLER}. Or keep a row for each payment and refund in an `each` handler, and \
+             derive the status from those rows"
         ),
         _ if baseline.has_handlers => {
             format!("send the events as messages with follow_states = true, and {ONE_HANDLER}")
         }
         _ if player.sekali.is_some() => {
-            "give the effect `states`, so that a paid attempt wins against the order's other attempts".to_owned()
+            "give the effect `states`, so that a paid attempt wins against the order's \
+             other attempts"
+                .to_owned()
         }
-        _ => "let a paid attempt win against the order's other attempts, whatever their times".to_owned(),
+        _ => "let a paid attempt win against the order's other attempts, whatever their times"
+            .to_owned(),
     }
 }
 
@@ -105,13 +112,15 @@ fn for_order(
         ));
     } else if swaps_within_entity {
         advice.push(format!(
-            "handle all events that set the state with one `latest` function, so that a late event does not undo a newer one; {WHOLE_STATE}"
+            "handle all events that set the state with one `latest` function, so that a late event \
+             does not undo a newer one; {WHOLE_STATE}"
         ));
     }
     if swaps_entities {
         advice.push(format!(
-            "if several orders or subscriptions write one value, such as a user's plan, {ROW_FOR_EACH} under `lock`. If a handler needs a row \
-             that another event creates, raise `Wait` while it is missing"
+            "if several orders or subscriptions write one value, such as a user's plan, \
+             {ROW_FOR_EACH} under `lock`. If a handler needs a row that another event creates, \
+             raise `Wait` while it is missing"
         ));
     }
     if round.has_late_handler && player.follows_states() {
@@ -121,6 +130,7 @@ fn for_order(
                 .to_owned(),
         );
     }
+
     if advice.is_empty() {
         return format!(
             "the swapped events have no handler, so the likely cause is that other events ran at \
@@ -135,21 +145,23 @@ fn swapped_tie(case: &StormCase, player: &Player<'_>) -> Option<String> {
     let (Kind::Order, DeliveryPattern::Sequence(order)) = (case.kind, &case.pattern) else {
         return None;
     };
-    let at = |event: usize| order.iter().position(|other| *other == event);
+    let position = |event: usize| order.iter().position(|other| *other == event);
     let tie = player
         .ties
         .iter()
-        .find(|[earlier, later]| at(*later) < at(*earlier))?;
+        .find(|[earlier, later]| position(*later) < position(*earlier))?;
+
     let [one, other] = tie.map(|event| &player.names[event]);
     Some(format!(
-        ". {one} and {other} have the same time or version, so also let the later state win, or fetch the object from the provider"
+        ". {one} and {other} have the same time or version, so also let the later state win, or \
+         fetch the object from the provider"
     ))
 }
 
 fn for_endpoint(kind: Kind, round: &RoundResult) -> &'static str {
     if let Some(AttackFault::Unanswered(_)) = round.attack_fault {
-        return "answer a request that does not verify with 400, and catch what the verification throws; otherwise anybody can keep your \
-                connections open";
+        return "answer a request that does not verify with 400, and catch what the verification \
+            throws; otherwise anybody can keep your connections open";
     }
 
     match kind {
@@ -162,25 +174,28 @@ fn for_endpoint(kind: Kind, round: &RoundResult) -> &'static str {
         }
         Kind::Attack(Attack::Unsigned) => "refuse a request that has no signature",
         Kind::Attack(Attack::Expired) => {
-            "refuse a signed time that is more than a few minutes old; anybody who has captured a request can replay it"
+            "refuse a signed time that is more than a few minutes old; anybody who has captured a \
+             request can replay it"
         }
         Kind::Duplicates => {
-            "insert the event's id into a column with a unique index, in the transaction that applies the event"
+            "insert the event's id into a column with a unique index, in the transaction that \
+             applies the event"
         }
         Kind::Twins => {
             "if the endpoint looks the id up and then inserts it, two concurrent copies both get \
              through; insert the id first, and let a unique index refuse the second"
         }
         Kind::Order => {
-            "store the event's time or version with the row, and skip older events. If a row that the event needs is missing, answer with an \
-             error, so that it is retried"
+            "store the event's time or version with the row, and skip older events. If a row that \
+             the event needs is missing, answer with an error, so that it is retried"
         }
         Kind::Burst => {
-            "two requests read a row, and one overwrites what the other wrote; change it in one statement, as in `set n = n + 1`, or lock it \
-             with `select … for update`"
+            "two requests read a row, and one overwrites what the other wrote; change it in one \
+             statement, as in `set n = n + 1`, or lock it with `select … for update`"
         }
         Kind::Cut => {
-            "store the event's id and its changes in one transaction, and let that finish or roll back if the client disconnects"
+            "store the event's id and its changes in one transaction, and let that finish or roll \
+             back if the client disconnects"
         }
         Kind::Rollback => STRICT,
     }

@@ -1,16 +1,15 @@
 //! Formats the result of a case for the report.
 
-use std::time::Duration;
-
 use sekali_model::text::counted;
 use sekali_sources::app::AppReply;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::cases::{DeliveryPattern, Kind, StormCase};
 use super::endpoint::{Answer, Cut};
 use super::lost::Loss;
 use super::remedy;
-use super::round::{AttackFault, Baseline, Player, Role, RoundResult};
+use super::round::{AttackFault, Baseline, Player, Request, Role, RoundResult};
 use super::state::State;
 use crate::samples::scenarios::Scenario;
 use crate::trial::{CaseResult, TrialCase, shortened, spelled_apart};
@@ -36,7 +35,7 @@ pub(super) fn calm(baseline: &Baseline, story: Option<&Scenario>) -> TrialCase {
     case
 }
 
-/// Formats a calm round that changed nothing.
+/// Formats the fault of a calm round in which the check never changed.
 pub(super) fn unchanged(played: &RoundResult, within: &str) -> TrialCase {
     let verdict =
         format!("acknowledged, but never applied: the check did not change within {within}");
@@ -108,12 +107,14 @@ pub(super) fn not_rolled_back(name: &str, reply: &AppReply, played: RoundResult)
         let verdict = format!("{beside} wrote beside the transaction of {name}");
         (verdict, format!("for {beside}, {}", remedy::STRICT))
     };
+
     let mut details = if played.is_right() {
         vec!["the check does not show that write".to_owned()]
     } else {
         compared(&played)
     };
     details.extend(reply.failure().map(|failure| failure.message.clone()));
+
     let kind = Kind::Rollback.name();
     let case = TrialCase {
         details,
@@ -168,6 +169,7 @@ pub(super) fn fault(
             circumstance(case, round)
         ),
     };
+
     if let Some((name, answer)) = &round.unanswered {
         details.push(format!(
             "{name} was never accepted; its last answer was {}",
@@ -176,7 +178,9 @@ pub(super) fn fault(
     }
 
     let mut remedy = remedy::of(case, round, baseline, player);
-    if round.found != round.expected && round.expected.differs_only_in_keys(&round.found) {
+    let differs_only_in_keys =
+        round.found != round.expected && round.expected.differs_only_in_keys(&round.found);
+    if differs_only_in_keys {
         remedy = format!(
             "if only generated keys differ, leave them out of the check. Otherwise, {remedy}"
         );
@@ -193,34 +197,39 @@ pub(super) fn fault(
 /// Says what is odd about a round whose result is right.
 pub(super) fn note(case: &StormCase, played: &RoundResult) -> Option<String> {
     let kind = case.kind.name();
-    let has = |is_meant: fn(Role, &Answer) -> bool| {
-        played
-            .requests
-            .iter()
-            .any(|request| is_meant(request.role, &request.exchange.answer))
-    };
     if played.unanswered.is_some() {
-        Some(format!(
-            "{kind}: the result is right, but an event was never answered with 2xx, so the provider counts it as failed"
-        ))
-    } else if has(|role, answer| role == Role::Duplicate && !answer.is_success()) {
+        return Some(format!(
+            "{kind}: the result is right, but an event was never answered with 2xx, so the \
+             provider counts it as failed"
+        ));
+    }
+
+    let mut has_refused_duplicate = false;
+    let mut has_accepted_attack = false;
+    let mut has_failed_on_attack = false;
+    for request in &played.requests {
+        let answer = &request.exchange.answer;
+        match request.role {
+            Role::Duplicate => has_refused_duplicate |= !answer.is_success(),
+            Role::Attack(_) => {
+                has_accepted_attack |= answer.is_success();
+                has_failed_on_attack |=
+                    matches!(answer, Answer::Status(500.., _) | Answer::Broken(_));
+            }
+            Role::First | Role::Twin | Role::Retry => {}
+        }
+    }
+
+    if has_refused_duplicate {
         Some(
             "a duplicate is not answered with 2xx, so the provider would keep sending it"
                 .to_owned(),
         )
-    } else if has(|role, answer| matches!(role, Role::Attack(_)) && answer.is_success()) {
+    } else if has_accepted_attack {
         Some(format!(
             "{kind} requests are answered with 2xx, although they change nothing"
         ))
-    } else if has(|role, answer| {
-        matches!(
-            (role, answer),
-            (
-                Role::Attack(_),
-                Answer::Status(500.., _) | Answer::Broken(_)
-            )
-        )
-    }) {
+    } else if has_failed_on_attack {
         Some(format!(
             "{kind} requests make the endpoint fail; answer them with 400"
         ))
@@ -229,19 +238,24 @@ pub(super) fn note(case: &StormCase, played: &RoundResult) -> Option<String> {
     }
 }
 
+/// Returns what the JSON report says about a round. Times count from its first request.
 fn facts(name: &str, played: &RoundResult) -> serde_json::Map<String, serde_json::Value> {
     let began = played
         .requests
         .iter()
         .map(|request| request.exchange.sent)
         .min();
-    let request = |request: &super::round::Request| {
-        let ms = |at| began.map(|began| Duration::as_secs_f64(&(at - began)) * 1000.0);
+    let ms_since_start = |at: Instant| Some((at - began?).as_secs_f64() * 1000.0);
+    let request = |request: &Request| {
         json!({
-            "event": request.name, "role": request.role.word(), "answer": request.exchange.answer.word(),
-            "sent_ms": ms(request.exchange.sent), "ended_ms": ms(request.exchange.ended),
+            "event": request.name,
+            "role": request.role.word(),
+            "answer": request.exchange.answer.word(),
+            "sent_ms": ms_since_start(request.exchange.sent),
+            "ended_ms": ms_since_start(request.exchange.ended),
         })
     };
+
     let facts = [
         ("case", json!(name)),
         ("expected", json!(played.expected.rows)),
@@ -256,82 +270,125 @@ fn facts(name: &str, played: &RoundResult) -> serde_json::Map<String, serde_json
 
 /// Says what is wrong with the result.
 fn outcome(played: &RoundResult, baseline: &Baseline) -> String {
-    let (expected, found) = (&played.expected, &played.found);
+    let expected = &played.expected;
+    let found = &played.found;
     if *found == baseline.before {
         return "nothing was applied".to_owned();
-    } else if found.rows.len() != expected.rows.len() {
+    }
+    if found.rows.len() != expected.rows.len() {
         return format!(
             "{} instead of {}",
             counted(found.rows.len(), "row"),
             expected.rows.len()
         );
     }
-    let rows = expected.rows.iter().zip(&found.rows).enumerate();
-    let mut cells = rows.flat_map(|(row, (one, other))| {
-        (0..one.len())
-            .filter(|column| one.get(*column) != other.get(*column))
-            .map(move |column| (row, column))
-    });
-    let Some(cell) = cells.next() else {
+
+    let Some(cell) = first_difference(expected, found) else {
         return "the result differs".to_owned();
     };
-    multiple(cell, found, baseline).unwrap_or_else(|| {
-        let [found, right] = spelled_apart([found, expected].map(|state| value(state, cell)));
-        format!(
-            "{} is {found} instead of {right}",
-            expected.column_name(cell.1)
-        )
-    })
+    if let Some(description) = describe_repeats(cell, found, baseline) {
+        return description;
+    }
+
+    let [wrong, right] = spelled_apart([cell.value_in(found), cell.value_in(expected)]);
+    format!(
+        "{} is {wrong} instead of {right}",
+        expected.column_name(cell.column)
+    )
 }
 
-fn value(state: &State, (row, column): (usize, usize)) -> Option<&str> {
-    state.rows.get(row)?.get(column)?.as_deref()
+/// The place of one value in the result of a check.
+#[derive(Clone, Copy)]
+struct ResultCell {
+    row: usize,
+    column: usize,
 }
 
-/// Recognises a number that has moved too far by whole events: 100 for each of 2 payments, and 300 in the end, is 3 times for 2.
-fn multiple(cell: (usize, usize), found: &State, baseline: &Baseline) -> Option<String> {
+impl ResultCell {
+    fn value_in(self, state: &State) -> Option<&str> {
+        state.rows.get(self.row)?.get(self.column)?.as_deref()
+    }
+
+    /// Reads the value as a number. NULL and a missing row count as 0.
+    fn number_in(self, state: &State) -> Option<f64> {
+        match self.value_in(state) {
+            Some(text) => text.parse().ok(),
+            None => Some(0.0),
+        }
+    }
+}
+
+/// Finds the first value that differs, row by row.
+fn first_difference(expected: &State, found: &State) -> Option<ResultCell> {
+    for (row, (expected_row, found_row)) in expected.rows.iter().zip(&found.rows).enumerate() {
+        for column in 0..expected_row.len() {
+            if expected_row.get(column) != found_row.get(column) {
+                return Some(ResultCell { row, column });
+            }
+        }
+    }
+    None
+}
+
+/// Says how often events were applied, if a number has moved too far by whole events.
+///
+/// Example: in the calm round, two payments each raise a balance by 100. This round ends at 300.
+/// That is "credited 3 times for 2 payments".
+fn describe_repeats(cell: ResultCell, found: &State, baseline: &Baseline) -> Option<String> {
     const MONEY: [&str; 7] = [
         "credit", "balance", "amount", "paid", "total", "cent", "saldo",
     ];
-    let number =
-        |state: &State| value(state, cell).map_or(Some(0.0), |text| text.parse::<f64>().ok());
-    let (start, end) = (number(&baseline.before)?, number(&baseline.after)?);
-    let path: Vec<_> = [&baseline.before]
-        .into_iter()
-        .chain(&baseline.steps)
-        .chain([&baseline.after])
-        .map(number)
-        .collect::<Option<_>>()?;
-    let steps: Vec<f64> = path
-        .windows(2)
-        .map(|pair| pair[1] - pair[0])
-        .filter(|step| *step != 0.0)
-        .collect();
-    let times = (number(found)? - start) / (end - start) * steps.len() as f64;
-    let is_whole = (times - times.round()).abs() < 1e-6 && times.round() > steps.len() as f64;
-    let name = baseline.after.column_name(cell.1).to_lowercase();
-    let (verb, noun) = if end > start && MONEY.iter().any(|word| name.contains(word)) {
+    let start = cell.number_in(&baseline.before)?;
+    let calm_end = cell.number_in(&baseline.after)?;
+    let found_end = cell.number_in(found)?;
+
+    // List the amounts by which the events of the calm round changed the number.
+    let mut changes = Vec::new();
+    let mut previous = start;
+    for state in baseline.steps.iter().chain([&baseline.after]) {
+        let number = cell.number_in(state)?;
+        let change = number - previous;
+        if change != 0.0 {
+            changes.push(change);
+        }
+        previous = number;
+    }
+
+    let calm_times = changes.len() as f64;
+    let times = (found_end - start) / (calm_end - start) * calm_times;
+    let is_whole = (times - times.round()).abs() < 1e-6;
+    let is_too_often = times.round() > calm_times;
+
+    // Unequal amounts can only be counted if all were repeated equally often.
+    let has_equal_amounts = changes.iter().all(|change| *change == changes[0]);
+    let is_countable = has_equal_amounts || times.round() % calm_times == 0.0;
+    if !(is_whole && is_too_often && is_countable) {
+        return None;
+    }
+
+    let column = baseline.after.column_name(cell.column).to_lowercase();
+    let is_credit = calm_end > start && MONEY.iter().any(|word| column.contains(word));
+    let (verb, noun) = if is_credit {
         ("credited", "payment")
     } else {
         ("applied", "event")
     };
-    // Unequal amounts can only be counted if all were repeated alike.
-    let is_countable =
-        steps.iter().all(|step| *step == steps[0]) || times.round() % steps.len() as f64 == 0.0;
-    (is_whole && is_countable)
-        .then(|| format!("{verb} {times:.0} times for {}", counted(steps.len(), noun)))
+    Some(format!(
+        "{verb} {times:.0} times for {}",
+        counted(changes.len(), noun)
+    ))
 }
 
 /// Says how the events were sent.
 fn circumstance(case: &StormCase, played: &RoundResult) -> String {
     match &case.pattern {
         DeliveryPattern::Sequence(order) if case.kind == Kind::Duplicates => {
-            if order.first() == order.get(1) {
-                "each event sent twice in a row"
+            let repeats_at_once = order.first() == order.get(1);
+            if repeats_at_once {
+                "each event sent twice in a row".to_owned()
             } else {
-                "all events sent again, the oldest last"
+                "all events sent again, the oldest last".to_owned()
             }
-            .to_owned()
         }
         DeliveryPattern::Sequence(order) => describe_order(order, played),
         DeliveryPattern::Twins { copies, .. } => describe_twins(*copies, played),
@@ -384,10 +441,13 @@ fn describe_twins(copies: usize, round: &RoundResult) -> String {
         let times = || twins.iter().map(|twin| twin.exchange.sent);
         Some(times().max()? - times().min()?)
     });
+    let ms = spreads.max().unwrap_or_default().as_millis();
 
-    match (copies, spreads.max().unwrap_or_default().as_millis()) {
-        (2, 0) => "twins sent under 1 ms apart".to_owned(),
-        (2, ms) => format!("twins sent {ms} ms apart"),
-        (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
+    if copies != 2 {
+        format!("{copies} twins sent within {} ms", ms + 1)
+    } else if ms == 0 {
+        "twins sent under 1 ms apart".to_owned()
+    } else {
+        format!("twins sent {ms} ms apart")
     }
 }
