@@ -36,7 +36,7 @@ impl Attack {
         }
     }
 
-    /// Follows the words "a request".
+    /// Describes the attack, in words that follow "a request".
     pub(super) fn description(self) -> &'static str {
         match self {
             Self::Forged => "signed with another secret",
@@ -107,8 +107,9 @@ impl<'s> Signer<'s> {
         let Some(verifier) = &self.identity.verifier else {
             return Ok(self.unsigned(sample));
         };
-        let signed = verifier.sign_request(self.unsigned(sample), at_ms);
-        signed.with_context(|| format!("could not sign {}", sample.place))
+        verifier
+            .sign_request(self.unsigned(sample), at_ms)
+            .with_context(|| format!("could not sign {}", sample.place))
     }
 
     /// Returns the request of an attack, or why the scheme cannot detect it.
@@ -124,15 +125,15 @@ impl<'s> Signer<'s> {
                 .verify(&request.request(), now_ms, &NoDocuments)
                 .is_err()
         };
+
         let request = self.unsigned(sample);
         match attack {
             Attack::Forged => forgers(verifier)
                 .filter_map(|forger| forger.sign_request(request.clone(), now_ms).ok())
                 .find(is_refused)
                 .ok_or("no other secret fits the scheme"),
-            Attack::Unsigned => Some(request)
-                .filter(is_refused)
-                .ok_or("the events already carry a valid signature"),
+            Attack::Unsigned if is_refused(&request) => Ok(request),
+            Attack::Unsigned => Err("the events already carry a valid signature"),
             Attack::Tampered => tampered(verifier, &request, now_ms)
                 .find(is_refused)
                 .ok_or("the signature does not cover the body"),
@@ -152,6 +153,7 @@ fn forgers(verifier: &Verifier) -> impl Iterator<Item = Verifier> {
         .pop()
         .map(|secret| secret.reveal().to_vec())
         .unwrap_or_default();
+
     (secret.len() / 2..secret.len()).filter_map(move |at| {
         let mut other = secret.clone();
         other[at] = if other[at] == b'1' { b'2' } else { b'1' };
@@ -172,41 +174,59 @@ fn tampered<'v>(
     request: &'v Outgoing,
     now_ms: i64,
 ) -> impl Iterator<Item = Outgoing> + 'v {
-    let json = Json::parse(&request.body).ok();
-    let mut fields = Vec::new();
-    for (path, value) in json.iter().flat_map(edit::scalars).take(MAX_FIELDS) {
-        let other = edit::like(
-            value,
-            &format!("1{}", edit::text(value).unwrap_or_default()),
-        );
-        let body = json
-            .as_ref()
-            .and_then(|json| edit::replace(json, value, &other));
-        fields.extend(body.map(|body| (Some((path, value.to_string())), body.into_bytes())));
-    }
-    fields.push((None, [&request.body[..], b"&a=1"].concat()));
-    fields.into_iter().filter_map(move |(field, other)| {
-        let signed = verifier
-            .sign_request(
-                Outgoing {
-                    body: other.clone().into(),
-                    ..request.clone()
-                },
-                now_ms,
-            )
-            .ok()?;
-        if signed.body == other {
-            return Some(Outgoing {
-                body: request.body.clone(),
-                ..signed
-            });
-        }
-        // The signature is in the body.
-        let ((path, real), json) = field.zip(Json::parse(&signed.body).ok())?;
-        let body = edit::replace(&json, json.get(&path.parse().ok()?).ok()??, &real)?;
-        Some(Outgoing {
-            body: body.into(),
-            ..signed.clone()
+    other_bodies(&request.body)
+        .into_iter()
+        .filter_map(move |other| {
+            let unsigned = Outgoing {
+                body: other.body.clone().into(),
+                ..request.clone()
+            };
+            let signed = verifier.sign_request(unsigned, now_ms).ok()?;
+            if signed.body == other.body {
+                return Some(Outgoing {
+                    body: request.body.clone(),
+                    ..signed
+                });
+            }
+
+            // The signature is in the body, so put the real value back into the signed body.
+            let (path, real_value) = other.changed_field?;
+            let json = Json::parse(&signed.body).ok()?;
+            let changed_value = json.get(&path.parse().ok()?).ok()??;
+            let body = edit::replace(&json, changed_value, &real_value)?;
+            Some(Outgoing {
+                body: body.into(),
+                ..signed.clone()
+            })
         })
-    })
+}
+
+/// A body that differs from the real one in one place.
+struct OtherBody {
+    body: Vec<u8>,
+    /// The path and the real value of the JSON field that differs. `None` if text was appended.
+    changed_field: Option<(String, String)>,
+}
+
+/// Lists a body for each JSON field that can be changed, and then one with another form field.
+fn other_bodies(real_body: &[u8]) -> Vec<OtherBody> {
+    let mut others = Vec::new();
+    if let Ok(json) = Json::parse(real_body) {
+        for (path, value) in edit::scalars(&json).into_iter().take(MAX_FIELDS) {
+            let other_text = format!("1{}", edit::text(value).unwrap_or_default());
+            let other_value = edit::like(value, &other_text);
+            if let Some(body) = edit::replace(&json, value, &other_value) {
+                others.push(OtherBody {
+                    body: body.into_bytes(),
+                    changed_field: Some((path, value.to_string())),
+                });
+            }
+        }
+    }
+
+    others.push(OtherBody {
+        body: [real_body, b"&a=1"].concat(),
+        changed_field: None,
+    });
+    others
 }

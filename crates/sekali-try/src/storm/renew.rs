@@ -56,41 +56,52 @@ impl<'s> Renewer<'s> {
     ) -> anyhow::Result<Self> {
         let (versions, times) = source.mapping.position_places();
         let leaves = |places: &ValueSources| places.all().cloned().collect::<Vec<_>>();
+        let ids = source
+            .mapping
+            .all_id_places()
+            .cloned()
+            .chain(DELIVERY_IDS.iter().flat_map(|place| place.parse()))
+            .collect();
+        // A receiver that waits for the next version would wait for ever after a leap.
+        let versions = if source.ordering.contiguous {
+            Vec::new()
+        } else {
+            leaves(&versions)
+        };
+        let timeline = if is_as_written {
+            None
+        } else {
+            Some(Timeline::open(false))
+        };
+
         let mut renewer = Self {
             source,
             samples: events.iter().map(|(sample, _)| sample.clone()).collect(),
-            ids: source
-                .mapping
-                .all_id_places()
-                .cloned()
-                .chain(DELIVERY_IDS.iter().flat_map(|place| place.parse()))
-                .collect(),
-            // A receiver that waits for the next version would wait for ever after a leap.
-            versions: if source.ordering.contiguous {
-                Vec::new()
-            } else {
-                leaves(&versions)
-            },
+            ids,
+            versions,
             times: leaves(&times),
-            timeline: (!is_as_written).then(|| Timeline::open(false)),
+            timeline,
             has_new_ids: true,
             is_ahead: false,
         };
         if is_as_written || renewer.renews_ids(false)? {
             return Ok(renewer);
         }
-        // An id such as `{/transaction_id}:{/status}` gets new through a part that is an id, and not the entity's.
+
+        // An id such as `{/transaction_id}:{/status}` is made of parts. Look for a part that is an
+        // id itself, and that can be renewed without changing the entity.
         let parts = leaves(&ValueSources(renewer.ids.clone()));
-        for part in parts
-            .into_iter()
-            .filter(|part| edit::names_an_id(&part.to_string()))
-        {
+        for part in parts {
+            if !edit::names_an_id(&part.to_string()) {
+                continue;
+            }
             renewer.ids.push(part);
             if renewer.renews_ids(true)? {
                 return Ok(renewer);
             }
             renewer.ids.pop();
         }
+
         Ok(Self {
             has_new_ids: false,
             ..renewer
@@ -104,24 +115,29 @@ impl<'s> Renewer<'s> {
             let all = samples.iter().map(|sample| sample.events(self.source));
             Ok(all.collect::<anyhow::Result<Vec<_>>>()?.concat())
         };
-        let (one, other) = (events(1_700_000_000)?, events(1_700_100_000)?);
-        let mut pairs = one.iter().zip(&other);
-        Ok(pairs.all(|(one, other)| {
-            one.event_id != other.event_id && (!keeps_entities || one.entity_id == other.entity_id)
+        let first_round = events(1_700_000_000)?;
+        let second_round = events(1_700_100_000)?;
+
+        Ok(first_round.iter().zip(&second_round).all(|(one, other)| {
+            let has_new_id = one.event_id != other.event_id;
+            let has_same_entity = one.entity_id == other.entity_id;
+            has_new_id && (has_same_entity || !keeps_entities)
         }))
     }
 
     /// Says what stays the same although it should not.
     pub(super) fn note(&self) -> Option<String> {
-        let what = match self.timeline {
-            None => return None,
-            Some(_) if !self.has_new_ids => {
-                "event ids, because the source makes them from the events' content"
-            }
-            Some(_) if self.source.ordering.contiguous => {
-                "versions, because the source has order.contiguous"
-            }
-            Some(_) => return None,
+        let is_as_written = self.timeline.is_none();
+        if is_as_written {
+            return None;
+        }
+
+        let what = if !self.has_new_ids {
+            "event ids, because the source makes them from the events' content"
+        } else if self.source.ordering.contiguous {
+            "versions, because the source has order.contiguous"
+        } else {
+            return None;
         };
         Some(format!(
             "every round has the same {what}; the reset must make the endpoint forget them"
@@ -134,8 +150,10 @@ impl<'s> Renewer<'s> {
 
     /// Returns the events of a round once more, with the same times and other ids. Ids that are numbers stay.
     pub(super) fn with_other_ids(&self, round: &Renewed) -> Vec<Sample> {
-        let again = |start| self.renew(start).samples;
-        round.start.map_or_else(|| round.samples.clone(), again)
+        match round.start {
+            Some(start) => self.renew(start).samples,
+            None => round.samples.clone(),
+        }
     }
 
     /// Returns the events as they were read.
@@ -154,7 +172,10 @@ impl<'s> Renewer<'s> {
         can_move
     }
 
+    /// Returns the events of the next round.
     pub(super) async fn next(&mut self) -> Renewed {
+        // New versions and numeric ids are derived from the timeline too. So the round needs a
+        // second for each time, version or id, whichever it has most of.
         let counts = [
             self.seconds().len(),
             self.texts(&self.versions).len(),
@@ -165,6 +186,7 @@ impl<'s> Renewer<'s> {
             .max()
             .and_then(|len| len.try_into().ok())
             .unwrap_or(0);
+
         let Some(timeline) = &mut self.timeline else {
             return Renewed {
                 samples: self.samples.clone(),
@@ -173,6 +195,7 @@ impl<'s> Renewer<'s> {
                 old_seconds: BTreeMap::new(),
             };
         };
+
         let start = timeline.take(i64::max(len, 1)).await;
         self.renew(start)
     }
@@ -190,28 +213,25 @@ impl<'s> Renewer<'s> {
             .into_iter()
             .filter_map(time)
             .collect();
+
         let versions = renumber(&self.texts(&self.versions), start - VERSIONS_BELOW);
         let mut ids = renumber(&self.texts(&self.ids), start - IDS_BELOW);
         for id in self.texts(&self.ids) {
             ids.entry(id).or_insert_with_key(|id| salted(id, salt));
         }
+
         let renew = |old: &Sample| {
-            let all = [
-                (&self.times, &times),
-                (&self.versions, &versions),
-                (&self.ids, &ids),
-            ];
-            let mut new = all.into_iter().fold(old.clone(), |sample, (places, new)| {
-                self.replace(&sample, places, &mut |text| new.get(text).cloned())
+            let mut new = self.replace(old, &self.times, &mut |text| times.get(text).cloned());
+            new = self.replace(&new, &self.versions, &mut |text| {
+                versions.get(text).cloned()
             });
-            // A replay guard, and an id that is a hash, need another body. Spaces leave the event as it is.
-            if new.body == old.body && Json::parse(&old.body).is_ok() {
-                let spaces = (0..48).map(|bit| if salt >> bit & 1 == 0 { b' ' } else { b'\t' });
-                new.body = old.body.iter().copied().chain(spaces).collect();
-            } else if new.body == old.body && is_form(&old.body) {
-                new.body = [&old.body, format!("&sekali_round={salt:x}").as_bytes()]
-                    .concat()
-                    .into();
+            new = self.replace(&new, &self.ids, &mut |text| ids.get(text).cloned());
+
+            // A replay guard, and an id that is a hash, need another body.
+            if new.body == old.body
+                && let Some(body) = salted_body(&old.body, salt)
+            {
+                new.body = body.into();
             }
             new
         };
@@ -263,25 +283,30 @@ impl<'s> Renewer<'s> {
         let mut headers = sample.headers.clone();
         for place in places {
             if let ValueSource::Header(name) | ValueSource::DecodedHeader(name) = place
-                && let Some(value) = sample
-                    .headers
-                    .get(name)
-                    .and_then(|value| new(value.to_str().ok()?)?.parse().ok())
+                && let Some(old_value) = sample.headers.get(name)
+                && let Ok(old_text) = old_value.to_str()
+                && let Some(new_text) = new(old_text)
+                && let Ok(value) = new_text.parse()
             {
                 headers.insert(name, value);
             }
         }
+
         let body = match Json::parse(&sample.body) {
             Ok(json) => {
                 let found = self.find(sample, &json, places);
                 edit::rewrite(&json, |value| {
-                    let text = edit::text(value)
-                        .filter(|_| found.iter().any(|other| edit::is_same(other, value)))?;
+                    let text = edit::text(value)?;
+                    let is_at_place = found.iter().any(|other| edit::is_same(other, value));
+                    if !is_at_place {
+                        return None;
+                    }
                     Some(edit::like(value, &new(text)?))
                 })
             }
             Err(_) => replace_in_form(&sample.body, places, new),
         };
+
         Sample {
             ending: None,
             place: sample.place.clone(),
@@ -305,16 +330,21 @@ impl<'s> Renewer<'s> {
             .iter()
             .map(|element| element.lineage(json))
             .chain([vec![json]]);
+
         let mut found = Vec::new();
         for lineage in lineages {
-            found.extend(places.iter().filter_map(|place| {
+            for place in places {
                 let (levels, path) = match place {
                     ValueSource::Body(path) => (0, path),
                     ValueSource::Above(levels, path) => (*levels, path),
-                    _ => return None,
+                    _ => continue,
                 };
-                Some(path.find(lineage.iter().rev().nth(levels)?).ok()??.1)
-            }));
+                if let Some(ancestor) = lineage.iter().rev().nth(levels)
+                    && let Ok(Some((_, value))) = path.find(ancestor)
+                {
+                    found.push(value);
+                }
+            }
         }
         found
     }
@@ -325,14 +355,20 @@ fn replace_in_form(
     places: &[ValueSource],
     new: &mut dyn FnMut(&str) -> Option<String>,
 ) -> Option<String> {
-    let (mut form, mut has_changed) = (form_urlencoded::Serializer::new(String::new()), false);
+    let mut form = form_urlencoded::Serializer::new(String::new());
+    let mut has_changed = false;
     for (name, value) in form_urlencoded::parse(body) {
         let is_place = places.contains(&ValueSource::Form(name.to_string()));
-        let replaced = is_place.then(|| new(&value)).flatten();
+        let replaced = if is_place { new(&value) } else { None };
         has_changed |= replaced.is_some();
         form.append_pair(&name, replaced.as_deref().unwrap_or(&value));
     }
-    has_changed.then(|| form.finish())
+
+    if has_changed {
+        Some(form.finish())
+    } else {
+        None
+    }
 }
 
 /// Gives those of the texts that are integers new numbers, in the same order.
@@ -341,6 +377,7 @@ fn renumber(texts: &BTreeSet<String>, first: i64) -> Replacements {
         .iter()
         .filter_map(|text| Some((text.parse().ok()?, text)))
         .collect();
+
     // The receiver may have seen the old numbers too.
     let above = numbers
         .keys()
@@ -357,12 +394,25 @@ fn renumber(texts: &BTreeSet<String>, first: i64) -> Replacements {
 
 /// Makes an id new. A UUID stays one, and keeps the time that its start may hold.
 fn salted(id: &str, salt: u64) -> String {
-    let node = id
-        .rsplit_once('-')
-        .filter(|(_, node)| id.len() == 36 && node.len() == 12);
-    match node.and_then(|(start, node)| Some((start, u64::from_str_radix(node, 16).ok()?))) {
-        Some((start, node)) => format!("{start}-{:012x}", node ^ salt),
-        None => format!("{id}{salt:012x}"),
+    if let Some((start, node)) = id.rsplit_once('-')
+        && id.len() == 36
+        && node.len() == 12
+        && let Ok(node) = u64::from_str_radix(node, 16)
+    {
+        return format!("{start}-{:012x}", node ^ salt);
+    }
+    format!("{id}{salt:012x}")
+}
+
+/// Appends the salt to a JSON body or a form, in a way that leaves the event as it is.
+fn salted_body(body: &[u8], salt: u64) -> Option<Vec<u8>> {
+    if Json::parse(body).is_ok() {
+        let spaces = (0..48).map(|bit| if salt >> bit & 1 == 0 { b' ' } else { b'\t' });
+        Some(body.iter().copied().chain(spaces).collect())
+    } else if is_form(body) {
+        Some([body, format!("&sekali_round={salt:x}").as_bytes()].concat())
+    } else {
+        None
     }
 }
 
@@ -379,6 +429,7 @@ fn shift(time: &str, seconds: i64) -> Option<String> {
         let unit = if number < MILLIS_FROM { 1 } else { 1000 };
         return Some(format!("{}{fraction}", number + seconds * unit));
     }
+
     let (civil, rest) = time.split_at_checked("2026-01-01T00:00:00".len())?;
     let moved = civil
         .parse::<jiff::civil::DateTime>()
@@ -396,31 +447,42 @@ fn shift(time: &str, seconds: i64) -> Option<String> {
 impl Renewed {
     /// Translates a value that a check returned into what it would be for the events as they were read.
     pub(super) fn translate(&self, value: &str) -> String {
-        let old_time = |text: &str| {
-            // A time without an offset may be in any zone.
-            let (read, quarters) = (second(text, "Z")?, -14 * 4..=14 * 4);
-            let (new, old) = quarters
-                .into_iter()
-                .find_map(|quarter| self.old_seconds.get_key_value(&(read + quarter * 900)))?;
-            shift(text, old - new)
-        };
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let mut value = replace_words(value, old_time);
+        let mut value = replace_words(value, |word| self.old_time(word));
         for (new, old) in self.old_texts.iter().filter(|(new, _)| !is_number(new)) {
             value = value.replace(new, old);
         }
+
+        // A number is replaced only as a whole, so split the value where digits begin and end.
         let runs = value
             .as_bytes()
             .chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
-        let runs = runs.map(|run| String::from_utf8_lossy(run).into_owned());
-        runs.map(|run| {
-            self.old_texts
-                .get(&run)
-                .cloned()
-                .or_else(|| old_time(&run))
-                .unwrap_or(run)
-        })
-        .collect()
+        let mut translated = String::new();
+        for run in runs {
+            let run = String::from_utf8_lossy(run);
+            if let Some(old) = self.old_texts.get(&*run) {
+                translated.push_str(old);
+            } else if let Some(old) = self.old_time(&run) {
+                translated.push_str(&old);
+            } else {
+                translated.push_str(&run);
+            }
+        }
+        translated
+    }
+
+    /// Translates a time of this round back. Returns `None` for any other text.
+    fn old_time(&self, text: &str) -> Option<String> {
+        let as_utc = second(text, "Z")?;
+
+        // A time without an offset may be in any zone, so try each quarter of an hour.
+        for quarter in -14 * 4..=14 * 4 {
+            let new = as_utc + quarter * 900;
+            if let Some(old) = self.old_seconds.get(&new) {
+                return shift(text, old - new);
+            }
+        }
+        None
     }
 }
 

@@ -74,28 +74,29 @@ impl State {
         if self.rows.len() != other.rows.len() {
             return Err("the number of rows".to_owned());
         }
+
         for index in 0..self.width() {
-            let runs = [self, other].map(|state| (state.column(index), &state.present));
-            if runs[0].0 == runs[1].0 && !varying.contains_key(&index) {
+            let values = self.column(index);
+            let other_values = other.column(index);
+            if values == other_values && !varying.contains_key(&index) {
                 continue;
             }
+
+            let has_only_tokens = values.iter().all(|value| is_token(value));
+            let runs = [(values, &self.present), (other_values, &other.present)];
             let noise = varying.entry(index).or_default();
             noise.learn(&runs, NoiseCause::ChanceOrFault);
+
             let is_key = self
                 .columns
                 .get(index)
                 .is_some_and(|name| names_an_id(name));
-            let is_token = |value: &&str| {
-                let is_long =
-                    value.bytes().filter(u8::is_ascii_digit).count() >= 10 || value.len() >= 20;
-                is_long && !value.contains([' ', '"', ','])
-            };
-            let is_generated =
-                noise.unit < MaskUnit::Words || is_key || runs[0].0.iter().all(is_token);
+            let is_generated = noise.unit < MaskUnit::Words || is_key || has_only_tokens;
             if !is_generated || !noise.makes_alike(&runs) {
                 return Err(self.column_name(index));
             }
         }
+
         if self.without(varying) == other.without(varying) {
             Ok(())
         } else {
@@ -117,24 +118,26 @@ impl State {
         let old = BTreeSet::from_iter(before.column(index).into_iter().map(str::to_owned));
         let mut new = self.column(index);
         new.retain(|id| !old.contains(*id));
-        let is_counted = new.iter().all(|id| id.parse::<u16>().is_ok())
-            && new.iter().any(|id| !entities.contains(*id));
-        (is_counted && self.columns.len() > 1).then(|| (index, Noise::all_but(old)))
+
+        let has_only_small_numbers = new.iter().all(|id| is_small_number(id));
+        let has_generated_id = new.iter().any(|id| !entities.contains(*id));
+        let has_other_columns = self.columns.len() > 1;
+        if has_only_small_numbers && has_generated_id && has_other_columns {
+            Some((index, Noise::all_but(old)))
+        } else {
+            None
+        }
     }
 
     /// Returns whether two states would be equal without the columns that are named like ids and hold small numbers.
     pub(super) fn differs_only_in_keys(&self, other: &Self) -> bool {
-        let is_key = |index: &usize| {
-            names_an_id(&self.columns[*index])
-                && self
-                    .column(*index)
-                    .iter()
-                    .all(|id| id.parse::<u16>().is_ok())
-        };
-        let keys = (0..self.columns.len()).filter(is_key);
-        let keys = keys
-            .map(|index| (index, Noise::all_but(BTreeSet::new())))
-            .collect();
+        let mut keys = Varying::new();
+        for (index, name) in self.columns.iter().enumerate() {
+            let is_key = names_an_id(name) && self.column(index).into_iter().all(is_small_number);
+            if is_key {
+                keys.insert(index, Noise::all_but(BTreeSet::new()));
+            }
+        }
         self.without(&keys) == other.without(&keys)
     }
 
@@ -169,7 +172,7 @@ impl State {
         }
     }
 
-    /// Returns whether any value is left to compare.
+    /// Returns whether it has rows, and every value in them is masked.
     pub(super) fn has_only_varying(&self) -> bool {
         !self.rows.is_empty()
             && self
@@ -179,7 +182,7 @@ impl State {
                 .all(|value| value.as_deref() == Some(VARIES))
     }
 
-    /// Spells it on one line.
+    /// Formats the first rows on one line.
     pub(super) fn describe(&self) -> String {
         const SHOWN: usize = 5;
         let value = |(index, value): (usize, &Option<String>)| {
@@ -198,6 +201,7 @@ impl State {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
+
         let mut rows: Vec<String> = self.rows.iter().take(SHOWN).map(row).collect();
         match self.rows.len() {
             0 => rows.push("no rows".to_owned()),
@@ -206,4 +210,15 @@ impl State {
         }
         rows.join("; ")
     }
+}
+
+/// Returns whether a value looks like a generated token: long, and neither a sentence nor a list.
+fn is_token(value: &str) -> bool {
+    let digits = value.bytes().filter(u8::is_ascii_digit).count();
+    let is_long = digits >= 10 || value.len() >= 20;
+    is_long && !value.contains([' ', '"', ','])
+}
+
+fn is_small_number(value: &str) -> bool {
+    value.parse::<u16>().is_ok()
 }

@@ -40,6 +40,7 @@ impl Timeline {
             "sekali-storm"
         };
         let file = folder.unwrap_or_else(std::env::temp_dir).join(name);
+
         let now_ms = Clock::System.now_ms();
         let next = if is_ahead {
             now_ms / 1000 + MIN_AHEAD
@@ -51,17 +52,24 @@ impl Timeline {
 
     /// Reads how far other storms have got.
     fn saved(&self) -> Option<i64> {
-        let file = Some(&self.file).filter(|file| file.is_file())?;
-        let saved = std::fs::read_to_string(file).ok()?.trim().parse().ok()?;
-        (saved <= Clock::System.now_ms() / 1000 + 2 * MAX_AHEAD).then_some(saved)
+        if !self.file.is_file() {
+            return None;
+        }
+        let text = std::fs::read_to_string(&self.file).ok()?;
+        let saved = text.trim().parse().ok()?;
+
+        let is_plausible = saved <= Clock::System.now_ms() / 1000 + 2 * MAX_AHEAD;
+        if is_plausible { Some(saved) } else { None }
     }
 
     /// Takes `len` seconds, and returns the first. It waits if they are too far in the future.
     pub(super) async fn take(&mut self, len: i64) -> i64 {
         let start = self.next.max(self.saved().unwrap_or(self.next));
         self.next = start + len;
+
         let ahead = start + len - MAX_AHEAD - Clock::System.now_ms() / 1000;
         tokio::time::sleep(Duration::from_secs(u64::try_from(ahead).unwrap_or(0))).await;
+
         // Without the file, the next storm relies on `earliest`.
         let _ = self.save();
         start
