@@ -190,17 +190,17 @@ impl Storm {
         let within = Duration::from(within).min(Duration::from_secs(3600));
         let mut url = resolve_url("URL", &self.url)?;
         let mut endpoint = Endpoint::new(&url, self.ca_file.as_deref()).await?;
+
         let (source, identity) = self.sender().await?;
-        if self.tenant.is_some()
-            && url
-                .trim_end_matches('/')
-                .ends_with(&format!("/hooks/{}", source.path))
-        {
+        let ends_at_source = url
+            .trim_end_matches('/')
+            .ends_with(&format!("/hooks/{}", source.path));
+        if self.tenant.is_some() && ends_at_source {
             url = identity.url(&url);
             endpoint.path = identity.url(&endpoint.path);
         }
 
-        // Load the events, plan their cases, and prepare to sign them.
+        // Load the events, and plan their cases.
         let events = self.samples.load_for(&self.files, &source)?;
         ensure!(
             events.len() <= MAX_EVENTS,
@@ -208,24 +208,27 @@ impl Storm {
             events.len()
         );
         let mut cases = cases::plan(events.len(), self.seed, &self.only)?;
-        let public_url = self
-            .public_url
-            .as_deref()
-            .map(|url| resolve_url("--public-url", url));
-        let public_url = public_url
-            .transpose()?
-            .or_else(|| Some(identity.url(source.public_url.as_ref()?)));
-        let signer =
-            attacks::Signer::new(&source, identity, public_url.unwrap_or(url), &events[0].0)?;
+
+        let signed_url = if let Some(public_url) = &self.public_url {
+            resolve_url("--public-url", public_url)?
+        } else if let Some(public_url) = &source.public_url {
+            identity.url(public_url)
+        } else {
+            url
+        };
+        let signer = attacks::Signer::new(&source, identity, signed_url, &events[0].0)?;
 
         // Find out what is behind the endpoint. By default, only Sekali with handlers gets the rollback case.
         endpoint.await_start(within).await?;
         let probe = Probe::open(self).await?;
         let sekali = self.open_sekali(&source, &endpoint, &events).await?;
-        if self.only.is_empty() && !sekali.as_ref().is_some_and(|sekali| sekali.has_handlers) {
+        let has_handlers = sekali.as_ref().is_some_and(|sekali| sekali.has_handlers);
+        if self.only.is_empty() && !has_handlers {
             cases.retain(|case| case.kind != Kind::Rollback);
         }
-        if let Some(Err(error)) = sekali.as_ref().map(SekaliStore::database) {
+        if let Some(sekali) = &sekali
+            && let Err(error) = sekali.database()
+        {
             report.add_note(format!(
                 "could not read Sekali's database, so the calm rounds, which send the events one \
                  at a time, cannot wait for Sekali or see late events: {error}"
@@ -252,6 +255,7 @@ impl Storm {
             last_mark: None,
             has_hung: false,
         };
+
         report.trial.notes.extend(player.renewer.note());
         let story = self.samples.story(&events, &source);
         let ended = self.play(&mut player, story, &cases, report).await;
@@ -321,7 +325,9 @@ impl Storm {
                         if kind.is_race() {
                             load.sample();
                         }
-                        notes.into_iter().for_each(|note| report.add_note(note));
+                        for note in notes {
+                            report.add_note(note);
+                        }
                     }
                     Verdict::Skipped(reason) => {
                         let skipped = TrialCase::new(kind.name(), CaseResult::Skipped, reason);
@@ -423,14 +429,22 @@ impl Storm {
                 "this source has fetch = true, so Sekali would ask the provider about the storm's \
                  made-up events; use a copy of the config file without that key"
             );
+
             let tenant = self.tenant.as_deref();
             let identity = SigningIdentity::read(&config, &source, tenant).await?;
             return Ok((source.assuming_tenant(tenant.unwrap_or_default()), identity));
         };
+
         let secret = self.secret.as_deref().unwrap_or_default();
         read_secret(secret)?;
         let settings = BTreeMap::from_iter(self.settings.clone());
-        let definition = json!({ "id": preset, "preset": preset, "edition": 2, "secrets": [secret], "settings": settings });
+        let definition = json!({
+            "id": preset,
+            "preset": preset,
+            "edition": 2,
+            "secrets": [secret],
+            "settings": settings,
+        });
         let definition: SourceDefinition = serde_json::from_value(definition)?;
         let source = Source::from_definition(definition, &resolve_secret)
             .with_context(|| format!("could not use --preset {preset}"))?;
@@ -444,15 +458,18 @@ pub(crate) fn can_sign(source: &Source, samples: &[Sample]) -> bool {
     let url = source.public_url.as_deref().unwrap_or("http://localhost/");
     samples.iter().all(|sample| {
         let identity = SigningIdentity::of_source(source);
-        let signed = attacks::Signer::new(source, identity, url.to_owned(), sample)
-            .and_then(|signer| signer.genuine(sample, Clock::System.now_ms()));
+        let Ok(signer) = attacks::Signer::new(source, identity, url.to_owned(), sample) else {
+            return false;
+        };
+        let Ok(signed) = signer.genuine(sample, Clock::System.now_ms()) else {
+            return false;
+        };
+
         // Midtrans' classic scheme can sign a notification of BI-SNAP, which then looks forged.
-        signed.is_ok_and(|signed| {
-            let mapping = &source.mapping;
-            mapping
-                .stored_contradiction(&signed.headers, &signed.body)
-                .is_none()
-        })
+        source
+            .mapping
+            .stored_contradiction(&signed.headers, &signed.body)
+            .is_none()
     })
 }
 
@@ -461,12 +478,19 @@ fn ties(events: &[(Sample, Vec<NewEvent>)]) -> Vec<[usize; 2]> {
     let place = |index: usize| {
         let event = events[index].1.first()?;
         let position = &event.position;
-        position
-            .is_placed()
-            .then_some((&event.entity_id, position.occurred_at, position.version))
+        if !position.is_placed() {
+            return None;
+        }
+        Some((&event.entity_id, position.occurred_at, position.version))
     };
-    let pairs = (0..events.len()).flat_map(|later| (0..later).map(move |earlier| [earlier, later]));
+
+    let mut pairs = Vec::new();
+    for later in 0..events.len() {
+        for earlier in 0..later {
+            if place(earlier).is_some() && place(earlier) == place(later) {
+                pairs.push([earlier, later]);
+            }
+        }
+    }
     pairs
-        .filter(|[one, other]| place(*one).is_some() && place(*one) == place(*other))
-        .collect()
 }

@@ -44,8 +44,9 @@ impl SigningIdentity {
         };
 
         let store = run::open_store(config).await?;
-        let secrets = TenantSecrets::read(&store, source, query).await;
-        let secrets = secrets.map_err(|error| anyhow!("source {id}: secrets_query {error}"))?;
+        let secrets = TenantSecrets::read(&store, source, query)
+            .await
+            .map_err(|error| anyhow!("source {id}: secrets_query {error}"))?;
         let verifier = secrets
             .verifier(tenant)
             .map_err(|problem| anyhow!("--tenant: {problem}"))?;

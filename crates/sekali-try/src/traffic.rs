@@ -57,6 +57,7 @@ impl SendTarget {
             .path_and_query()
             .map_or("/", |path| path.as_str())
             .to_owned();
+
         Ok(Self {
             scheme,
             authority: format!("{host}:{port}").parse()?,
@@ -144,8 +145,11 @@ pub async fn send<T: Send + 'static>(
     let collected = Arc::new(Mutex::new(std::mem::take(replies)));
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..concurrency {
-        let (target, sign, progress) = (target.clone(), sign.clone(), progress.clone());
-        let (queue, collected) = (queue.clone(), collected.clone());
+        let target = target.clone();
+        let sign = sign.clone();
+        let progress = progress.clone();
+        let queue = queue.clone();
+        let collected = collected.clone();
         tasks.spawn(async move {
             // A pool per task keeps every connection open, however high the concurrency is.
             let transport = target.transport();
@@ -186,6 +190,7 @@ fn feed<T>(
             std::thread::sleep(due.saturating_duration_since(now));
             due += Duration::from_secs_f64(1.0 / per_second);
         }
+
         if queue.blocking_send(request).is_err() {
             break;
         }
@@ -286,11 +291,13 @@ impl SendStats {
         let percentile = |percent: usize| {
             let rank = self.count() * percent / 100;
             let mut seen = 0;
-            let bucket = self.histogram.iter().find(|(_, count)| {
-                seen += **count;
-                seen > rank
-            });
-            Duration::from_micros(bucket.map_or(0, |(micros, _)| *micros))
+            for (micros, count) in &self.histogram {
+                seen += count;
+                if seen > rank {
+                    return Duration::from_micros(*micros);
+                }
+            }
+            Duration::ZERO
         };
         [percentile(50), percentile(99), self.longest]
     }
@@ -300,11 +307,10 @@ impl Extend<SendReply> for SendStats {
     fn extend<I: IntoIterator<Item = SendReply>>(&mut self, replies: I) {
         for reply in replies {
             let micros = reply.took.as_micros() as u64;
-            let dropped = (u64::BITS - micros.leading_zeros()).saturating_sub(TIME_BITS);
-            *self
-                .histogram
-                .entry(micros >> dropped << dropped)
-                .or_default() += 1;
+            let dropped_bits = (u64::BITS - micros.leading_zeros()).saturating_sub(TIME_BITS);
+            let rounded_micros = micros >> dropped_bits << dropped_bits;
+            *self.histogram.entry(rounded_micros).or_default() += 1;
+
             *self
                 .answers
                 .entry((reply.status, reply.outcome))

@@ -24,7 +24,8 @@ const FIRST_QUIET: Duration = Duration::from_secs(1);
 const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds \
                                 and storms, even after the reset; use `sekali test` to try that \
                                 effect with the events in different orders";
-const RESETS_ENTITIES: &str = "because of follow_states, the storm resets its events' entities in Sekali's store before each round";
+const RESETS_ENTITIES: &str = "because of follow_states, the storm resets its events' entities in \
+    Sekali's store before each round";
 const MAY_OVERLAP: &str = "a calm round sent the next event before Sekali had finished the \
                            previous one, so events may have overlapped; raise --within";
 
@@ -67,12 +68,15 @@ pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> an
     }
 
     let calm = play_both(player, notes).await?;
-    if matches!(calm, Calm::Applied(_) | Calm::Lost(..)) || !player.renewer.move_to_present() {
+    let may_need_later_times = matches!(calm, Calm::Unchanged(_) | Calm::Late(..));
+    if !may_need_later_times || !player.renewer.move_to_present() {
         return Ok(calm);
     }
+
     if let Calm::Late(_, names) = calm {
         notes.push(format!(
-            "the storm started again with times ahead of the clock, because events were skipped as late: {}",
+            "the storm started again with times ahead of the clock, because events were skipped as \
+             late: {}",
             shortened(names).join(", ")
         ));
     }
@@ -132,10 +136,12 @@ async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::
         return Ok(Calm::Lost(second.played, second.losses));
     }
 
-    let mut effects = player.renewer.source().effects.iter();
-    if !second.stored.is_empty() && effects.any(|effect| effect.states().is_some()) {
+    let effects = &player.renewer.source().effects;
+    let has_states = effects.iter().any(|effect| effect.states().is_some());
+    if has_states && !second.stored.is_empty() {
         notes.push(REMEMBERS_STATES.to_owned());
     }
+
     let mut baseline = compare(player, &first, &second);
     if first.has_given_up || second.has_given_up {
         notes.push(MAY_OVERLAP.to_owned());
@@ -146,10 +152,13 @@ async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::
 
 /// Learns from two calm rounds what the right result is.
 fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::Result<Baseline> {
-    let (one, other) = (&first.played.found, &second.played.found);
+    let one = &first.played.found;
+    let other = &second.played.found;
     let mut varying = Varying::new();
-    let learnt = one.learn(other, &mut varying);
-    if let Err(what) = learnt.and_then(|()| first.before.learn(&second.before, &mut varying)) {
+    let learnt = one
+        .learn(other, &mut varying)
+        .and_then(|()| first.before.learn(&second.before, &mut varying));
+    if let Err(what) = learnt {
         bail!(
             "two calm rounds differ in {what}, although each sent the same events one at a time, \
              so there is no right result to compare with. The first went from [{}] to [{}], and \
@@ -269,13 +278,18 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         }
     };
     if found != state {
-        lag = lag.max(took + waiting_since.map_or(Duration::ZERO, |since| sent - since));
+        let waited_before = waiting_since.map_or(Duration::ZERO, |since| sent - since);
+        lag = lag.max(took + waited_before);
     }
+
     round.await_retries().await?;
     let has_given_up = round.has_given_up;
     let source = round.player.renewer.source();
-    let requests = round.samples().iter().map(|sample| sample.events(source));
-    let requests = requests.collect::<anyhow::Result<Vec<_>>>()?;
+    let requests = round
+        .samples()
+        .iter()
+        .map(|sample| sample.events(source))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let played = round.end(found.clone(), found);
 
     let mut stored = Vec::new();
@@ -291,19 +305,19 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     }
 
     // The store may belong to another server than the endpoint, or the endpoint to the application.
-    let is_own = |event: &Stored| {
-        let has_own_path = player
-            .sekali
-            .as_ref()
-            .is_some_and(|sekali| sekali.has_own_path);
-        has_own_path || player.sent_ids.contains_key(&event.fate.event.event_id)
-    };
+    let has_own_path = player
+        .sekali
+        .as_ref()
+        .is_some_and(|sekali| sekali.has_own_path);
+    let is_own =
+        |event: &Stored| has_own_path || player.sent_ids.contains_key(&event.fate.event.event_id);
     let earlier = first.iter().flat_map(|first| &first.stored);
     let losses = if stored.iter().chain(earlier).any(is_own) {
         lost::find(&requests, &stored)
     } else {
         Vec::new()
     };
+
     Ok(Observed {
         played,
         stored,
@@ -351,11 +365,13 @@ fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
         }
         Answer::Cut | Answer::TimedOut(_) => bail!("the connection of {name} was cut"),
     };
+
     let hint = match status {
         300..400 => "redirects are not followed, so use the URL that it redirects to",
         400 | 401 => "check that it has the same secret, and verifies the raw body",
         403 | 419 => {
-            "check that the route is exempt from CSRF protection, has the same secret, and verifies the raw body"
+            "check that the route is exempt from CSRF protection, has the same secret, and \
+             verifies the raw body"
         }
         404 | 405 => "check the URL's path",
         _ => "see its log",

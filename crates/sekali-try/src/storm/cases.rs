@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::bail;
 use sekali_model::text::counted;
 
 use super::attacks::Attack;
@@ -114,19 +114,12 @@ pub(super) fn plan(len: usize, seed: u64, only: &[String]) -> anyhow::Result<Vec
     let mut cases = all(len, seed);
     let fits = |case: &StormCase, name: &String| case.name == *name || case.kind.name() == name;
     for name in only {
-        let names = || {
-            cases
-                .iter()
-                .map(|case| &*case.name)
-                .collect::<Vec<_>>()
-                .join(", ")
-        };
-        ensure!(
-            cases.iter().any(|case| fits(case, name)),
-            "--only: there is no case {name}, only {}",
-            names()
-        );
+        if !cases.iter().any(|case| fits(case, name)) {
+            let names: Vec<&str> = cases.iter().map(|case| &*case.name).collect();
+            bail!("--only: there is no case {name}, only {}", names.join(", "));
+        }
     }
+
     cases.retain(|case| only.is_empty() || only.iter().any(|name| fits(case, name)));
     Ok(cases)
 }
@@ -146,47 +139,43 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
     let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
     orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
 
+    let duplicates = orders::with_duplicates(len).map(DeliveryPattern::Sequence);
+    let orders = orders.into_iter().map(DeliveryPattern::Sequence);
+    let burst_count = if len > 1 { BURSTS } else { 0 };
+    let cuts = [Cut::BeforeAnswer, Cut::InBody].map(DeliveryPattern::Cut);
+
     // These kinds have several cases, with names such as `twins-3`.
     let numbered: [(Kind, Vec<DeliveryPattern>); 5] = [
-        (
-            Kind::Duplicates,
-            orders::with_duplicates(len)
-                .map(DeliveryPattern::Sequence)
-                .into(),
-        ),
+        (Kind::Duplicates, duplicates.into()),
         (Kind::Twins, twins.collect()),
-        (
-            Kind::Order,
-            orders.into_iter().map(DeliveryPattern::Sequence).collect(),
-        ),
-        (
-            Kind::Burst,
-            vec![DeliveryPattern::Burst; if len > 1 { BURSTS } else { 0 }],
-        ),
-        (
-            Kind::Cut,
-            [Cut::BeforeAnswer, Cut::InBody]
-                .map(DeliveryPattern::Cut)
-                .into(),
-        ),
+        (Kind::Order, orders.collect()),
+        (Kind::Burst, vec![DeliveryPattern::Burst; burst_count]),
+        (Kind::Cut, cuts.into()),
     ];
-    let numbered = numbered.into_iter().flat_map(|(kind, patterns)| {
-        (1..).zip(patterns).map(move |(number, pattern)| StormCase {
-            name: format!("{}-{number}", kind.name()),
-            kind,
-            pattern,
-        })
-    });
+    let mut cases = Vec::new();
+    for (kind, patterns) in numbered {
+        for (number, pattern) in (1..).zip(patterns) {
+            let name = format!("{}-{number}", kind.name());
+            cases.push(StormCase {
+                name,
+                kind,
+                pattern,
+            });
+        }
+    }
 
     // These have one case, which has the kind's name.
-    let attacks = Attack::ALL.map(|attack| (Kind::Attack(attack), DeliveryPattern::Attack(attack)));
-    let single = [(Kind::Rollback, DeliveryPattern::Rollback)]
-        .into_iter()
-        .chain(attacks);
-    let single = single.map(|(kind, pattern)| StormCase {
+    let single = |kind: Kind, pattern| StormCase {
         name: kind.name().to_owned(),
         kind,
         pattern,
-    });
-    numbered.chain(single).collect()
+    };
+    cases.push(single(Kind::Rollback, DeliveryPattern::Rollback));
+    for attack in Attack::ALL {
+        cases.push(single(
+            Kind::Attack(attack),
+            DeliveryPattern::Attack(attack),
+        ));
+    }
+    cases
 }

@@ -117,15 +117,13 @@ impl Endpoint {
         let (default_port, tls) = match uri.scheme_str() {
             Some("http") => (80, None),
             Some("https") => {
-                let roots = ca_file.map(|path| {
+                let read = |path: &Path| {
                     files::read(path).with_context(|| format!("could not read {}", path.display()))
-                });
-                let connector =
-                    tls_connector(roots.transpose()?.as_deref()).map_err(anyhow::Error::msg)?;
-                (
-                    443,
-                    Some((connector, ServerName::try_from(host.to_owned())?)),
-                )
+                };
+                let roots = ca_file.map(read).transpose()?;
+                let connector = tls_connector(roots.as_deref()).map_err(anyhow::Error::msg)?;
+                let server = ServerName::try_from(host.to_owned())?;
+                (443, Some((connector, server)))
             }
             _ => bail!(FORM),
         };
@@ -135,10 +133,11 @@ impl Endpoint {
             .rsplit(']')
             .next()
             .is_some_and(|rest| rest.contains(':'));
-        let port = uri
-            .port_u16()
-            .or((!has_port).then_some(default_port))
-            .context("the URL's port is invalid")?;
+        let port = match uri.port_u16() {
+            Some(port) => port,
+            None if has_port => bail!("the URL's port is invalid"),
+            None => default_port,
+        };
 
         // No name is looked up, because its address could change, and the lookup would leave this machine.
         let name = host.to_ascii_lowercase();
@@ -148,17 +147,21 @@ impl Endpoint {
             &name
         };
         let is_loopback = |address: std::net::IpAddr| address.to_canonical().is_loopback();
+        let names_this_machine =
+            host_to_reach == "localhost" || host_to_reach.parse().is_ok_and(is_loopback);
+
         let mut addresses = Vec::new();
-        if host_to_reach == "localhost" || host_to_reach.parse().is_ok_and(is_loopback) {
-            addresses.extend(
-                lookup_host((host_to_reach, port))
-                    .await
-                    .with_context(|| format!("could not resolve {host}"))?,
-            );
+        if names_this_machine {
+            let resolved = lookup_host((host_to_reach, port))
+                .await
+                .with_context(|| format!("could not resolve {host}"))?;
+            addresses.extend(resolved);
         }
+        let has_only_loopback = addresses.iter().all(|address| is_loopback(address.ip()));
         ensure!(
-            !addresses.is_empty() && addresses.iter().all(|address| is_loopback(address.ip())),
-            "{host} is not a loopback address, and a storm is sent only to this machine; use localhost, 127.0.0.1 or [::1]"
+            !addresses.is_empty() && has_only_loopback,
+            "{host} is not a loopback address, and a storm is sent only to this machine; use \
+             localhost, 127.0.0.1 or [::1]"
         );
 
         Ok(Self {
@@ -192,17 +195,19 @@ impl Endpoint {
 
     async fn connect(&self) -> anyhow::Result<Box<dyn Socket>> {
         let name = self.authority.to_str()?;
-        let socket = TcpStream::connect(&self.addresses[..]).await;
-        let socket = socket
+        let socket = TcpStream::connect(&self.addresses[..])
+            .await
             .with_context(|| format!("could not connect to {name}; is the endpoint running?"))?;
         socket.set_nodelay(true)?;
+
         let Some((connector, server)) = &self.tls else {
             return Ok(Box::new(socket));
         };
-        let secured = connector.connect(server.clone(), socket).await;
-        Ok(Box::new(secured.with_context(|| {
-            format!("TLS handshake with {name} failed")
-        })?))
+        let secured = connector
+            .connect(server.clone(), socket)
+            .await
+            .with_context(|| format!("TLS handshake with {name} failed"))?;
+        Ok(Box::new(secured))
     }
 
     /// Sends a signed request to `path`. Fails if the endpoint hangs, or the storm has used up its requests.
@@ -222,17 +227,16 @@ impl Endpoint {
             .method(&request.method)
             .uri(path)
             .body(())?;
-        head.headers_mut().clone_from(&request.headers);
-        head.headers_mut()
+        let headers = head.headers_mut();
+        headers.clone_from(&request.headers);
+        headers
             .entry(header::HOST)
             .or_insert_with(|| self.authority.clone());
-        head.headers_mut()
+        headers
             .entry(header::USER_AGENT)
             .or_insert(HeaderValue::from_static("sekali-storm"));
-        head.headers_mut()
-            .insert(header::CONTENT_LENGTH, request.body.len().into());
-        head.headers_mut()
-            .insert(header::CONNECTION, HeaderValue::from_static("close"));
+        headers.insert(header::CONTENT_LENGTH, request.body.len().into());
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
 
         let mut sent = Instant::now();
         let exchange = async {
@@ -244,8 +248,9 @@ impl Endpoint {
             }
         };
         let answer = if let SendMode::MayHang(limit) = mode {
-            let answer = timeout(limit, exchange).await;
-            answer.unwrap_or(Answer::TimedOut(limit))
+            timeout(limit, exchange)
+                .await
+                .unwrap_or(Answer::TimedOut(limit))
         } else {
             let Ok(answer) = timeout(ANSWER_TIMEOUT, exchange).await else {
                 bail!(
@@ -255,6 +260,7 @@ impl Endpoint {
             };
             answer
         };
+
         Ok(Exchange {
             sent,
             ended: Instant::now(),
@@ -308,7 +314,9 @@ async fn exchange(
         while start.len() < MAX_ANSWER_BYTES
             && let Some(Ok(frame)) = body.frame().await
         {
-            start.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
+            if let Some(data) = frame.data_ref() {
+                start.extend_from_slice(data);
+            }
         }
         Ok(Answer::Status(
             head.status.as_u16(),

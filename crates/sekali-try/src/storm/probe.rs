@@ -31,60 +31,51 @@ enum Action {
 impl Probe {
     pub(super) async fn open(storm: &Storm) -> anyhow::Result<Self> {
         const UNREACHABLE: &str = "could not open --database";
-        let database = storm
-            .database
-            .as_deref()
-            .map(|url| parse_database("--database", url))
-            .transpose()?;
-        let Some(database) = database else {
-            let name = storm.destroy.clone().filter(|name| !name.is_empty());
+        let reset_command = Action::Command(storm.reset_command.clone().unwrap_or_default());
+        let check_command = Action::Command(storm.check_command.clone().unwrap_or_default());
+
+        let Some(url) = &storm.database else {
+            let name = storm.destroy.clone().unwrap_or_default();
+            ensure!(
+                !name.is_empty(),
+                "--reset-command may destroy anything; if it resets a test store, confirm with \
+                 --destroy and that store's name"
+            );
             return Ok(Self {
-                reset: Action::Command(storm.reset_command.clone().unwrap_or_default()),
-                check: Action::Command(storm.check_command.clone().unwrap_or_default()),
-                name: name.context("--reset-command may destroy anything; if it resets a test store, confirm with --destroy and that store's name")?,
+                reset: reset_command,
+                check: check_command,
+                name,
             });
         };
+
+        let database = parse_database("--database", url)?;
         let mut reader = DirectConnection::read_only(&database)
             .await
             .context(UNREACHABLE)?;
         let name = reader.name().await.context(UNREACHABLE)?;
-        match (&storm.destroy, &storm.reset) {
-            (Some(given), _) => ensure!(
+
+        // A reset that could destroy data needs the database's name as a confirmation.
+        if let Some(given) = &storm.destroy {
+            ensure!(
                 is_name_of(&database, &name, given),
                 "--destroy names {given}, but the database is {name}"
-            ),
-            (None, reset) => {
-                let risk = match reset {
-                    Some(sql) => reader.find_loss(sql).await.map(|loss| match loss {
-                        DataLossRisk::Rows(statement) => {
-                            format!("--reset would delete or overwrite rows: {statement}")
-                        }
-                        DataLossRisk::Unknown(statement) => format!(
-                            "--reset may delete rows, because it is not known what this does: {statement}"
-                        ),
-                    }),
-                    None => Some("--reset-command may delete rows".to_owned()),
-                };
-                if let Some(risk) = risk {
-                    bail!(
-                        "{risk}\n  If {database} is a test database, confirm with --destroy {name}"
-                    );
-                }
-            }
+            );
+        } else if let Some(risk) = describe_risk(&mut reader, storm.reset.as_deref()).await {
+            bail!("{risk}\n  If {database} is a test database, confirm with --destroy {name}");
         }
+
         let reset = match &storm.reset {
-            Some(sql) => Action::Sql(
-                DirectConnection::open(&database)
+            Some(sql) => {
+                let writer = DirectConnection::open(&database)
                     .await
-                    .context(UNREACHABLE)?
-                    .into(),
-                sql.clone(),
-            ),
-            None => Action::Command(storm.reset_command.clone().unwrap_or_default()),
+                    .context(UNREACHABLE)?;
+                Action::Sql(writer.into(), sql.clone())
+            }
+            None => reset_command,
         };
         let check = match &storm.check {
             Some(sql) => Action::Sql(reader.into(), sql.clone()),
-            None => Action::Command(storm.check_command.clone().unwrap_or_default()),
+            None => check_command,
         };
         Ok(Self { reset, check, name })
     }
@@ -112,12 +103,14 @@ impl Probe {
             Action::Sql(db, sql) => in_time(async { Ok(db.rows(sql).await?) })
                 .await
                 .context("--check failed")?,
-            Action::Command(command) => rows_of(
-                &in_time(shell(command))
+            Action::Command(command) => {
+                let output = in_time(shell(command))
                     .await
-                    .context("--check-command failed")?,
-            ),
+                    .context("--check-command failed")?;
+                rows_of(&output)
+            }
         };
+
         ensure!(
             found.rows.len() <= MAX_ROWS,
             "the check returns more than {MAX_ROWS} rows; select only those that the events write"
@@ -126,10 +119,32 @@ impl Probe {
     }
 }
 
-/// A SQLite file may also be named by its path, or without its extension.
+/// Says why the reset could destroy data, if it could. `reset_sql` is `None` for a shell command.
+async fn describe_risk(reader: &mut DirectConnection, reset_sql: Option<&str>) -> Option<String> {
+    let Some(sql) = reset_sql else {
+        return Some("--reset-command may delete rows".to_owned());
+    };
+    let risk = match reader.find_loss(sql).await? {
+        DataLossRisk::Rows(statement) => {
+            format!("--reset would delete or overwrite rows: {statement}")
+        }
+        DataLossRisk::Unknown(statement) => {
+            format!("--reset may delete rows, because it is not known what this does: {statement}")
+        }
+    };
+    Some(risk)
+}
+
+/// Returns whether `given` names the database. A SQLite file may also be named by its path, or
+/// without its extension.
 fn is_name_of(database: &Database, name: &str, given: &str) -> bool {
-    given == name
-        || matches!(database, Database::Sqlite(path) if path.as_os_str() == given || path.file_stem().is_some_and(|stem| stem == given))
+    if given == name {
+        return true;
+    }
+    let Database::Sqlite(path) = database else {
+        return false;
+    };
+    path.as_os_str() == given || path.file_stem().is_some_and(|stem| stem == given)
 }
 
 async fn in_time<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -158,9 +173,11 @@ async fn shell(command: &str) -> anyhow::Result<String> {
         .stderr(Stdio::piped())
         .process_group(0)
         .spawn()?;
+
     let mut running = Running(Some(Pid::from_child(&child)));
     let output = tokio::task::spawn_blocking(|| child.wait_with_output()).await??;
     running.0 = None;
+
     ensure!(
         output.status.success(),
         "{}: {}",

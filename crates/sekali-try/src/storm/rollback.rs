@@ -52,6 +52,7 @@ pub(super) async fn play(
         Ok(targets) => targets,
         Err(reason) => return Ok(Verdict::Skipped(format!("{reason:#}"))),
     };
+
     // Within one round, a generated value that changes is a change too.
     let mut round = player.begin(&Varying::new()).await?;
     let verdict = try_each(&mut round, baseline, &targets).await?;
@@ -73,8 +74,11 @@ async fn try_each(
 
     for (request, sample) in round.with_other_ids().iter().enumerate() {
         let events = sample.events(source)?;
-        let routes = baseline.routes.iter();
-        for route in routes.filter(|route| route.request == request) {
+        let routes = baseline
+            .routes
+            .iter()
+            .filter(|route| route.request == request);
+        for route in routes {
             let Some(event) = events.get(route.part) else {
                 continue;
             };
@@ -89,8 +93,10 @@ async fn try_each(
 
             // A change that stays is a fault, unless a handler has declared it with `outside`.
             let found = change(round, &before, pending.len()).await?;
-            let (name, report) = (&names[request], &reply.report);
-            if !report.beside.is_empty() || found.is_some() && report.outside.is_empty() {
+            let name = &names[request];
+            let report = &reply.report;
+            let has_undeclared_change = found.is_some() && report.outside.is_empty();
+            if !report.beside.is_empty() || has_undeclared_change {
                 let found = found.unwrap_or_else(|| before.clone());
                 return Ok(verdict::not_rolled_back(
                     name,
@@ -98,7 +104,9 @@ async fn try_each(
                     round.end(before, found),
                 ));
             }
-            notes.extend(found.map(|_| verdict::changed_outside(name, &report.outside)));
+            if found.is_some() {
+                notes.push(verdict::changed_outside(name, &report.outside));
+            }
 
             match reply.failure() {
                 Some(failure) if failure.reason == Reason::DestinationUnavailable => {
@@ -139,13 +147,17 @@ fn targets(
     baseline: &Baseline,
     ca_file: Option<&PathBuf>,
 ) -> anyhow::Result<BTreeMap<App, Target>> {
-    let sekali = player.sekali.as_ref().filter(|sekali| sekali.has_handlers);
-    let sekali = sekali.context("it needs a config file whose source has handlers")?;
+    let sekali = player
+        .sekali
+        .as_ref()
+        .filter(|sekali| sekali.has_handlers)
+        .context("it needs a config file whose source has handlers")?;
     sekali.database().context("could not read Sekali's store")?;
     ensure!(
         !baseline.routes.is_empty(),
         "Sekali's store shows no event of the calm round that reached a handler"
     );
+
     let loopback = |own: Option<PathBuf>| -> Arc<dyn Forwarder> {
         let ca_file = own.or_else(|| ca_file.cloned());
         Arc::new(Loopback { ca_file })
@@ -165,6 +177,7 @@ fn targets(
         let handlers = handlers.context("the destination is not an application with handlers")?;
         anyhow::Ok((app.clone(), Target { handlers, edit }))
     };
+
     let apps = BTreeSet::from_iter(baseline.routes.iter().map(|route| &route.app));
     apps.into_iter()
         .map(target)
@@ -183,15 +196,22 @@ async fn change(
     if found == *before {
         return Ok(None);
     }
+
     round.await_handled(None).await?;
     let has_retry_ended = round.work().await?.pending().len() < pending;
-    Ok((!has_retry_ended).then_some(found))
+    if has_retry_ended {
+        return Ok(None);
+    }
+    Ok(Some(found))
 }
 
 impl Target {
     async fn roll_back(&self, event: &NewEvent, source: &Source) -> Result<AppReply, TooOld> {
         let now_ms = Clock::System.now_ms();
-        let body = event.body.clone();
+        let body = match &self.edit {
+            Some(edit) => edit(event.body.clone()),
+            None => event.body.clone(),
+        };
         let message = Message {
             id: String::new(),
             source: source.id.to_string(),
@@ -202,23 +222,27 @@ impl Target {
             entity_id: event.entity_id.clone(),
             topic: None,
             headers: headers::read(&event.headers),
-            body: self.edit.iter().fold(body, |body, edit| edit(body)),
+            body,
             is_stale: false,
             attempt: 1,
             received_at: now_ms,
             traceparent: None,
         };
+
         let mut trial = AppEvent {
             version: event.position.version,
             occurred_at: event.position.occurred_at,
             ..AppEvent::new(message, Some(source))
         };
         trial.placed.sort_key = sort_key(&event.position, now_ms);
+
         let reply = self.handlers.ask(&trial, &LibraryAction::Rollback).await?;
         let report = &reply.report;
-        if report.late.is_empty() || !report.beside.is_empty() || !report.outside.is_empty() {
+        let has_escaped_transaction = !report.beside.is_empty() || !report.outside.is_empty();
+        if report.late.is_empty() || has_escaped_transaction {
             return Ok(reply);
         }
+
         // Only Sekali knows the key that follows a tie or an entity's reset. The highest one comes second, because a handler that
         // commits would store it, and make all later events late.
         trial.placed.sort_key = HIGHEST_KEY.to_owned();
@@ -228,16 +252,17 @@ impl Target {
 
 /// Returns the key that Sekali gives an event without a history.
 fn sort_key(position: &Position, received_at: i64) -> String {
+    let rank = if position.is_placed() {
+        position.rank
+    } else {
+        0
+    };
     let key = SortKey {
         after: None,
         epoch_ms: None,
         outranks_versions: false,
         position: Position {
-            rank: if position.is_placed() {
-                position.rank
-            } else {
-                0
-            },
+            rank,
             ..position.clone()
         },
         sequence: None,
@@ -262,6 +287,7 @@ impl Loopback {
         let exchange = endpoint
             .send(&request, &endpoint.path, SendMode::Plain)
             .await?;
+
         match exchange.answer {
             Answer::Status(status, body) => Ok(StoredAnswer {
                 status,

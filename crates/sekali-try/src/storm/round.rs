@@ -171,13 +171,18 @@ impl Baseline {
     }
 
     pub(super) fn note(&self) -> Option<String> {
+        if self.varying.is_empty() {
+            return None;
+        }
         let names: Vec<String> = self
             .varying
             .keys()
             .map(|index| self.after.column_name(*index))
             .collect();
-        (!names.is_empty())
-            .then(|| format!("generated values are ignored in: {}", names.join(", ")))
+        Some(format!(
+            "generated values are ignored in: {}",
+            names.join(", ")
+        ))
     }
 }
 
@@ -187,8 +192,9 @@ impl<'s> Player<'s> {
         let DeliveryPattern::Attack(attack) = case.pattern else {
             return None;
         };
-        let mut samples = self.renewer.samples().iter();
-        samples
+        self.renewer
+            .samples()
+            .iter()
             .find_map(|sample| self.signer.attack(attack, sample).err())
             .map(str::to_owned)
     }
@@ -256,12 +262,13 @@ impl<'s> Player<'s> {
             work = sekali.work(mark).await?;
         }
 
-        let own_events = work
+        let own_seqs = work
             .events
             .iter()
-            .filter(|event| self.sent_ids.contains_key(&event.event_id));
-        let seqs = own_events.map(|event| event.seq).collect();
-        sekali.forget_payments(seqs).await
+            .filter(|event| self.sent_ids.contains_key(&event.event_id))
+            .map(|event| event.seq)
+            .collect();
+        sekali.forget_payments(own_seqs).await
     }
 
     /// Plays a case in a round of its own.
@@ -312,6 +319,7 @@ impl<'s> Player<'s> {
             round.await_handled(None).await?;
             round.await_overtaken_prepares().await?;
         }
+
         let is_right = |state: &State| *state == baseline.after;
         let quiet = MIN_QUIET + baseline.lag;
         let (mut found, _) = round.settle(is_right, quiet).await?;
@@ -361,12 +369,8 @@ impl Round<'_, '_> {
     }
 
     pub(super) async fn check(&mut self) -> anyhow::Result<State> {
-        Ok(State::new(
-            self.player.probe.check().await?,
-            &self.events,
-            self.began_ms,
-        )
-        .without(&self.varying))
+        let rows = self.player.probe.check().await?;
+        Ok(State::new(rows, &self.events, self.began_ms).without(&self.varying))
     }
 
     async fn exchange(
@@ -417,16 +421,12 @@ impl Round<'_, '_> {
                 .requests
                 .iter()
                 .any(|request| request.event == event && request.role == Role::First);
-            self.send(
-                event,
-                if is_known {
-                    Role::Duplicate
-                } else {
-                    Role::First
-                },
-                SendMode::Plain,
-            )
-            .await?;
+            let role = if is_known {
+                Role::Duplicate
+            } else {
+                Role::First
+            };
+            self.send(event, role, SendMode::Plain).await?;
         }
         Ok(())
     }
@@ -480,8 +480,11 @@ impl Round<'_, '_> {
         role: Role,
         apart: Duration,
     ) -> anyhow::Result<()> {
-        let signed = events.iter().map(|event| Ok((*event, self.sign(*event)?)));
-        let signed: BTreeMap<usize, Outgoing> = signed.collect::<anyhow::Result<_>>()?;
+        let mut signed = BTreeMap::new();
+        for event in events {
+            signed.insert(*event, self.sign(*event)?);
+        }
+
         let barrier = Barrier::new(events.len());
         let send = |(number, event): (u32, &usize)| {
             self.exchange(
@@ -496,7 +499,8 @@ impl Round<'_, '_> {
         Ok(())
     }
 
-    /// Also a provider that does not retry lets its users resend an event.
+    /// Sends an event on a connection that is cut, and then again. That applies to every provider,
+    /// because one that does not retry still lets its users resend an event.
     async fn send_cut(&mut self, event: usize, cut: Cut) -> anyhow::Result<()> {
         self.send(event, Role::First, SendMode::Cut(cut)).await?;
         sleep(CUT_PAUSE).await;
@@ -568,21 +572,25 @@ impl Round<'_, '_> {
             .clone()
             .filter(|request| request.exchange.answer.is_success());
         let mut seen: BTreeSet<usize> = accepted.map(|request| request.event).collect();
-        let mut last: Vec<_> = genuine
-            .rev()
-            .filter(|request| seen.insert(request.event))
-            .collect();
+
+        let mut last = Vec::new();
+        for request in genuine.rev() {
+            if seen.insert(request.event) {
+                last.push(request);
+            }
+        }
         last.reverse();
         last
     }
 
     /// Sends the events again that were not accepted, if the provider would. Fails if the endpoint is down.
     pub(super) async fn retry(&mut self) -> anyhow::Result<()> {
-        for pause in RETRY_PAUSES_MS
-            .into_iter()
-            .filter(|_| self.player.signer.retries())
-            .collect::<Vec<_>>()
-        {
+        let pauses_ms: &[u64] = if self.player.signer.retries() {
+            &RETRY_PAUSES_MS
+        } else {
+            &[]
+        };
+        for pause_ms in pauses_ms {
             let events: Vec<usize> = self
                 .unanswered()
                 .iter()
@@ -591,11 +599,12 @@ impl Round<'_, '_> {
             if events.is_empty() {
                 break;
             }
-            sleep(Duration::from_millis(pause)).await;
+            sleep(Duration::from_millis(*pause_ms)).await;
             for event in events {
                 self.send(event, Role::Retry, SendMode::Plain).await?;
             }
         }
+
         match self.requests.last().map(|request| &request.exchange.answer) {
             Some(Answer::Unreachable(cause)) => bail!("the endpoint went down: {cause}"),
             _ => Ok(()),
@@ -604,10 +613,12 @@ impl Round<'_, '_> {
 
     /// Reads what Sekali has stored of this round. That is nothing if the endpoint is not Sekali.
     pub(super) async fn work(&self) -> anyhow::Result<Work> {
-        match self.player.sekali.as_ref().zip(self.mark) {
-            Some((sekali, mark)) => sekali.work(mark).await,
-            None => Ok(Work::default()),
+        if let Some(sekali) = &self.player.sekali
+            && let Some(mark) = self.mark
+        {
+            return sekali.work(mark).await;
         }
+        Ok(Work::default())
     }
 
     async fn has_late_handler(&self) -> anyhow::Result<bool> {
@@ -638,6 +649,7 @@ impl Round<'_, '_> {
             if !is_busy {
                 break;
             }
+
             self.has_given_up = began.elapsed() >= Timeout(self.player.within + RECORD_DELAY).get();
             sleep(pause_after(began.elapsed())).await;
         }
@@ -646,7 +658,8 @@ impl Round<'_, '_> {
 
     /// Waits for the retries that Sekali makes within `--within`, so that they do not reach the next round.
     pub(super) async fn await_retries(&self) -> anyhow::Result<()> {
-        let (began, within) = (Instant::now(), self.player.within);
+        let began = Instant::now();
+        let within = self.player.within;
         let until_ms = Clock::System.now_ms() + i64::try_from(within.as_millis())?;
         while !self.has_given_up
             && began.elapsed() < Timeout(within).get()
@@ -664,7 +677,8 @@ impl Round<'_, '_> {
         while self.work().await?.has_overtaken_prepare() {
             ensure!(
                 began.elapsed() < MAX_PREPARE_WAIT.max(self.player.within),
-                "events still wait because other events keep overtaking their `prepare`; raise --within"
+                "events still wait because other events keep overtaking their `prepare`; raise \
+                 --within"
             );
             has_waited = true;
             sleep(pause_after(began.elapsed())).await;
@@ -692,15 +706,18 @@ impl Round<'_, '_> {
     /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result, and how long
     /// that took to appear.
     ///
-    /// A right result may be passing: a queue that has applied an event may still hold its duplicate. So it has to last for `quiet`, and for longer
-    /// than it took to appear.
+    /// A right result may not last: a queue that has applied an event may still hold its duplicate.
+    /// So the result has to stay for `quiet`, and for longer than it took to appear.
     pub(super) async fn settle(
         &mut self,
         is_right: impl Fn(&State) -> bool,
         quiet: Duration,
     ) -> anyhow::Result<(State, Duration)> {
-        let (began, within) = (Instant::now(), self.player.within);
-        let (mut state, mut took) = (self.check().await?, Duration::ZERO);
+        let began = Instant::now();
+        let within = self.player.within;
+        let mut state = self.check().await?;
+        let mut took = Duration::ZERO;
+
         while took < within * MAX_EXTENSIONS {
             let limit = if is_right(&state) {
                 quiet.max(MIN_QUIET + took.min(within))
@@ -711,10 +728,13 @@ impl Round<'_, '_> {
             if found == state {
                 return Ok((found, took));
             }
-            (state, took) = (found, began.elapsed());
+            state = found;
+            took = began.elapsed();
         }
+
         bail!(
-            "the result of the check never stops changing; select only what the events write, and not the present time"
+            "the result of the check never stops changing; select only what the events write, and \
+             not the present time"
         )
     }
 }

@@ -110,18 +110,20 @@ impl SekaliStore {
     ) -> anyhow::Result<Option<Self>> {
         let steps: Vec<&str> = path.split(['/', '?']).collect();
         let has_own_path = steps.windows(2).any(|pair| pair == ["hooks", &source.path]);
-        let mut destinations = source
+        let has_app_messages = source
             .effects
             .iter()
-            .filter_map(|effect| effect.destination());
-        let has_app_messages = destinations.any(|id| config.is_app(id));
+            .filter_map(|effect| effect.destination())
+            .any(|id| config.is_app(id));
         if !has_own_path && !has_app_messages {
             return Ok(None);
         }
 
         let definition = config.source_or_only(Some(&source.id))?;
-        let has_app_forward =
-            definition.forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App);
+        let has_app_forward = definition
+            .forward
+            .as_ref()
+            .is_some_and(|to| to.format == ForwardFormat::App);
 
         // The file's other sources may name variables that are not set here.
         let mut own_config = config.clone();
@@ -129,8 +131,8 @@ impl SekaliStore {
         let served = own_config
             .sources_without_secrets()?
             .get(&source.id)
-            .cloned();
-        let served = served.with_context(|| format!("there is no source {}", source.id))?;
+            .cloned()
+            .with_context(|| format!("there is no source {}", source.id))?;
 
         let mut sekali = Self {
             store: run::open_store(&config).await,
@@ -241,6 +243,7 @@ impl SekaliStore {
         };
         let history = self.database()?.read(show).await?;
         let event = history.event;
+
         let attempt = history.attempts.last();
         let decisions: Vec<Decision> = match attempt {
             Some(attempt) => Vec::deserialize(&attempt.decisions)
@@ -259,6 +262,7 @@ impl SekaliStore {
             apps.push(App::Forward);
             summaries.extend(event.error_message.clone());
         }
+
         let mut unbuilt_messages = Vec::new();
         for message in history.messages {
             let is_unbuilt = message.reason.as_deref() == Some(Reason::TransformFailed.code());
@@ -295,12 +299,14 @@ impl SekaliStore {
 impl Outcome {
     fn of_effects(decisions: &[Decision]) -> Self {
         let is_skipped = |effect: &Decision| effect.decision == "skipped";
-        // An effect with `states` remembers the later states of earlier rounds, which no time overrules.
         let is_late = |effect: &Decision| {
-            (is_skipped(effect) || effect.columns.is_some())
-                && effect
-                    .reason
-                    .is_some_and(|reason| reason != Reason::EarlierInSequence)
+            let has_unwritten_columns = is_skipped(effect) || effect.columns.is_some();
+            // An effect with `states` remembers the later states of earlier rounds, which no time
+            // overrules.
+            let has_lost_by_time = effect
+                .reason
+                .is_some_and(|reason| reason != Reason::EarlierInSequence);
+            has_unwritten_columns && has_lost_by_time
         };
         Self {
             has_run: !decisions.iter().all(is_skipped),
@@ -326,11 +332,18 @@ impl Work {
     pub(super) fn is_busy(&self, until_ms: i64) -> bool {
         let is_busy = |status: &str, reason: &Option<String>, due_at: Option<i64>| {
             let is_due = reason.is_none() || due_at.is_some_and(|at| at <= until_ms);
-            status == Status::Processing.code() || is_pending(status) && is_due
+            status == Status::Processing.code() || (is_pending(status) && is_due)
         };
-        let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
-        events.any(|event| is_busy(&event.status, &event.reason, event.next_attempt_at))
-            || messages.any(|sent| is_busy(&sent.status, &sent.reason, sent.next_attempt_at))
+
+        let has_busy_event = self
+            .events
+            .iter()
+            .any(|event| is_busy(&event.status, &event.reason, event.next_attempt_at));
+        let has_busy_message = self
+            .messages
+            .iter()
+            .any(|sent| is_busy(&sent.status, &sent.reason, sent.next_attempt_at));
+        has_busy_event || has_busy_message
     }
 
     /// Returns whether an event waits because other events have overtaken its `prepare`.
@@ -339,9 +352,16 @@ impl Work {
             let error = error.as_deref().unwrap_or_default();
             is_pending(status) && error.contains(OVERTAKEN_PREPARE)
         };
-        let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
-        events.any(|event| waits(&event.status, &event.error_message))
-            || messages.any(|sent| waits(&sent.status, &sent.message))
+
+        let has_waiting_event = self
+            .events
+            .iter()
+            .any(|event| waits(&event.status, &event.error_message));
+        let has_waiting_message = self
+            .messages
+            .iter()
+            .any(|sent| waits(&sent.status, &sent.message));
+        has_waiting_event || has_waiting_message
     }
 
     /// Returns whether an event has yet to be tried for the first time.
