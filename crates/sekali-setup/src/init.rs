@@ -102,26 +102,25 @@ impl Init {
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
         let preset = self.preset.as_deref().and_then(Preset::find);
 
+        let lacks_test_mark = preset.is_some_and(|preset| environment::mark(preset).is_none());
         ensure!(
-            self.environment.is_none()
-                || preset.is_none_or(|preset| environment::mark(preset).is_some()),
+            self.environment.is_none() || !lacks_test_mark,
             "--environment: this provider does not mark its test events; give each environment a source and a secret of its own"
         );
-        self.api_key
-            .as_deref()
-            .map(api::check_reference)
-            .transpose()?;
-
-        let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        self.may_ask = is_interactive && path.as_os_str() != "-" && (self.add || !path.exists());
-        if self.add {
-            return add::add(self, &path)
-                .await
-                .map(|()| sekali_terminal::exit_code::DONE);
+        if let Some(reference) = &self.api_key {
+            api::check_reference(reference)?;
         }
 
-        let is_bare = self.is_bare();
-        if is_bare && path.exists() && (self.docker || self.systemd) {
+        let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        let only_prints = path.as_os_str() == "-";
+        self.may_ask = is_interactive && !only_prints && (self.add || !path.exists());
+        if self.add {
+            add::add(self, &path).await?;
+            return Ok(sekali_terminal::exit_code::DONE);
+        }
+
+        let wants_deployment = self.docker || self.systemd;
+        if self.is_bare() && path.exists() && wants_deployment {
             return self.deploy(&path);
         }
         self.use_default_key();
@@ -130,7 +129,7 @@ impl Init {
         }
 
         // Named after the config file, because other config files in the folder have their own tables.
-        let schema = if path.as_os_str() == "-" {
+        let schema = if only_prints {
             Path::new(DEFAULT_FILE).with_extension("sql")
         } else {
             path.with_extension("sql")
@@ -152,21 +151,16 @@ impl Init {
             generated.next_steps += deploy::STEPS;
         }
 
-        if path.as_os_str() == "-" {
-            output::lines(generated.config.trim_end());
-            if !generated.summary.is_empty() {
-                output::notes(generated.summary.trim_end());
-            }
-            if let Some(project) = &generated.project {
-                output::notes(&format!("{}\n{}", project.listing(), generated.next_steps));
-            }
-            if let Some(sql) = generated.schema {
-                output::notes(&format!("save this as {}:\n{sql}", schema.display()));
-            }
+        if only_prints {
+            print_all(&generated, &schema);
             return Ok(sekali_terminal::exit_code::DONE);
         }
 
-        let setup = schema.file_name().filter(|_| generated.schema.is_some());
+        let setup = if generated.schema.is_some() {
+            schema.file_name()
+        } else {
+            None
+        };
         let mut files = vec![(path.clone(), generated.config)];
         files.extend(self.deployment(&path, setup.map(Path::new))?);
         files.extend(generated.schema.map(|sql| (schema, sql)));
@@ -199,14 +193,12 @@ impl Init {
     /// Returns the preset and the sample that describe the events.
     fn payload(&self) -> anyhow::Result<(Option<&'static Preset>, Option<SamplePayload>)> {
         let preset = self.find_preset()?;
-        let sample = self.sample.as_deref().map(|path| {
-            sample_file::read(
-                path,
-                preset,
-                self.object.as_deref().or(self.table.as_deref()),
-            )
-        });
-        Ok((preset, sample.transpose()?))
+        let Some(path) = &self.sample else {
+            return Ok((preset, None));
+        };
+        let name = self.object.as_deref().or(self.table.as_deref());
+        let sample = sample_file::read(path, preset, name)?;
+        Ok((preset, Some(sample)))
     }
 
     /// Gives a new mirror the usual variable for its API key, since only an import can fill it.
@@ -238,6 +230,7 @@ impl Init {
             .deployment(path, setup.as_deref())?
             .into_iter()
             .partition(|(path, _)| path.exists());
+
         for (path, _) in existing {
             output::note(&format!(
                 "{} already exists and was not changed",
@@ -245,6 +238,7 @@ impl Init {
             ));
         }
         write_all(&missing)?;
+
         if self.docker {
             output::notes(&format!(
                 "\n{}to run in a container, {} must set server.listen = \"{}\"",
@@ -280,6 +274,7 @@ impl Init {
     ) -> anyhow::Result<()> {
         let mut ask = |question: &str| prompt(question, answers, questions);
         let is_bare = self.is_bare();
+
         while is_bare && self.preset.is_none() {
             self.preset =
                 ask("Which provider, such as stripe? [none: write a file with every key]")?;
@@ -292,10 +287,12 @@ impl Init {
                 }
             }
         }
+
         if is_bare {
             self.store = ask("Which database? postgres://…, mysql://… [sqlite:sekali.db]")?;
             self.table = ask("Which table should events update? [none yet]")?;
         }
+
         let has_mark = self
             .preset
             .as_deref()
@@ -321,10 +318,14 @@ fn prompt(
     let shown = question.replace(|letter: char| letter.is_control() && letter != '\n', " ");
     write!(questions, "{shown} ")?;
     questions.flush()?;
+
     let mut answer = String::new();
     answers.read_line(&mut answer)?;
     let answer = answer.trim();
-    Ok((!answer.is_empty()).then(|| answer.to_owned()))
+    if answer.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(answer.to_owned()))
 }
 
 /// Returns the folder of the user's project, in which the config file is.
@@ -335,6 +336,20 @@ fn folder_of(config: &Path) -> &Path {
 /// Quotes a string for TOML or JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
+}
+
+/// Prints the config file, and all that comes with it as notes. `schema` is the SQL file's path.
+fn print_all(generated: &file::GeneratedConfig, schema: &Path) {
+    output::lines(generated.config.trim_end());
+    if !generated.summary.is_empty() {
+        output::notes(generated.summary.trim_end());
+    }
+    if let Some(project) = &generated.project {
+        output::notes(&format!("{}\n{}", project.listing(), generated.next_steps));
+    }
+    if let Some(sql) = &generated.schema {
+        output::notes(&format!("save this as {}:\n{sql}", schema.display()));
+    }
 }
 
 /// Creates the files. Writes nothing if any of them already exists.

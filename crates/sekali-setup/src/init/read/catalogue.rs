@@ -33,22 +33,21 @@ impl Catalogue {
         if matches!(config.database()?, Database::Sqlite(path) if !path.exists()) {
             return Ok(Self::default());
         }
+
         let store = open(config).await?;
         let mut tables = BTreeMap::new();
-        tables.extend(
-            store
-                .read(ReadTable::new(name))
-                .await?
-                .map(|table| (name.to_owned(), table)),
-        );
+        if let Some(table) = store.read(ReadTable::new(name)).await? {
+            tables.insert(name.to_owned(), table);
+        }
+
         let schema = |table: &str| table.rsplit_once('.').map(|(schema, _)| schema.to_owned());
         for other in store.read(ListTables).await? {
-            if other.starts_with("webhook_")
-                || other.contains(".webhook_")
-                || (tables.contains_key(name) && is_same_table(&other, name))
-            {
+            let is_of_sekali = other.starts_with("webhook_") || other.contains(".webhook_");
+            let is_already_read = tables.contains_key(name) && is_same_table(&other, name);
+            if is_of_sekali || is_already_read {
                 continue;
             }
+
             // Of a table in another schema, or one that the role may not see, only the name is known.
             let is_near = schema(&other).is_none() || schema(&other) == schema(name);
             let table = if is_near {
@@ -94,6 +93,7 @@ impl Catalogue {
         let Some((parent, theirs)) = declared else {
             return self.by_convention(column);
         };
+
         let (name, table) = self.iter().find(|(name, _)| is_same_table(name, parent))?;
         let column = table
             .columns
@@ -109,9 +109,18 @@ impl Catalogue {
 
     /// An integer `customer_id` refers to the generated `id` of the one table of customers.
     fn by_convention(&self, own: &TableColumn) -> Option<Reference<'_>> {
-        let thing = referent(&own.name).filter(|_| own.column_type.is_numeric())?;
+        if !own.column_type.is_numeric() {
+            return None;
+        }
+
+        let thing = referent(&own.name)?;
         let mut tables = self.iter().filter(|(name, _)| holds(name, &thing));
-        let (name, table) = tables.next().filter(|_| tables.next().is_none())?;
+        let (name, table) = tables.next()?;
+        let is_ambiguous = tables.next().is_some();
+        if is_ambiguous {
+            return None;
+        }
+
         let is_id = |column: &&TableColumn| {
             column.is_primary && normalize(&column.name) == "id" && column.column_type.is_numeric()
         };
@@ -146,6 +155,7 @@ pub(crate) async fn open(config: &Config) -> anyhow::Result<Store> {
             .context(FAILED)?;
         return Ok(sandbox.store().clone());
     }
+
     // Only the user's tables are read, so it does not matter where Sekali's are.
     let mut settings = config.store_settings(StoreSettings::beside)?;
     settings.schema = Schema::Any;

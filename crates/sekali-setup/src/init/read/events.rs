@@ -47,22 +47,21 @@ impl<'p> EventReader<'p> {
         let Some((_, events)) = self.source.as_ref().and_then(admit) else {
             return Vec::from_iter(read(request.clone(), None));
         };
-        let own = |event: NewEvent| {
-            let body = event.body.clone();
-            read(
-                Sample {
-                    body,
-                    ..request.clone()
-                },
-                Some(event),
-            )
+        let read_admitted = |event: NewEvent| {
+            let own_request = Sample {
+                body: event.body.clone(),
+                ..request.clone()
+            };
+            read(own_request, Some(event))
         };
-        events.into_iter().filter_map(own).collect()
+        events.into_iter().filter_map(read_admitted).collect()
     }
 
     fn events_of(&self, object: &Object, requests: &[Sample]) -> impl Iterator<Item = SampleEvent> {
-        let events = requests.iter().flat_map(|request| self.split(request));
-        events.filter(|event| event.changes(object))
+        requests
+            .iter()
+            .flat_map(|request| self.split(request))
+            .filter(|event| event.changes(object))
     }
 
     /// Returns the index of the first request that changes an object which the preset describes.
@@ -146,14 +145,13 @@ impl SampleEvent {
         if let Some(event) = &self.admitted {
             return (event.position.version, event.position.occurred_at);
         }
+
         let time = self
             .payload
             .time_of(object)
-            .and_then(|path| self.payload.value(path));
-        (
-            None,
-            time.and_then(|text| parse_any(text, NumberUnit::Auto, None)),
-        )
+            .and_then(|path| self.payload.value(path))
+            .and_then(|text| parse_any(text, NumberUnit::Auto, None));
+        (None, time)
     }
 
     /// `filters` are the preset's. Each result is stored under the filter's text, as a field's is under its path.

@@ -105,6 +105,7 @@ impl Evidence {
             );
             return Ok(());
         };
+
         output::progress(&format!(
             "comparing the rows of {name} with {} events or objects",
             requests.len()
@@ -123,17 +124,14 @@ impl Evidence {
         };
 
         let histories = newest_histories(&events, &path);
-        let (columns, keys) = reader
-            .paired(
-                column,
-                histories.keys().map(|id| (*id).to_owned()).collect(),
-            )
-            .await?;
+        let paired_ids = histories.keys().map(|id| (*id).to_owned()).collect();
+        let (columns, keys) = reader.paired(column, paired_ids).await?;
         let rows = PairedRows {
             columns,
             histories: keys.iter().map(|key| History(&histories[&**key])).collect(),
             time_offset: events_reader.time_offset(),
         };
+
         self.has_other_data = has_other_data(&rows, object);
         self.findings = learn::learn(&rows);
         self.describe(reader.matcher, keys.len(), histories.len());
@@ -160,17 +158,21 @@ impl Evidence {
         let mut nulls = HashMap::new();
         for column in &matcher.table.columns {
             let is_in_key = self.key.iter().any(|part| part.column == column.name);
-            if is_in_key || (!is_chosen && matcher.may_be_key(column)) {
-                let cells = reader
-                    .column(&column.name, Some((column.clone(), values.clone())))
-                    .await?;
-                stored.push((column.name.clone(), cells.into_iter().flatten().collect()));
-                let some = reader.column(&column.name, None).await?;
-                nulls.insert(
-                    column.name.clone(),
-                    some.iter().filter(|cell| cell.is_none()).count(),
-                );
+            let is_candidate = is_in_key || (!is_chosen && matcher.may_be_key(column));
+            if !is_candidate {
+                continue;
             }
+
+            let among = Some((column.clone(), values.clone()));
+            let matching_cells = reader.column(&column.name, among).await?;
+            stored.push((
+                column.name.clone(),
+                matching_cells.into_iter().flatten().collect(),
+            ));
+
+            let sampled_cells = reader.column(&column.name, None).await?;
+            let null_count = sampled_cells.iter().filter(|cell| cell.is_none()).count();
+            nulls.insert(column.name.clone(), null_count);
         }
 
         let matches = learn::find_keys(&fields, &stored);
@@ -187,12 +189,11 @@ impl Evidence {
         let findings = &self.findings;
         if let [key] = &mut self.key[..] {
             key.evidence = Some(format!("finds the rows of {rows} of {objects} objects"));
-            if findings.is_conclusive()
-                && key
-                    .question
-                    .as_ref()
-                    .is_some_and(|question| question.is_by_likeness)
-            {
+            let is_by_likeness = key
+                .question
+                .as_ref()
+                .is_some_and(|question| question.is_by_likeness);
+            if findings.is_conclusive() && is_by_likeness {
                 key.question = None;
             }
         }
@@ -225,6 +226,7 @@ fn has_other_data(rows: &PairedRows<'_>, object: &Object) -> bool {
     else {
         return false;
     };
+
     let is_object = |text: &str, history: &History<'_>| {
         let document: Value = serde_json::from_str(text).unwrap_or_default();
         let stored_id = document
@@ -246,8 +248,16 @@ fn has_other_data(rows: &PairedRows<'_>, object: &Object) -> bool {
 /// Example: a subscription's price equals `users.price` in every row. But many users have that price, so it cannot find one.
 fn finds_one_row(looked_up: &ColumnValues, own: &ColumnValues) -> bool {
     let mut referred = HashMap::new();
-    let mut pairs = looked_up.cells.iter().zip(&own.cells);
-    pairs.all(|(value, key)| value.is_none() || *referred.entry(value).or_insert(key) == key)
+    for (value, key) in looked_up.cells.iter().zip(&own.cells) {
+        if value.is_none() {
+            continue;
+        }
+        let first_key = *referred.entry(value).or_insert(key);
+        if first_key != key {
+            return false;
+        }
+    }
+    true
 }
 
 /// Names the options that would give `init` objects, without those that it was given.
@@ -273,10 +283,14 @@ async fn objects(
     if let Some(sample) = finder.sample.filter(|sample| !sample.all.is_empty()) {
         return Ok(Some(sample.all.clone()));
     }
+
     let init = finder.init;
-    let Some(preset) = finder.preset.filter(|_| api::has_objects(finder.preset)) else {
+    let Some(preset) = finder.preset else {
         return Ok(None);
     };
+    if !api::has_objects(Some(preset)) {
+        return Ok(None);
+    }
 
     // With `--add`, the file may have the key already.
     let existing = config.source.iter().find(|source| {
@@ -308,6 +322,7 @@ async fn objects(
     )
     .await?;
     scratch.begin(None).await?;
+
     let title = &preset.title;
     let on_progress = |count| output::progress(&format!("read {count} objects from {title}"));
     let read = sample
@@ -351,6 +366,7 @@ impl RowReader<'_> {
             .as_ref()
             .map_or(MAX_ROWS, |(_, values)| 2 * values.len());
         let table = self.matcher.name.to_owned();
+
         let rows = self
             .store
             .read(SampleRows {
@@ -382,38 +398,27 @@ impl RowReader<'_> {
         ids: Vec<String>,
     ) -> anyhow::Result<(Vec<ColumnValues>, Vec<String>)> {
         let mut columns = vec![self.without_cells(key, None)];
-        for column in self
-            .matcher
-            .table
-            .columns
-            .iter()
-            .filter(|column| column.name != key.name && is_writable(column))
-        {
-            let lookups = self.matcher.possible_lookups(column).into_iter().map(Some);
-            columns.extend(
-                [None]
-                    .into_iter()
-                    .chain(lookups)
-                    .map(|lookup| self.without_cells(column, lookup)),
-            );
+        for column in &self.matcher.table.columns {
+            if column.name == key.name || !is_writable(column) {
+                continue;
+            }
+            columns.push(self.without_cells(column, None));
+            for lookup in self.matcher.possible_lookups(column) {
+                columns.push(self.without_cells(column, Some(lookup)));
+            }
         }
+
         let sampled = |column: &ColumnValues| SampledColumn {
             name: column.name.clone(),
-            through: column.lookup.clone().map(
-                |Lookup {
-                     table, by, take, ..
-                 }| ReferredValue {
-                    table,
-                    referred: take,
-                    read: by,
-                },
-            ),
+            through: column.lookup.clone().map(|lookup| ReferredValue {
+                table: lookup.table,
+                referred: lookup.take,
+                read: lookup.by,
+            }),
         };
+        let among = Some((key.clone(), ids.clone()));
         let mut rows = self
-            .read(
-                columns.iter().map(sampled).collect(),
-                Some((key.clone(), ids.clone())),
-            )
+            .read(columns.iter().map(sampled).collect(), among)
             .await?;
 
         // Several rows can share an id if the key also has a tenant. We cannot tell which one belongs to the object, so all are skipped.

@@ -5,16 +5,18 @@ use super::names::normalize;
 /// Returns the pattern of a type's family, such as `user.*` for `user.created`. `object` is the name of what the table holds.
 pub(crate) fn family(event_type: &str, object: &str) -> String {
     let action = &event_type[start_of_action(event_type, object)..];
-    match event_type.strip_suffix(action) {
-        Some(subject) if !subject.is_empty() => format!("{subject}*"),
-        // A word such as `delivered` is a state, and other states will follow.
-        _ if event_type.ends_with("ed")
-            && !normalize(event_type).starts_with(&normalize(object)) =>
-        {
-            "*".to_owned()
-        }
-        _ => event_type.to_owned(),
+    if let Some(subject) = event_type.strip_suffix(action)
+        && !subject.is_empty()
+    {
+        return format!("{subject}*");
     }
+
+    // A word such as `delivered` is a state, and other states will follow.
+    let names_object = normalize(event_type).starts_with(&normalize(object));
+    if event_type.ends_with("ed") && !names_object {
+        return "*".to_owned();
+    }
+    event_type.to_owned()
 }
 
 /// Returns whether a type names a state, as `email.bounced` does, and not just a change.
@@ -28,21 +30,7 @@ pub(crate) fn names_state(event_type: &str, object: &str) -> bool {
 
 /// Finds the word after the object's name, or else the last word. Returns 0 if the type is one word.
 fn start_of_action(event_type: &str, object: &str) -> usize {
-    let after = |separators: &[char]| {
-        Vec::from_iter(event_type.match_indices(separators).map(|(at, _)| at + 1))
-    };
-    let pairs = event_type.chars().zip(event_type.char_indices().skip(1));
-    let capitals = pairs.filter_map(|(before, (at, letter))| {
-        (before.is_lowercase() && letter.is_uppercase()).then_some(at)
-    });
-    let starts = [
-        after(&['.', '/', ':']),
-        after(&['_', '-', ' ']),
-        capitals.collect(),
-    ]
-    .into_iter()
-    .find(|starts| !starts.is_empty())
-    .unwrap_or_default();
+    let starts = word_starts(event_type);
     let follows_name =
         |start: &&usize| normalize(&event_type[..**start]).ends_with(&normalize(object));
     starts
@@ -51,6 +39,28 @@ fn start_of_action(event_type: &str, object: &str) -> usize {
         .or(starts.last())
         .copied()
         .unwrap_or(0)
+}
+
+/// Lists where the words of a type start, except the first. Only the strongest kind of separator
+/// counts, so `payment_session.completed` has two words.
+fn word_starts(event_type: &str) -> Vec<usize> {
+    for separators in [['.', '/', ':'], ['_', '-', ' ']] {
+        let starts = Vec::from_iter(event_type.match_indices(separators).map(|(at, _)| at + 1));
+        if !starts.is_empty() {
+            return starts;
+        }
+    }
+
+    // Without a separator, a word starts at a capital, as in `taskUpdated`.
+    let mut starts = Vec::new();
+    let mut follows_lower = false;
+    for (at, letter) in event_type.char_indices() {
+        if follows_lower && letter.is_uppercase() {
+            starts.push(at);
+        }
+        follows_lower = letter.is_lowercase();
+    }
+    starts
 }
 
 #[cfg(test)]

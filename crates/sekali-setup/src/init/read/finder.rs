@@ -54,19 +54,22 @@ impl Finder<'_> {
             guess_from_sample(&mut object, sample, sample.event_type());
             return Ok(vec![object]);
         };
+
         let mut objects = Object::candidates(preset, given);
-        if self.init.object.is_some() {
+        let is_chosen = self.init.object.is_some();
+        if is_chosen {
             objects.truncate(1);
         }
         if let Some(sample) = self.sample {
             objects = self.in_sample(preset, sample, objects, &name, table)?;
-        } else if objects[0].fields.is_empty() && table.is_some() && self.init.object.is_some() {
+        } else if objects[0].fields.is_empty() && table.is_some() && is_chosen {
             let known: Vec<_> = preset.payloads().objects.into_keys().collect();
             bail!(
                 "the preset {} describes no object {name}, only {known:?}; --sample event.json works for any",
                 preset.name
             );
         }
+
         let checked = scenarios::checked_objects(preset);
         for object in objects
             .iter_mut()
@@ -95,10 +98,12 @@ impl Finder<'_> {
             identity.correct_key(&mut object, sample);
             object
         };
+
         if let Some(object) = named.iter().find(|object| is_shown(object)) {
             return Ok(vec![completed(object.clone())]);
         }
-        let meant = &named[0];
+
+        // The sample may show another of the preset's objects than the table's name suggests.
         let mut objects = Vec::new();
         if self.init.object.is_none() && event_type.is_some() {
             let described = preset.payloads().objects;
@@ -115,8 +120,11 @@ impl Finder<'_> {
             );
             object.guesses.push(text);
         }
+
+        // The last candidate is inferred from the sample alone.
         match self.inferred(preset, sample, name, table) {
             Ok(mut object) => {
+                let meant = &named[0];
                 if meant.description.is_some() && meant.name == name {
                     let text = format!(
                         "the sample does not look like the preset's {name}, so init used only \
@@ -146,9 +154,8 @@ impl Finder<'_> {
 
         // Find the object in the sample, with the help of the preset's entity id.
         let mut entity_paths = id_paths(preset, name);
-        if entity_paths.iter().all(|path| sample.value(path).is_none())
-            && let Some(id) = &identity.entity_id
-        {
+        let lacks_entity_path = entity_paths.iter().all(|path| sample.value(path).is_none());
+        if lacks_entity_path && let Some(id) = &identity.entity_id {
             entity_paths.extend(
                 sample
                     .fields("/")
@@ -161,17 +168,21 @@ impl Finder<'_> {
             .of_preset(preset);
 
         // Use the event types that the table's name suggests, if the sample is one of them.
-        if event_type.is_none_or(|own| {
+        let has_suggested_type = event_type.is_none_or(|own| {
             by_name
                 .changed
                 .iter()
                 .any(|types| matches_pattern(types, own))
-        }) {
-            (object.changed, object.ended) = (by_name.changed, by_name.ended);
+        });
+        if has_suggested_type {
+            object.changed = by_name.changed;
+            object.ended = by_name.ended;
         }
+
         let id = format!("{}{}", object.at, object.id);
         if identity.entity_id.as_deref() != sample.value(&id) {
-            (object.key, object.entity_template) = (Some(id.clone()), None);
+            object.key = Some(id.clone());
+            object.entity_template = None;
         }
 
         if identity.lacks_order {
@@ -206,6 +217,7 @@ fn is_in(object: &Object, sample: &SamplePayload, event_type: Option<&str>) -> b
         patterns.is_empty()
             || event_type.is_none_or(|own| patterns.iter().any(|types| matches_pattern(types, own)))
     };
+
     let mut ids = [&object.id]
         .into_iter()
         .chain(object.formerly.get(&object.id));
@@ -222,6 +234,7 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         .or(object.field("state"))
         .and_then(|field| sample.value(&field.path));
     object.seen_states = Vec::from_iter(state.map(str::to_owned));
+
     if object.types.is_empty() {
         object.types.extend(event_type.map(str::to_owned));
     }
@@ -233,6 +246,7 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
             _ => "*".to_owned(),
         }];
     }
+
     let deletions = if object.ended.is_empty() {
         ", and a deletion needs an effect of its own"
     } else {
@@ -243,7 +257,9 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
          has these fields, and no other type{deletions}",
         list(&object.changed)
     ));
-    if object.at.starts_with("/body/") && sample.value("/headers").is_some() {
+
+    let looks_captured = object.at.starts_with("/body/") && sample.value("/headers").is_some();
+    if looks_captured {
         let guess = "the sample may be a captured request, and real events then have no /body; \
             if so, keep only its members headers and body, and run init again";
         object.guesses.push(guess.to_owned());

@@ -41,6 +41,7 @@ impl Identity {
                 InitialState::Settled(_, Reason::EntityMissing | Reason::PositionMissing)
             )
         };
+
         Self {
             event_type: event
                 .as_ref()
@@ -56,7 +57,8 @@ impl Identity {
     /// Makes the field `id` an object's key, if the entity id is composed of more.
     pub(crate) fn correct_key(&self, object: &mut Object, sample: &SamplePayload) {
         let path = format!("{}{}", object.at, object.id);
-        if let Some((entity, id)) = self.entity_id.as_deref().zip(sample.value(&path))
+        if let Some(entity) = self.entity_id.as_deref()
+            && let Some(id) = sample.value(&path)
             && entity != id
             && entity.contains(id)
         {
@@ -88,6 +90,7 @@ pub(crate) fn with_headers(preset: &Preset, request: &Sample, object: &Object) -
     if preset.rules().types_have_actions {
         event_type = event_type.split('.').next().unwrap_or_default();
     }
+
     let mut request = request.clone();
     for (places, value) in [
         (&preset.map.event_type, &*event_type.replace('*', "update")),

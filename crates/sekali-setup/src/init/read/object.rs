@@ -108,7 +108,9 @@ pub(crate) struct Object {
 impl Object {
     /// Lists the preset's objects that a table with this name may hold, the likeliest first. If the preset describes none, the one object has no fields.
     pub(crate) fn candidates(preset: &Preset, table: &str) -> Vec<Self> {
-        let (objects, names) = (preset.payloads().objects, things_in(table));
+        let objects = preset.payloads().objects;
+        let names = things_in(table);
+
         let find = |name: &String| {
             let matches_name = |known: &String| {
                 [normalize(known), normalize(preset.name) + &normalize(known)]
@@ -126,8 +128,9 @@ impl Object {
                     object.names.iter().position(matches_name),
                 )
             });
-            (!found.is_empty()).then_some(found)
+            if found.is_empty() { None } else { Some(found) }
         };
+
         // Fall back to the object that the provider is mostly about.
         let described = names.iter().find_map(find).unwrap_or_else(|| {
             objects
@@ -136,6 +139,7 @@ impl Object {
                 .take(1)
                 .collect()
         });
+
         if described.is_empty() {
             return vec![Self::undescribed(preset, &names[0]).of_preset(preset)];
         }
@@ -155,7 +159,10 @@ impl Object {
             .any(|paths| !paths.0.is_empty());
         let in_body = |places: &Option<ValueSources>| {
             let first = places.as_ref()?.0.first()?;
-            matches!(first, ValueSource::Body(_)).then(|| first.to_string())
+            match first {
+                ValueSource::Body(_) => Some(first.to_string()),
+                _ => None,
+            }
         };
         let is_own = |name: &&String| {
             !name.contains('*') && self.changed.iter().any(|own| matches_pattern(own, name))
@@ -170,6 +177,7 @@ impl Object {
         let types = known_types.iter().filter(is_own).cloned().collect();
         let paid_types = payloads.paid_types.iter().filter(is_own).cloned().collect();
         self.replaced_by.extend(payloads.replaced_by);
+
         Self {
             types,
             paid_types,
@@ -197,7 +205,9 @@ impl Object {
 
     /// Finds the joined entity id that has the field `id` in it, such as a message's id with its recipient.
     fn entity_template(&self, preset: &Preset) -> Option<String> {
-        let id = format!("{{{}}}", self.field(&self.id)?.path);
+        let id_path = &self.field(&self.id)?.path;
+        let placeholder = format!("{{{id_path}}}");
+
         let is_about =
             |pattern: &String| self.changed.iter().any(|own| matches_pattern(pattern, own));
         let rules = preset.rules().rules.iter().filter(|rule| {
@@ -208,23 +218,29 @@ impl Object {
             .rev()
             .filter_map(|rule| rule.entity_id.as_ref())
             .chain(&preset.map.entity_id);
-        let mut texts = places.flat_map(|places| &places.0).map(ToString::to_string);
-        texts
-            .find(|text| text.contains(&id) || *text == id[1..id.len() - 1])
-            .filter(|text| text.contains(&id))
+
+        // The first place that reads the id decides. If it reads only the id, nothing is joined.
+        for place in places.flat_map(|places| &places.0) {
+            let text = place.to_string();
+            if text.contains(&placeholder) {
+                return Some(text);
+            }
+            if text == *id_path {
+                return None;
+            }
+        }
+        None
     }
 
     /// Returns what a key's value source reads. For the entity id, that is its field or how it is made.
     pub(crate) fn path_of<'p>(&'p self, from: &'p str) -> &'p str {
-        let field = || self.field(&self.id).map(|field| &*field.path);
-        if from == ENTITY_ID {
-            self.entity_template
-                .as_deref()
-                .or_else(field)
-                .unwrap_or(from)
-        } else {
-            from
+        if from != ENTITY_ID {
+            return from;
         }
+        if let Some(template) = &self.entity_template {
+            return template;
+        }
+        self.field(&self.id).map_or(from, |field| &field.path)
     }
 
     /// Lists the object's lists, each with its path, and with its element as an object of its own.
@@ -260,7 +276,7 @@ impl Object {
             let of_element = |pairs: &BTreeMap<String, String>| {
                 pairs
                     .iter()
-                    .filter_map(|(one, other)| within(one).zip(within(other)))
+                    .filter_map(|(one, other)| Some((within(one)?, within(other)?)))
                     .collect()
             };
 
@@ -302,10 +318,10 @@ impl Object {
                 Some(FieldKind::Text | FieldKind::Integer) | None
             )
         };
-        [self.field(&id), self.field(thing), self.aliased(&id)]
-            .into_iter()
-            .flatten()
-            .find(is_id)
+        self.field(&id)
+            .filter(is_id)
+            .or_else(|| self.field(thing).filter(is_id))
+            .or_else(|| self.aliased(&id).filter(is_id))
     }
 
     /// Returns whether a field is an amount in minor units.
@@ -317,17 +333,16 @@ impl Object {
 
     /// Returns the value source of an amount's currency.
     pub(crate) fn currency_of(&self, field: &Field) -> Option<String> {
-        self.currencies
-            .get(field.name.rsplit('/').next()?)
-            .cloned()
-            .or_else(|| self.currency_above(&field.name))
-            .or_else(|| {
-                Some(format!(
-                    "{}{}",
-                    self.at,
-                    self.description.as_ref()?.shown.currency.as_ref()?
-                ))
-            })
+        let last_step = field.name.rsplit('/').next()?;
+        if let Some(currency) = self.currencies.get(last_step) {
+            return Some(currency.clone());
+        }
+        if let Some(currency) = self.currency_above(&field.name) {
+            return Some(currency);
+        }
+
+        let shown = self.description.as_ref()?.shown.currency.as_ref()?;
+        Some(format!("{}{shown}", self.at))
     }
 
     /// Finds the currency that is nearest to a field: beside it, or else above it.
@@ -367,9 +382,10 @@ impl Object {
 
     /// Returns the value source of the row's key.
     pub(crate) fn key_source(&self) -> &str {
-        self.field(&self.id)
-            .filter(|_| self.is_part)
-            .map_or(ENTITY_ID, |field| &field.path)
+        if !self.is_part {
+            return ENTITY_ID;
+        }
+        self.field(&self.id).map_or(ENTITY_ID, |field| &field.path)
     }
 
     pub(crate) fn is_element(&self) -> bool {
@@ -378,10 +394,9 @@ impl Object {
 
     /// Returns whether it is a payment or a gateway's order, by its states or else by its name.
     pub(crate) fn is_payment(&self) -> bool {
-        let has_name = ["payment", "charge"]
-            .iter()
-            .any(|thing| holds(&self.name, thing))
-            || (self.is_of_gateway && holds(&self.name, "order"));
+        let is_named_payment = holds(&self.name, "payment") || holds(&self.name, "charge");
+        let is_gateway_order = self.is_of_gateway && holds(&self.name, "order");
+        let has_name = is_named_payment || is_gateway_order;
         self.has_paid_states() || (has_name && !self.is_element())
     }
 
@@ -406,6 +421,7 @@ impl Object {
             path: format!("{}{name}", object.at),
             kind: Some(kind),
         };
+
         Self {
             name: name.to_owned(),
             at: object.at.clone(),
@@ -441,26 +457,26 @@ impl Object {
             });
             patterns
         };
+
         // If the provider has none of the types, `check` says so. An empty list would take all.
-        let changed = existing(preset.things.changing(name));
+        let mut changed = existing(preset.things.changing(name));
+        if changed.is_empty() {
+            changed = preset.things.changing(name);
+        }
+
         let around_id = || {
             let id = id_paths(preset, name).into_iter().next()?;
             Some(id[..=id.rfind(['/', '[', ':'])?].to_owned())
         };
+        let at = match &preset.things.at {
+            Some(at) => format!("{at}/"),
+            None => around_id().unwrap_or_default(),
+        };
+
         Self {
             name: name.to_owned(),
-            at: preset
-                .things
-                .at
-                .as_ref()
-                .map(|at| format!("{at}/"))
-                .or_else(around_id)
-                .unwrap_or_default(),
-            changed: if changed.is_empty() {
-                preset.things.changing(name)
-            } else {
-                changed
-            },
+            at,
+            changed,
             ended: existing(preset.things.ending(name)),
             ..Self::default()
         }
@@ -500,6 +516,7 @@ pub(crate) fn id_paths(preset: &Preset, object: &str) -> Vec<String> {
         .filter(|rule| rule.types.iter().any(is_about))
         .filter_map(|rule| rule.entity_id.as_ref())
         .next_back();
+
     let mut paths: Vec<String> = from_rule
         .or(preset.map.entity_id.as_ref())
         .into_iter()
@@ -512,10 +529,11 @@ pub(crate) fn id_paths(preset: &Preset, object: &str) -> Vec<String> {
         })
         .map(ToString::to_string)
         .collect();
-    paths.sort_by_key(|path| {
-        !path
-            .split('/')
+
+    let names_object = |path: &str| {
+        path.split('/')
             .any(|step| normalize(step) == normalize(object))
-    });
+    };
+    paths.sort_by_key(|path| !names_object(path));
     paths
 }

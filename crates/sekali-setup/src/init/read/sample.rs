@@ -44,7 +44,8 @@ struct SampleMember {
 impl SamplePayload {
     /// Reads a body that is JSON or a form. Of a batch, it reads the first event.
     pub(crate) fn parse(request: Sample, preset: Option<&Preset>) -> anyhow::Result<Self> {
-        let (name, mut body) = (request.place.clone(), request.body.clone());
+        let name = request.place.clone();
+        let mut body = request.body.clone();
         let mut sample = Self {
             request,
             all: Vec::new(),
@@ -103,8 +104,9 @@ impl SamplePayload {
                     .as_ref()
                     .is_none_or(|json| json.len() <= MAX_JSON_BYTES)
         };
-        let members = self.members.into_iter().filter(is_small);
-        members
+        self.members
+            .into_iter()
+            .filter(is_small)
             .map(|member| (member.pointer, member.value))
             .collect()
     }
@@ -118,24 +120,34 @@ impl SamplePayload {
             Json::Array(items) => items.iter().take(1).map(|first| ("0", first)).collect(),
             _ => return,
         };
-        // Braces and `*` are special characters in a path. A name with an address in it is data, which must not reach the file.
-        for (name, json) in members.into_iter().filter(|(name, _)| {
-            !name.contains(['{', '*']) && !name.trim_start_matches('@').contains('@')
-        }) {
+
+        for (name, json) in members {
+            // Braces and `*` are special characters in a path. A name with an address in it is
+            // data, which must not reach the file.
+            let has_special_character = name.contains(['{', '*']);
+            let has_address = name.trim_start_matches('@').contains('@');
+            if has_special_character || has_address {
+                continue;
+            }
+
             let pointer = format!("{parent}{}", name.replace('~', "~0").replace('/', "~1"));
-            if !matches!(json, Json::Null | Json::Array(_) | Json::Object(_)) {
+            let is_scalar = !matches!(json, Json::Null | Json::Array(_) | Json::Object(_));
+            if is_scalar {
                 self.scalars
                     .entry((parent.to_owned(), normalize(name)))
                     .or_insert(self.members.len());
             }
+
+            let value = match json.as_str() {
+                Some(text) => Some(text.to_owned()),
+                None if *json == Json::Null => None,
+                None => Some(json.to_string()),
+            };
             self.members.push(SampleMember {
                 parent: parent.to_owned(),
                 pointer: pointer.clone(),
                 kind: kind_of(json),
-                value: (*json != Json::Null).then(|| {
-                    json.as_str()
-                        .map_or_else(|| json.to_string(), str::to_owned)
-                }),
+                value,
             });
             self.collect(json, &format!("{pointer}/"));
         }
@@ -183,11 +195,11 @@ impl SamplePayload {
                 .filter(|step| !step.is_empty())
                 .all(|step| ENVELOPES.contains(&&*normalize(step)))
         };
-        let mut envelopes = self
-            .objects()
+
+        self.objects()
             .filter(is_envelope)
-            .filter(|at| has_top || *at != self.root);
-        envelopes.find_map(|at| self.find(at, names))
+            .filter(|at| has_top || *at != self.root)
+            .find_map(|at| self.find(at, names))
     }
 
     /// Returns whether a field looks like a Unix time of this century.
@@ -262,6 +274,7 @@ impl SamplePayload {
                 .iter()
                 .filter(|column| column.name != "id")
                 .filter(has_field);
+
             let step = normalize(id.parent.rsplit('/').nth(1).unwrap_or_default());
             let is_content = ["data", "object", "payload", "resource"].contains(&&*step)
                 || entity_paths.contains(&id.pointer);
@@ -339,9 +352,11 @@ impl SamplePayload {
             "alert_name",
         ];
         const HEADER_ENDS: [&str; 3] = ["-event", "-event-type", "-topic"];
+
         if let Some(member) = self.find_in_envelope(&FIELDS, true) {
             return Some((member.pointer.clone(), member.value.as_deref()?));
         }
+
         let mut headers = self.request.headers.iter();
         let (name, value) =
             headers.find(|(name, _)| HEADER_ENDS.iter().any(|end| name.as_str().ends_with(end)))?;
@@ -360,45 +375,51 @@ impl SamplePayload {
             "last_modified",
             "date_modified",
         ];
-        [
-            self.find_in_envelope(
-                &[
-                    "occurred_at",
-                    "event_time",
-                    "event_timestamp",
-                    "event_timestamp_ms",
-                    "event_time_ms",
-                ],
-                true,
-            ),
-            WRAPPERS
-                .iter()
-                .find_map(|wrapper| self.find(&format!("{at}{wrapper}"), &CHANGED)),
-            self.find_in_envelope(&["created_at", "created"], true)
-                .filter(|member| member.parent != at),
-            self.find_in_envelope(&["timestamp", "timestamp_ms", "time"], true),
-        ]
-        .into_iter()
-        .flatten()
-        .find(|member| member.kind == Some(FieldKind::Time) || unix_unit(member).is_some())
+        const OCCURRED: [&str; 5] = [
+            "occurred_at",
+            "event_time",
+            "event_timestamp",
+            "event_timestamp_ms",
+            "event_time_ms",
+        ];
+
+        let occurred = self.find_in_envelope(&OCCURRED, true);
+        let changed = WRAPPERS
+            .iter()
+            .find_map(|wrapper| self.find(&format!("{at}{wrapper}"), &CHANGED));
+        let created = self
+            .find_in_envelope(&["created_at", "created"], true)
+            .filter(|member| member.parent != at);
+        let timestamp = self.find_in_envelope(&["timestamp", "timestamp_ms", "time"], true);
+
+        let is_time = |member: &&SampleMember| {
+            member.kind == Some(FieldKind::Time) || unix_unit(member).is_some()
+        };
+        occurred
+            .filter(is_time)
+            .or(changed.filter(is_time))
+            .or(created.filter(is_time))
+            .or(timestamp.filter(is_time))
     }
 
     /// Writes `[source.map]` for a provider without a preset.
     pub(crate) fn map(&self, object: &Object) -> String {
         const BY_BODY: &str = "# The sample has no event id, so equal bodies count as one event. If a header has the id, \
             write \"header:NAME\".\nevent_id = \"hash:body\"\n";
+
         let entity_id = format!("{}{}", object.at, object.id);
         let envelope_id = || {
             self.find_in_envelope(&["id"], object.at != self.root)
                 .filter(|id| id.pointer != entity_id)
         };
-        let mut text = match self
+        let event_id = self
             .find_in_envelope(&["event_id", "idempotency_key"], true)
-            .or_else(envelope_id)
-        {
+            .or_else(envelope_id);
+        let mut text = match event_id {
             Some(id) => format!("\n[source.map]\nevent_id = {}\n", quoted(&id.pointer)),
             None => format!("\n[source.map]\n{BY_BODY}"),
         };
+
         let time = self.time(&object.at);
         let event_type = self.find_type();
         for (key, value) in [
@@ -411,6 +432,7 @@ impl SamplePayload {
                 let _ = writeln!(text, "{key} = {}", quoted(value));
             }
         }
+
         if let Some(field) = &self.document_field {
             let _ = writeln!(text, "document = {{ form = {} }}", quoted(field));
         }
@@ -424,10 +446,19 @@ fn id_beside_counter(table: &Table) -> Option<&str> {
         .columns
         .iter()
         .filter(|column| table.is_unique(std::slice::from_ref(&column.name)));
-    let (own, other) = unique.next().zip(unique.next())?;
+    let own = unique.next()?;
+    let other = unique.next()?;
+    if unique.next().is_some() {
+        return None;
+    }
+
     let is_counter = own.is_primary && own.column_type.is_numeric();
-    (is_counter && unique.next().is_none() && normalize(&other.name).ends_with("id"))
-        .then_some(&other.name)
+    let is_named_id = normalize(&other.name).ends_with("id");
+    if is_counter && is_named_id {
+        Some(&other.name)
+    } else {
+        None
+    }
 }
 
 /// Lists the names that the field with a row's id may have, the likeliest first.
@@ -441,6 +472,7 @@ fn id_names(object: &str, table: Option<&Table>, key: Option<&str>) -> Vec<Strin
         .iter()
         .flat_map(|table| &table.unique)
         .flat_map(|index| &index.columns);
+
     let all = (key.iter().flat_map(|key| key.split(',')))
         .chain([&*own])
         .chain(table.and_then(id_beside_counter))
@@ -458,6 +490,7 @@ fn syntax_error(body: &[u8], error: &JsonError) -> anyhow::Error {
     let JsonError::Syntax { offset } = *error else {
         return anyhow::anyhow!("{error}");
     };
+
     let (before, after) = body.split_at(offset.min(body.len()));
     let line = before.split(|byte| *byte == b'\n').count();
     let found: String = String::from_utf8_lossy(after)
@@ -489,8 +522,10 @@ fn kind_of(json: &Json<'_>) -> Option<FieldKind> {
 /// Returns the `time_unit` of a Unix time, which may be sent as a number or as text.
 fn unix_unit(member: &SampleMember) -> Option<&'static str> {
     let value = member.value.as_deref()?;
+    if !value.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
     match value.len() {
-        _ if !value.bytes().all(|byte| byte.is_ascii_digit()) => None,
         10 => Some("seconds"),
         13 => Some("millis"),
         _ => None,

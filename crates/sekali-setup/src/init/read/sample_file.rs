@@ -36,6 +36,7 @@ pub(crate) fn read(
         }
         newest.drain(..newest.len().saturating_sub(MAX_EVENTS));
     })?;
+
     let mut all = Vec::from(newest);
     if all.len() <= 1 {
         let only = all
@@ -53,6 +54,7 @@ pub(crate) fn read(
             sample.body = as_event(object, sample.body.clone());
         }
     }
+
     let shown = EventReader::new(preset)
         .first_of(object.as_ref(), &all)
         .or_else(|| commonest(&all, preset, name))
@@ -65,29 +67,12 @@ pub(crate) fn read(
 
 /// Splits a JSON list, or a page of an API such as `{"data": […]}`, into its elements. Anything else stays whole.
 fn split_list(sample: Sample, object: Option<&Object>) -> Vec<Sample> {
-    let is_object_list = |json: &&Json<'_>| matches!(json, Json::Array(items) if matches!(items.first(), Some(Json::Object(_))));
     let body = sample.body.clone();
     let json = Json::parse(&body).ok();
+    let is_described = object.is_some_and(|object| object.description.is_some());
     let list = match &json {
         Some(list @ Json::Array(_)) => Some(list),
-        // An event may have lists too, but it also has its object's id or something that says what happened.
-        Some(Json::Object(members))
-            if object.is_some_and(|object| object.description.is_some()) =>
-        {
-            let has_id = members.iter().any(|(name, _)| {
-                name.as_str().is_some_and(|name| {
-                    normalize(name).ends_with("id") || name == "event" || name == "type"
-                })
-            });
-            let mut lists = members
-                .iter()
-                .map(|(_, json)| json)
-                .filter(|json| matches!(json, Json::Array(_)));
-            lists
-                .next()
-                .filter(is_object_list)
-                .filter(|_| !has_id && lists.next().is_none())
-        }
+        Some(page) if is_described => list_in_page(page),
         _ => None,
     };
 
@@ -99,6 +84,36 @@ fn split_list(sample: Sample, object: Option<&Object>) -> Vec<Sample> {
         samples::unwrap(place, item.to_string().into()).ok()
     };
     (1..).zip(items).filter_map(element).collect()
+}
+
+/// Returns the only list in a page of an API, if its elements are objects.
+fn list_in_page<'p, 'j>(page: &'p Json<'j>) -> Option<&'p Json<'j>> {
+    let Json::Object(members) = page else {
+        return None;
+    };
+
+    // An event may have lists too, but it also has its object's id or says what happened.
+    let is_event = members
+        .iter()
+        .filter_map(|(name, _)| name.as_str())
+        .any(|name| normalize(name).ends_with("id") || name == "event" || name == "type");
+    if is_event {
+        return None;
+    }
+
+    let mut lists = members
+        .iter()
+        .map(|(_, json)| json)
+        .filter(|json| matches!(json, Json::Array(_)));
+    let list = lists.next()?;
+    let is_only_list = lists.next().is_none();
+    let has_objects =
+        matches!(list, Json::Array(items) if matches!(items.first(), Some(Json::Object(_))));
+    if is_only_list && has_objects {
+        Some(list)
+    } else {
+        None
+    }
 }
 
 /// Puts an object as an API returns it at the path where events have it. An event stays as it is.
