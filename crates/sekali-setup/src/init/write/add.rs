@@ -45,6 +45,7 @@ pub(crate) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     if draft.added.is_some() {
         init.use_default_key();
     }
+
     match (init.app, &init.table) {
         (Some(framework), _) => draft.add_app(&init, framework),
         (None, None) if init.mirror.is_some() => draft.add_only_mirror(&init),
@@ -61,6 +62,7 @@ impl Draft {
         if init.store.is_some() {
             config.store.url.clone_from(&init.store);
         }
+
         let text = files::read_to_string(path)?;
         let mut draft = Self {
             index: find_source(init, &config)?.unwrap_or(config.source.len()),
@@ -112,18 +114,19 @@ impl Draft {
         let source = config.source.get(self.index).context(UNUSUAL)?;
         let preset = init.find_preset()?;
         let tables = Vec::from_iter(source.effect.iter().filter_map(|effect| effect.table()));
-        let mut destinations = source
+
+        let is_of_mirror = |table: &&str| mirror::has_table(&source.id, preset, table);
+        let writes_only_mirror = !tables.is_empty() && tables.iter().all(is_of_mirror);
+        let has_handlers = source
             .effect
             .iter()
-            .filter_map(|effect| effect.destination());
+            .filter_map(|effect| effect.destination())
+            .any(|id| config.is_app(id));
         Ok(api::SourceUse {
             unfinished: None,
             writes_ids: api::writes_ids(&config, self.index),
-            writes_only_mirror: !tables.is_empty()
-                && tables
-                    .iter()
-                    .all(|table| mirror::has_table(&source.id, preset, table)),
-            has_handlers: destinations.any(|id| config.is_app(id)),
+            writes_only_mirror,
+            has_handlers,
         })
     }
 
@@ -148,6 +151,7 @@ impl Draft {
         let Some(reference) = &init.api_key else {
             return Ok(());
         };
+
         ensure!(
             !self.has_secrets_query(),
             "the file was not changed, because --api-key {}",
@@ -161,6 +165,7 @@ impl Draft {
             "the file was not changed, because the source already has api, reconcile or import; \
              `sekali init - --preset NAME --api-key {reference}` prints settings to copy"
         );
+
         let source = api::SourceUse {
             unfinished,
             ..self.source_use(init)?
@@ -172,7 +177,9 @@ impl Draft {
 
     /// Saves the file with only the API key added. If none is given either, says why the file stays as it is.
     fn add_only_api_key(mut self, init: &Init, unchanged: Option<&str>) -> anyhow::Result<()> {
-        if let (None, Some(why)) = (&init.api_key, unchanged) {
+        if init.api_key.is_none()
+            && let Some(why) = unchanged
+        {
             self.note(&format!("{why}, and was not changed"));
             return Ok(());
         }
@@ -193,6 +200,7 @@ impl Draft {
         if mirror.is_empty() {
             return Ok(mirror);
         }
+
         ensure!(
             !self.has_secrets_query(),
             "the file was not changed, because the source has secrets_query, and a mirror has the objects of one account"
@@ -232,7 +240,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Has `store.setup` run more statements. If the file has no such key, they get a new file beside it.
+    /// Adds statements to the file of `store.setup`. Without that key, they get a new file beside
+    /// the config file.
     fn add_setup(&mut self, sql: String) -> anyhow::Result<()> {
         if let Some(path) = &self.config.store.setup {
             // The last statement may lack its semicolon.
@@ -276,6 +285,7 @@ impl Draft {
         } else {
             ""
         };
+
         let candidates = [
             format!("{write}{}", api::HANDLERS),
             api::HANDLERS.to_owned(),
@@ -296,11 +306,11 @@ impl Draft {
         let effects = self
             .existing_source()
             .map_or(&[][..], |source| &source.effect);
-        if effects
+        let is_already_written = effects
             .iter()
             .filter_map(|effect| effect.table())
-            .any(|own| is_same_table(own, table))
-        {
+            .any(|own| is_same_table(own, table));
+        if is_already_written {
             return self.add_only_api_key(init, Some(&format!("already writes {table}")));
         }
 
@@ -341,6 +351,7 @@ impl Draft {
                  such as shop_id = \"event:scope\" to each key, or one tenant can change another's rows",
             );
         }
+
         let test = trial::next_step(init, self.config.path(), &plan).await;
         self.note(&format!(
             "was changed\n\n{}{}{}",
@@ -354,7 +365,13 @@ impl Draft {
 
     /// Describes what an existing source lacks of the newest revision, whose types and entities the new effects assume.
     fn old_revision(&self, preset: Option<&Preset>, object: &Object) -> Option<String> {
-        let changes = preset?.rules().revision_4.as_ref()?;
+        let preset = preset?;
+        let changes = preset.rules().revision_4.as_ref()?;
+        let is_older = self.existing_source()?.revision < Some(Revision::Fourth);
+        if !is_older {
+            return None;
+        }
+
         // A rule without types is about another form of payload.
         let has_other_forms = object
             .description
@@ -367,13 +384,20 @@ impl Draft {
                     .iter()
                     .any(|own| patterns_overlap(own, types))
             };
-            rule.revision == Revision::Fourth
-                && (rule.types.iter().any(is_own) || (rule.types.is_empty() && has_other_forms))
+            let is_about_object = if rule.types.is_empty() {
+                has_other_forms
+            } else {
+                rule.types.iter().any(is_own)
+            };
+            rule.revision == Revision::Fourth && is_about_object
         };
-        let is_older = self.existing_source()?.revision < Some(Revision::Fourth);
-        (is_older && preset?.rules().rules.iter().any(concerns_object)).then(|| {
-            format!("the effects assume revision = 4, which the source does not have: {changes}")
-        })
+        if !preset.rules().rules.iter().any(concerns_object) {
+            return None;
+        }
+
+        Some(format!(
+            "the effects assume revision = 4, which the source does not have: {changes}"
+        ))
     }
 
     fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {
@@ -385,12 +409,12 @@ impl Draft {
         );
 
         self.config.ignore_environments();
-        if self
+        let has_handlers = self
             .config
             .sources_without_secrets()?
             .get(&id)
-            .is_some_and(|source| source.feeds_app())
-        {
+            .is_some_and(|source| source.feeds_app());
+        if has_handlers {
             if init.mirror.is_some() {
                 return self.add_only_mirror(init);
             }
@@ -403,8 +427,13 @@ impl Draft {
         let has_own_tables = written
             .iter()
             .any(|table| !mirror::has_table(&id, preset, table));
-        let application = Application::of(init).filter(|_| !has_own_tables);
+        let application = if has_own_tables {
+            None
+        } else {
+            Application::of(init)
+        };
         let kind_of_app = application.and_then(|application| application.mirrored_kind);
+
         let mut summary = String::new();
         if let Some(table) = kind_of_app.map(|kind| mirror::table_name(&id, kind))
             && written.contains(&&*table)
@@ -431,11 +460,11 @@ impl Draft {
             Target::Existing
         } else {
             self.text = edit::append(&self.text, &framework.destination(false));
-            if self
+            let may_be_in_container = self
                 .config
                 .listen()
-                .is_ok_and(|address| address.ip().is_unspecified())
-            {
+                .is_ok_and(|address| address.ip().is_unspecified());
+            if may_be_in_container {
                 summary += &deploy::loopback_warning(&self.text);
             }
             Target::New {
@@ -453,6 +482,7 @@ impl Draft {
         self.import_to_handlers(init)?;
         self.add_api_key(init, None)?;
         self.save()?;
+
         self.note("was changed");
         let left = project.write(self.config.path());
         output::notes(&format!(
@@ -468,18 +498,15 @@ impl Draft {
         let path = self.config.path();
         let parsed = Config::parse(&self.text, path).context(UNUSUAL)?;
         let mut sources = self.config.source.iter().zip(&parsed.source).enumerate();
-        ensure!(
-            sources
-                .all(|(index, (old, new))| index == self.index
-                    || old.effect.len() == new.effect.len()),
-            UNUSUAL
-        );
+        let others_are_unchanged = sources
+            .all(|(index, (old, new))| index == self.index || old.effect.len() == new.effect.len());
+        ensure!(others_are_unchanged, UNUSUAL);
+
         if let Some((setup, sql)) = &self.setup {
-            let opened = std::fs::File::options()
+            std::fs::File::options()
                 .append(true)
                 .create(true)
-                .open(setup);
-            opened
+                .open(setup)
                 .and_then(|mut file| file.write_all(sql.as_bytes()))
                 .with_context(|| format!("could not write {}", setup.display()))?;
             output::note(&format!("{} has the new tables", setup.display()));
@@ -492,6 +519,7 @@ impl Draft {
         let api_key = init.api_key.as_deref();
         let known = init.preset.as_deref().and_then(Preset::find);
         let app_steps = &(app_steps.to_owned() + &api::next_step(known, api_key));
+
         let Some(preset) = self.added else {
             let about_api = api::summary(api_key.and(known), api_key);
             let migrate = if self.setup.is_some() {
@@ -501,6 +529,7 @@ impl Draft {
             };
             return format!("{about_api}next:\n{app_steps}{migrate}  sekali check --strict");
         };
+
         init.environment.unwrap_or_default().summary(self.added)
             + &api::summary(self.added, api_key)
             + &file::unsigned_fields(self.added, api_key)
@@ -527,6 +556,7 @@ fn find_source(init: &Init, config: &Config) -> anyhow::Result<Option<usize>> {
     let found: Vec<usize> = (0..config.source.len())
         .filter(|index| is_meant(&config.source[*index]))
         .collect();
+
     let ids = || {
         config
             .source

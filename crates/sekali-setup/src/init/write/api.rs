@@ -74,16 +74,20 @@ pub(crate) fn tables(
 /// Returns whether a source writes the ids of its provider's objects to a table. If the provider
 /// has no lists, an import asks for those.
 pub(crate) fn writes_ids(config: &Config, index: usize) -> bool {
-    let built = config.source.get(index).and_then(|source| {
-        let sources = config.sources_without_secrets().ok()?;
-        sources.get(&source.id).cloned()
-    });
-    built.is_some_and(|source| {
-        source.objects.objects.iter().any(|object| {
-            let path = format!("{}/{}", object.at(), object.id_member());
-            let mut effects = source.importing_effects();
-            effects.any(|effect| effect.id_column(&path, true).is_some())
-        })
+    let Some(definition) = config.source.get(index) else {
+        return false;
+    };
+    let Ok(sources) = config.sources_without_secrets() else {
+        return false;
+    };
+    let Some(source) = sources.get(&definition.id) else {
+        return false;
+    };
+
+    source.objects.objects.iter().any(|object| {
+        let path = format!("{}/{}", object.at(), object.id_member());
+        let mut effects = source.importing_effects();
+        effects.any(|effect| effect.id_column(&path, true).is_some())
     })
 }
 
@@ -139,9 +143,13 @@ pub(crate) fn confirms_deliveries(
 
 /// Returns the step that sets the key.
 pub(crate) fn next_step(preset: Option<&'static Preset>, reference: Option<&str>) -> String {
-    let Some((checks, reference)) = preset.and_then(ProviderChecks::of).zip(reference) else {
+    let Some(reference) = reference else {
         return String::new();
     };
+    let Some(checks) = preset.and_then(ProviderChecks::of) else {
+        return String::new();
+    };
+
     let permission = checks.permission();
     match reference.strip_prefix("env:") {
         Some(name) => format!("  export {name}=…            # {permission}\n"),
@@ -156,7 +164,10 @@ impl ProviderChecks {
     fn of(preset: &'static Preset) -> Option<Self> {
         let log = preset.rules().api.as_ref();
         let objects = ObjectApi::of(Some(preset.name), None).ok()?;
-        (log.is_some() || !objects.objects.is_empty()).then_some(Self {
+        if log.is_none() && objects.objects.is_empty() {
+            return None;
+        }
+        Some(Self {
             preset,
             log,
             objects,
@@ -192,17 +203,17 @@ impl ProviderChecks {
 
     fn description(&self) -> String {
         let title = &self.preset.title;
-        match (self.log, self.has_lists()) {
-            (Some(_), true) => {
-                format!("reads {title}'s log every 15 minutes, and compares your rows daily")
-            }
-            (Some(_), false) => format!("reads {title}'s log every 15 minutes"),
-            (None, _) if self.answers_with_events() => {
-                format!(
-                    "asks {title} about each notification and each unfinished row, and compares your rows daily"
-                )
-            }
-            (None, _) => format!("compares your rows with {title}'s objects daily"),
+        let has_log = self.log.is_some();
+        if has_log && self.has_lists() {
+            format!("reads {title}'s log every 15 minutes, and compares your rows daily")
+        } else if has_log {
+            format!("reads {title}'s log every 15 minutes")
+        } else if self.answers_with_events() {
+            format!(
+                "asks {title} about each notification and each unfinished row, and compares your rows daily"
+            )
+        } else {
+            format!("compares your rows with {title}'s objects daily")
         }
     }
 
@@ -213,12 +224,14 @@ impl ProviderChecks {
                 "fetch = true     # each notification runs only with what the API says about it\n";
         }
 
+        let Some(log) = self.log else {
+            return text;
+        };
+
         // The log's request needs some settings, and the others are optional.
-        for (name, about) in self.log.iter().flat_map(|log| &log.settings) {
-            let request = self.log.map(|log| &log.log.request);
-            let mut templates = request
-                .iter()
-                .flat_map(|call| call.query.values().chain([&call.path]));
+        let request = &log.log.request;
+        for (name, about) in &log.settings {
+            let mut templates = request.query.values().chain([&request.path]);
             let is_needed =
                 templates.any(|template| Settings::names(template).any(|own| own == name));
             let mark = if is_needed { "" } else { "# " };
@@ -236,6 +249,7 @@ impl ProviderChecks {
         if !self.needs_fetch() {
             return String::new();
         }
+
         let now = time(Clock::System.now_ms() / 1000 * 1000);
         format!(
             "\n[source.reconcile]\n\
@@ -249,6 +263,7 @@ impl ProviderChecks {
         if self.objects.objects.is_empty() {
             return String::new();
         }
+
         if !self.answers_with_events() {
             let cost = if self.has_lists() {
                 ""
@@ -300,9 +315,10 @@ pub(crate) fn unfinished_query(
     object: &Object,
     map: &RowMap,
 ) -> Option<String> {
-    let ([key], Some(states)) = (&map.key[..], &object.states) else {
+    let [key] = &map.key[..] else {
         return None;
     };
+    let states = object.states.as_ref()?;
     let identifier = |name: &str| identifier(database, name);
 
     // The state is in a column of its own, or in the whole body.
@@ -311,12 +327,8 @@ pub(crate) fn unfinished_query(
         Some(mapped) if mapped.translation.is_some() => return None,
         Some(mapped) => identifier(&mapped.column),
         None => {
-            let body = identifier(
-                &map.columns
-                    .iter()
-                    .find(|mapped| mapped.from.is_empty())?
-                    .column,
-            );
+            let whole_body = map.columns.iter().find(|mapped| mapped.from.is_empty())?;
+            let body = identifier(&whole_body.column);
             let field = states.state.last()?.strip_prefix('/')?;
             match database {
                 Database::Postgres(_) => format!("{body}::jsonb ->> '{field}'"),
@@ -350,8 +362,10 @@ pub(crate) fn unfinished_query(
         return Some(format!("{select} where {state} = 'pending'"));
     };
 
-    let settled = states.paid.iter().chain(&states.refunded);
-    let settled = settled
+    let settled = states
+        .paid
+        .iter()
+        .chain(&states.refunded)
         .filter(|own| !own.contains(':'))
         .map(|own| format!("'{}'", own.trim_end_matches('*')));
     let (state, is_recent) = match database {

@@ -256,11 +256,13 @@ impl Framework {
         } else {
             format!("url = \"{url}\"")
         };
+
         let concurrency = if let Self::Rails = self {
             "concurrency = 2     # each event takes one of Puma's threads, so keep this below their number\n"
         } else {
             ""
         };
+
         format!(
             "\n[[destination]]\nid = \"{DESTINATION}\"     # never change it: the application's receipts depend on it\nkind = \"app\"\n\
              {address}\nsecret = \"env:SEKALI_APP_SECRET\"\n{concurrency}"
@@ -311,24 +313,26 @@ impl Project {
             None
         };
 
-        let (first, last) = match target {
-            Target::New { in_container } => (
-                Some(framework.first_steps(drizzle)?),
-                start_steps(in_container),
-            ),
-            Target::Existing => (
-                None,
-                "# deploy the handlers first; the application's secret stays".to_owned(),
-            ),
-        };
-        let lib = files::place(framework, folder, "lib");
-        let own =
-            application.map(|application| framework.application_steps(application, drizzle, &lib));
+        let mut steps = Vec::new();
+        if let Target::New { .. } = target {
+            steps.push(framework.first_steps(drizzle)?);
+        }
+        if let Some(application) = application {
+            let lib = files::place(framework, folder, "lib");
+            steps.push(framework.application_steps(application, drizzle, &lib));
+        }
+        steps.push(match target {
+            Target::New { in_container } => start_steps(in_container),
+            Target::Existing => {
+                "# deploy the handlers first; the application's secret stays".to_owned()
+            }
+        });
+
         let has_handlers = matches!(target, Target::Existing);
         Ok(Self {
             framework,
             files: files::list(framework, application, source, has_handlers, drizzle),
-            steps: first.into_iter().chain(own).chain([last]).collect(),
+            steps,
         })
     }
 
@@ -399,6 +403,7 @@ pub(crate) fn add_effect(
          [[source.effect]]\nkind = \"message\"\nto = {}\n",
         quoted(destination)
     );
+
     let mut source = Config::parse(text, DEFAULT_FILE)
         .context(UNUSUAL)?
         .source
@@ -407,15 +412,17 @@ pub(crate) fn add_effect(
     source.public_url = None;
     source.forward = None;
     let source = Source::without_secrets(source)?;
+
     let payloads = source.preset.map(Preset::payloads).unwrap_or_default();
-    if payloads
+    let has_states = payloads
         .objects
         .values()
-        .any(|object| object.states.is_some())
-    {
+        .any(|object| object.states.is_some());
+    if has_states {
         effect += "# `latest` handlers follow the provider's states, so a failed payment attempt does not undo a paid one.\n\
                    follow_states = true\n";
     }
+
     let repeats = Repeats::of(&source);
     if let Some(repeats) = &repeats {
         effect += &repeats.keys();

@@ -26,10 +26,17 @@ pub(crate) fn loopback_warning(config: &str) -> String {
                 .iter()
                 .any(|host| setting.contains(host))
     };
-    config.lines().zip(1..).filter(|(line, _)| is_loopback(line)).map(|(_, number)| format!(
-        "warning: in a container, the url in line {number} leads to the container itself; there, write {HOST} as its host, \
+
+    let mut warnings = String::new();
+    for (line, number) in config.lines().zip(1..) {
+        if is_loopback(line) {
+            warnings += &format!(
+                "warning: in a container, the url in line {number} leads to the container itself; there, write {HOST} as its host, \
          and allow_private = true if it is an application\n"
-    )).collect()
+            );
+        }
+    }
+    warnings
 }
 
 /// Sets `server.listen` to [`LISTEN`] in the text of a config file.
@@ -51,13 +58,15 @@ pub(crate) fn docker(config: &Path, setup: Option<&Path>) -> [(PathBuf, String);
     let mut mounts = MOUNT.replace("./sekali.toml", &format!("./{name}"));
     if let Some(setup) = setup {
         // An absolute path is the same on the host and in the container.
-        let (on_host, in_container) = (Path::new(".").join(setup), Path::new("/data").join(setup));
+        let on_host = Path::new(".").join(setup);
+        let in_container = Path::new("/data").join(setup);
         mounts += &format!(
             "      - {}:{}:ro\n",
             on_host.display(),
             in_container.display()
         );
     }
+
     [
         (config.with_file_name("Dockerfile"), DOCKERFILE.to_owned()),
         (
@@ -78,6 +87,7 @@ pub(crate) fn systemd(config: &Path) -> anyhow::Result<(PathBuf, String)> {
         ("/etc/sekali/sekali.toml", &config),
         ("/etc/sekali", home),
     ];
+
     // Each word is replaced once, since a new path may contain a default one.
     let unit = SYSTEMD
         .split_inclusive([' ', '=', '\n'])

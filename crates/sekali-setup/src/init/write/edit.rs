@@ -62,9 +62,10 @@ pub(crate) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<Str
 /// Inserts lines into the table that starts at an offset. Returns `None` if it has no header, as an inline table has none.
 fn insert_below_header(text: &str, start: usize, lines: &str) -> Option<String> {
     let header = text[start..].split_inclusive('\n').next()?;
-    header
-        .starts_with('[')
-        .then(|| insert(text, start + header.len(), lines))
+    if !header.starts_with('[') {
+        return None;
+    }
+    Some(insert(text, start + header.len(), lines))
 }
 
 /// Adds an entry to `check.accept`.
@@ -83,7 +84,9 @@ pub(crate) fn accept(text: &str, entry: &str) -> Option<String> {
 
 /// Returns the offset after the last setting of a source, or after the last one before its first effect.
 fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
-    let (mut sources, mut offset, mut end) = (0, 0, None);
+    let mut sources_seen = 0;
+    let mut offset = 0;
+    let mut end = None;
     for line in text.split_inclusive('\n') {
         offset += line.len();
         let code: String = line
@@ -92,23 +95,26 @@ fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
             .chars()
             .filter(|character| !character.is_whitespace() && *character != '\u{feff}')
             .collect();
+
         let name = code.trim_matches(['[', ']']);
         let is_header = code.starts_with('[')
             && code.ends_with(']')
             && name
                 .chars()
                 .all(|character| character.is_ascii_alphabetic() || "._".contains(character));
-        let is_inside = sources == index + 1;
-        if is_inside
-            && is_header
-            && (!name.starts_with("source.") || (is_first && name == "source.effect"))
-        {
+        let is_inside = sources_seen == index + 1;
+        let leaves_source = !name.starts_with("source.");
+        let stops_at_effect = is_first && name == "source.effect";
+        if is_inside && is_header && (leaves_source || stops_at_effect) {
             break;
         }
-        sources += usize::from(code == "[[source]]");
+        if code == "[[source]]" {
+            sources_seen += 1;
+        }
+
         // A comment belongs to the setting above it, unless an empty line parts them.
         let is_attached = end == Some(offset - line.len()) && !line.trim().is_empty();
-        if sources == index + 1 && (!code.is_empty() || is_attached) {
+        if sources_seen == index + 1 && (!code.is_empty() || is_attached) {
             end = Some(offset);
         }
     }
@@ -118,11 +124,10 @@ fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
 /// Inserts lines, with the file's own line endings.
 fn insert(text: &str, at: usize, lines: &str) -> String {
     let (head, tail) = text.split_at(at);
-    let lines = format!("{}{lines}", if head.ends_with('\n') { "" } else { "\n" });
-    let lines = if text.contains("\r\n") {
-        lines.replace('\n', "\r\n")
-    } else {
-        lines
-    };
+    let line_break = if head.ends_with('\n') { "" } else { "\n" };
+    let mut lines = format!("{line_break}{lines}");
+    if text.contains("\r\n") {
+        lines = lines.replace('\n', "\r\n");
+    }
     format!("{head}{lines}{tail}")
 }

@@ -59,19 +59,17 @@ pub(crate) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
                  # no_row = \"skip\"\n";
     }
 
-    text.extend(
-        object
-            .states
-            .iter()
-            .map(|known| states::rule(known, object, map)),
-    );
+    if let Some(known) = &object.states {
+        text += &states::rule(known, object, map);
+    }
     text += &columns(table, map, object.missing);
     text += &form_effects(table, object, map, has_order);
 
     // The end of one payment attempt is not the end of its order.
     if !object.ended.is_empty() && states::attempt(object, &map.key).is_none() {
         let delete = head("delete", table, &object.ended, None, has_order) + &key(object, &map.key);
-        if map.is_mirror && !(map.is_update && object.is_payment()) {
+        let updates_payment = map.is_update && object.is_payment();
+        if map.is_mirror && !updates_payment {
             let _ = write!(text, "\n{delete}");
         } else {
             let _ = write!(
@@ -93,6 +91,7 @@ pub(crate) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
             commented(&text)
         );
     }
+
     let order = if has_order {
         "An older event never overwrites a newer one"
     } else {
@@ -109,6 +108,7 @@ pub(crate) fn list_effect(list: &ListMap, object: &Object) -> String {
         parent,
         map,
     } = list;
+
     let mut text = format!(
         "\n# Keeps one row of {table} for each element. Rows that leave the list are deleted.\n"
     );
@@ -120,6 +120,7 @@ pub(crate) fn list_effect(list: &ListMap, object: &Object) -> String {
         object.has_order,
     );
     text += &marks(table, &map.guesses);
+
     let _ = writeln!(
         text,
         "each = {}\nparent.{} = {}",
@@ -130,6 +131,7 @@ pub(crate) fn list_effect(list: &ListMap, object: &Object) -> String {
     for key in &map.key {
         let _ = writeln!(text, "key.{} = {}", key.column, value(key, ""));
     }
+
     if let Some(filter) = object.incomplete_if.get(each) {
         let _ = writeln!(
             text,
@@ -150,6 +152,7 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
     let Some(described) = &object.description else {
         return text;
     };
+
     let is_answer = |line: &str| {
         let mut columns = map.unmapped.iter();
         columns.any(|(column, _)| line.starts_with(&format!("# {column} = ")))
@@ -194,6 +197,7 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
             }
         }
     }
+
     if let Some(form) = &described.refund
         && let Some((effect, _)) = effect(form, states::with_refund(form, described))
     {
@@ -211,9 +215,13 @@ fn kind(map: &RowMap) -> &'static str {
 }
 
 fn key(object: &Object, parts: &[MappedColumn]) -> String {
-    let unknown = parts
-        .is_empty()
-        .then(|| MappedColumn::new("COLUMN", ENTITY_ID));
+    let placeholder = [MappedColumn::new("COLUMN", ENTITY_ID)];
+    let parts = if parts.is_empty() {
+        &placeholder[..]
+    } else {
+        parts
+    };
+
     let part = |mapped: &MappedColumn| {
         let from = if mapped.from == ENTITY_ID {
             quoted(object.key_source())
@@ -222,7 +230,7 @@ fn key(object: &Object, parts: &[MappedColumn]) -> String {
         };
         format!("{} = {from}", mapped.column)
     };
-    let parts: Vec<String> = parts.iter().chain(&unknown).map(part).collect();
+    let parts: Vec<String> = parts.iter().map(part).collect();
     format!("key = {{ {} }}\n", parts.join(", "))
 }
 
@@ -251,38 +259,34 @@ fn head(
 
 /// Writes a column's value. `more` is another of its keys, or empty.
 fn value(mapped: &MappedColumn, more: &str) -> String {
-    let lookup = mapped.lookup.as_ref().map(
-        |Lookup {
-             table, by, take, ..
-         }| {
-            format!(
-                "lookup = {{ table = {}, by = {}, take = {} }}",
-                quoted(table),
-                quoted(by),
-                quoted(take)
-            )
-        },
-    );
-    let units = mapped
-        .minor_units
-        .as_ref()
-        .map(|currency| format!("minor_units = {}", quoted(currency)));
-    let if_null = mapped
-        .if_null
-        .map(|text| format!("if_null = {}", quoted(text)));
-    let keys: Vec<&str> = lookup
-        .as_deref()
-        .into_iter()
-        .chain(units.as_deref())
-        .chain((!more.is_empty()).then_some(more))
-        .chain(if_null.as_deref())
-        .chain(mapped.needs_time_as_text.then_some("unix_time = \"text\""))
-        .chain(
-            mapped
-                .needs_time_as_number
-                .then_some("unix_time = \"number\""),
-        )
-        .collect();
+    let mut keys = Vec::new();
+    if let Some(Lookup {
+        table, by, take, ..
+    }) = &mapped.lookup
+    {
+        keys.push(format!(
+            "lookup = {{ table = {}, by = {}, take = {} }}",
+            quoted(table),
+            quoted(by),
+            quoted(take)
+        ));
+    }
+    if let Some(currency) = &mapped.minor_units {
+        keys.push(format!("minor_units = {}", quoted(currency)));
+    }
+    if !more.is_empty() {
+        keys.push(more.to_owned());
+    }
+    if let Some(text) = mapped.if_null {
+        keys.push(format!("if_null = {}", quoted(text)));
+    }
+    if mapped.needs_time_as_text {
+        keys.push("unix_time = \"text\"".to_owned());
+    }
+    if mapped.needs_time_as_number {
+        keys.push("unix_time = \"number\"".to_owned());
+    }
+
     let paths: Vec<String> = mapped
         .replaced_by
         .iter()
@@ -290,15 +294,16 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain(&mapped.formerly)
         .cloned()
         .collect();
-
     let jq = match &mapped.translation {
         Some(translation) => Some(translated(&paths, translation, mapped.is_state)),
-        None => mapped.is_computed().then(|| mapped.from.clone()),
+        None if mapped.is_computed() => Some(mapped.from.clone()),
+        None => None,
     };
     let from = match &paths[..] {
         [one] => quoted(one),
         several => list(several),
     };
+
     match (jq, &*keys.join(", ")) {
         (Some(jq), "") => format!("{{ jq = {} }}", filter(&jq)),
         (Some(jq), keys) => format!("{{ jq = {}, {keys} }}", filter(&jq)),
@@ -311,9 +316,11 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
 ///
 /// A null clears the column, as it does without a filter. A state is never null, so it gets the shorter form.
 fn translated(paths: &[String], translation: &str, is_state: bool) -> String {
-    if let ([path], false) = (paths, is_state)
+    if !is_state
+        && let [path] = paths
         && let Some((parent, name)) = path.rsplit_once('/')
-        && let Some((parent, member)) = jq_path(parent).zip(jq_path(&format!("/{name}")))
+        && let Some(parent) = jq_path(parent)
+        && let Some(member) = jq_path(&format!("/{name}"))
         && name != "0"
     {
         let name = quoted(name);
@@ -357,6 +364,7 @@ pub(crate) fn jq_path(pointer: &str) -> Option<String> {
             ),
         };
     }
+
     Some(if path.starts_with('.') {
         path
     } else {
@@ -394,6 +402,7 @@ fn question_lines(
     let Some(question) = question else {
         return String::new();
     };
+
     let others = question
         .answers
         .iter()
@@ -426,10 +435,10 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
     let line = |mapped: &MappedColumn| column_line(mapped, missing);
     let shared = map.shared_questions();
     let asked = |mapped: &MappedColumn| {
-        if shared
+        let is_in_shared_question = shared
             .iter()
-            .any(|question| question.columns.contains(&mapped.column))
-        {
+            .any(|question| question.columns.contains(&mapped.column));
+        if is_in_shared_question {
             return String::new();
         }
         question_lines(
@@ -450,7 +459,8 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
                 "# This is the value as first ordered. After edits and refunds, it is in {current}."
             );
         }
-        if mapped.is_minor && mapped.minor_units.is_none() && mapped.translation.is_none() {
+        let is_converted = mapped.minor_units.is_some() || mapped.translation.is_some();
+        if mapped.is_minor && !is_converted {
             text.push_str("# In minor units, such as cents.\n");
         }
         text += &(asked(mapped) + &line(mapped));

@@ -30,9 +30,12 @@ pub(crate) fn mark(preset: &Preset) -> Option<&'static EnvironmentMark> {
 impl Choice {
     /// Returns the line of the config file.
     pub(crate) fn key(self, preset: &Preset) -> String {
-        mark(preset).map_or_else(String::new, |_| {
-            format!("environment = \"{self}\"     # live, test or any; events of the other kind are stored, and run nothing\n")
-        })
+        if mark(preset).is_none() {
+            return String::new();
+        }
+        format!(
+            "environment = \"{self}\"     # live, test or any; events of the other kind are stored, and run nothing\n"
+        )
     }
 
     /// Says what happens to the events of the provider's test mode.

@@ -97,12 +97,15 @@ pub(crate) async fn generate(
     // The file starts with what its reader came for: the source, its secret and its effects.
     let secret = secret_name(id);
     let mut config = EDITION.to_owned();
-    config += &preset.map_or_else(
-        || custom_source(id, &secret),
-        |preset| source(init, preset, &secret),
-    );
+    config += &match preset {
+        Some(preset) => source(init, preset, &secret),
+        None => custom_source(id, &secret),
+    };
     config += "keep_rejected = 5     # how many requests with an invalid signature to keep for `sekali verify`\n";
-    if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
+    if preset.is_none()
+        && let Some(sample) = &sample
+        && let Some(plan) = &plan
+    {
         config += &sample.map(&plan.object);
     }
 
@@ -228,8 +231,10 @@ pub(crate) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
     if !preset.schemes.iter().all(Scheme::has_outside_keys) {
         let _ = writeln!(text, "secrets = [\"env:{secret}\"]     # {}", preset.secret);
     }
+
     for (name, rule) in &preset.settings {
-        if rule.default.is_none() && !rule.optional {
+        let is_required = rule.default.is_none() && !rule.optional;
+        if is_required {
             let value = if rule.secret {
                 format!("env:{}", name.to_uppercase())
             } else {
@@ -238,6 +243,7 @@ pub(crate) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
+
     text += &init.environment.unwrap_or_default().key(preset);
     let _ = writeln!(
         text,
@@ -249,28 +255,34 @@ pub(crate) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
 
 /// Says what the provider's signature does not protect, if anything.
 pub(crate) fn unsigned_fields(preset: Option<&'static Preset>, api_key: Option<&str>) -> String {
-    match preset {
-        _ if api::confirms_deliveries(preset, api_key) => String::new(),
-        Some(preset) if !preset.uncovered.is_empty() => format!(
+    let Some(preset) = preset else {
+        return String::new();
+    };
+    if api::confirms_deliveries(Some(preset), api_key) {
+        return String::new();
+    }
+
+    if !preset.uncovered.is_empty() {
+        return format!(
             "not signed by {}: {}\nAnyone who has seen one delivery can send it again with other unsigned values.\n\n",
             preset.title,
             preset.uncovered.join("; ")
-        ),
-        Some(preset)
-            if preset
-                .rules()
-                .rules
-                .iter()
-                .any(|rule| rule.delivery_id.is_some()) =>
-        {
-            format!(
-                "not signed by {}: the id and time of a delivery\n\
-             Some events differ only in these, so a captured one counts as new under another id. `sekali providers {}` says which.\n\n",
-                preset.title, preset.name
-            )
-        }
-        _ => String::new(),
+        );
     }
+
+    let uses_delivery_id = preset
+        .rules()
+        .rules
+        .iter()
+        .any(|rule| rule.delivery_id.is_some());
+    if !uses_delivery_id {
+        return String::new();
+    }
+    format!(
+        "not signed by {}: the id and time of a delivery\n\
+             Some events differ only in these, so a captured one counts as new under another id. `sekali providers {}` says which.\n\n",
+        preset.title, preset.name
+    )
 }
 
 pub(crate) fn next_steps(

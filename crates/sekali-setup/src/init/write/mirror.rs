@@ -74,7 +74,7 @@ pub(crate) fn mirror_files(
     })
 }
 
-/// Returns whether a table has the name of one of a source's mirror.
+/// Returns whether a source's mirror can have a table with this name.
 pub(crate) fn has_table(source: &str, preset: Option<&Preset>, table: &str) -> bool {
     let mut kinds = preset.map(listed_kinds).unwrap_or_default().into_iter();
     kinds.any(|kind| is_same_table(&table_name(source, &kind.name), table))
@@ -146,6 +146,7 @@ impl Mirror {
             );
             return Ok(Self::default());
         };
+
         let mut kinds = Vec::from_iter(kind_of_app.map(str::to_owned));
         if let Some(names) = &init.mirror {
             ensure!(
@@ -242,6 +243,7 @@ impl MirrorTable {
             .objects
             .get(kind)
             .with_context(|| format!("the preset does not describe the fields of a {kind}"))?;
+
         let references = object.mirror.references.iter().map(|entry| (entry, true));
         let values = object.mirror.values.iter().map(|entry| (entry, false));
         let columns = references
@@ -305,6 +307,7 @@ impl MirrorTable {
             "data {} not null",
             sql_type(database, FieldKind::Json)
         ));
+
         if let Database::MySql(_) = database {
             lines.extend(
                 references
@@ -360,6 +363,7 @@ impl MirrorColumn {
             value,
             is_reference,
         };
+
         if let Some(computed) = object.computed.get(field) {
             return Ok(column(
                 FieldKind::Text,
@@ -375,11 +379,11 @@ impl MirrorColumn {
             })?;
         // An amount in minor units is whole, even if the provider sends it as text.
         let last_step = field.rsplit('/').next().unwrap_or(field);
-        if payloads
+        let is_minor = payloads
             .minor_units
             .iter()
-            .any(|amount| amount == last_step)
-        {
+            .any(|amount| amount == last_step);
+        if is_minor {
             kind = FieldKind::Integer;
         }
 

@@ -17,7 +17,10 @@ pub(crate) struct Repeats {
 impl Repeats {
     pub(crate) fn of(source: &Source) -> Option<Self> {
         let types = source.repeating_types(None);
-        (!types.is_empty()).then(|| Self {
+        if types.is_empty() {
+            return None;
+        }
+        Some(Self {
             source: source.id.to_string(),
             types: if types.contains(&"*") {
                 "any type".to_owned()

@@ -11,9 +11,8 @@ use crate::init::read::object::Object;
 /// Returns the value source of a payment attempt's id, if rows with this key can have several.
 pub(crate) fn attempt<'o>(object: &'o Object, key: &[MappedColumn]) -> Option<&'o str> {
     let attempt = object.states.as_ref()?.attempt.as_deref()?;
-    key.iter()
-        .all(|part| object.path_of(&part.from) != attempt)
-        .then_some(attempt)
+    let is_in_key = key.iter().any(|part| object.path_of(&part.from) == attempt);
+    if is_in_key { None } else { Some(attempt) }
 }
 
 /// Returns the rule as TOML. `known` has the states of the object or of one of its forms, and `map` is the object's own.
@@ -25,19 +24,26 @@ pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
 
     // The column's default, such as `unpaid`, goes first in `order`. If the shop resets an order to it, the next payment then replaces it.
     let state_column = state_columns(map).next();
-    let open = state_column
-        .and_then(|mapped| mapped.default.as_ref())
-        .filter(|word| {
-            let mut states = known.order.iter();
-            object.has_paid_states()
-                && !states.any(|state| state.trim_end_matches('*').eq_ignore_ascii_case(word))
-        });
-    let order: Vec<String> = open.into_iter().chain(&known.order).cloned().collect();
+    let is_known = |word: &str| {
+        known
+            .order
+            .iter()
+            .any(|state| state.trim_end_matches('*').eq_ignore_ascii_case(word))
+    };
+    let mut order = known.order.clone();
+    if let Some(default) = state_column.and_then(|mapped| mapped.default.as_ref())
+        && object.has_paid_states()
+        && !is_known(default)
+    {
+        order.insert(0, default.clone());
+    }
+
     let mut text = format!(
         "# If times are equal or absent, the state that is later in `order` wins.\nstates.state = {state}\nstates.order = {}\n",
         list(&order)
     );
-    if let Some(own) = attempt(object, &map.key).and(known.attempt.as_ref()) {
+    let has_attempts = attempt(object, &map.key).is_some();
+    if has_attempts && let Some(own) = &known.attempt {
         text += "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\n";
         let _ = writeln!(text, "states.attempt = {}", source(own));
     } else if object.has_paid_states() && can_guard(object, map) {

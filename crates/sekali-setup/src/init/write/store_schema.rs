@@ -23,8 +23,10 @@ fn choose(survey: &NamespaceSurvey) -> Option<&str> {
     } else {
         "sekali"
     };
+
     match survey.installation_count() {
-        0 => survey.may_create(new).then_some(new),
+        0 if survey.may_create(new) => Some(new),
+        0 => None,
         // If the key has placed the tables, a file without it would not start.
         1 => survey.other_installation(None),
         _ => {

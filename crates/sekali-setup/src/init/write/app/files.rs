@@ -161,26 +161,27 @@ impl Application {
         const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe\n\
             # if a webhook handler of yours is live already, go on with docs/use/switch.md, since the two must never get events at the same time";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
+
         let has_shop = !matches!(init.app?, Framework::Rails | Framework::Go);
-        let (provider, name, test_class, mirrored_kind, to_adapt) = match init.preset.as_deref()? {
-            "stripe" => (
-                "stripe",
-                "billing",
-                "StripeTest",
-                Some("subscription"),
-                BILLING,
-            ),
-            "midtrans" if has_shop => ("midtrans", "shop", "MidtransTest", None, SHOP),
-            "xendit" if has_shop => ("xendit", "shop", "XenditTest", None, SHOP),
-            _ => return None,
-        };
-        Some(Self {
+        let shop = |provider, test_class| Self {
             provider,
-            name,
+            name: "shop",
             test_class,
-            mirrored_kind,
-            to_adapt,
-        })
+            mirrored_kind: None,
+            to_adapt: SHOP,
+        };
+        match init.preset.as_deref()? {
+            "stripe" => Some(Self {
+                provider: "stripe",
+                name: "billing",
+                test_class: "StripeTest",
+                mirrored_kind: Some("subscription"),
+                to_adapt: BILLING,
+            }),
+            "midtrans" if has_shop => Some(shop("midtrans", "MidtransTest")),
+            "xendit" if has_shop => Some(shop("xendit", "XenditTest")),
+            _ => None,
+        }
     }
 }
 
@@ -206,6 +207,7 @@ pub(super) fn list(
         text,
         is_addition: has_handlers && path == starter.handlers,
     };
+
     let Some(Application {
         provider,
         name,
@@ -296,11 +298,12 @@ impl AppFile {
             format!(
                 "add the printed handlers to those that you have, under your one Handlers, as in {shown}"
             )
-        } else if fs::read_to_string(&path)
-            .is_ok_and(|text| text == self.text || self.text.is_empty())
-        {
-            return None;
         } else {
+            let is_already_there = fs::read_to_string(&path)
+                .is_ok_and(|text| text == self.text || self.text.is_empty());
+            if is_already_there {
+                return None;
+            }
             match create_with_folder(&path, &self.text) {
                 Ok(()) => return None,
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
@@ -309,6 +312,7 @@ impl AppFile {
                 Err(error) => format!("could not write {shown}: {error}; save its printed text"),
             }
         };
+
         output::lines(&self.listing());
         Some(step)
     }
