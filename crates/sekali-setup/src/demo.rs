@@ -79,6 +79,7 @@ impl DemoArgs {
             "Sekali is running, with its data in {}.",
             folder.display()
         ));
+
         let mut world = DemoWorld {
             sender: DemoSender::new(&server.url)?,
             server,
@@ -94,7 +95,8 @@ impl DemoArgs {
         world.server.stop().await?;
 
         // Remove only a temporary folder, and only after a success.
-        if !self.keep && self.folder.is_none() && passed {
+        let is_temporary = !self.keep && self.folder.is_none();
+        if is_temporary && passed {
             let _ = std::fs::remove_dir_all(&folder);
         }
         Ok(if passed { DONE } else { FAILED })

@@ -232,6 +232,7 @@ impl Business {
         let id = format!("evt_demo_{:04}", self.event_count);
         let object = &data["object"];
         let customer_id = text(object.get("customer").unwrap_or(&object["id"]));
+
         let body = json!({
             "id": id,
             "object": "event",

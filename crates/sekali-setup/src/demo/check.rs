@@ -75,13 +75,16 @@ impl DemoData {
     fn differences(&self, expected: &Self) -> Vec<String> {
         let mut errors = Vec::new();
         for id in BTreeSet::from_iter(self.customers.keys().chain(expected.customers.keys())) {
-            let (found, right) = (self.customers.get(id), expected.customers.get(id));
+            let found = self.customers.get(id);
+            let right = expected.customers.get(id);
             if found != right {
                 errors.push(format!("{id}: expected {right:?}, found {found:?}"));
             }
         }
+
         for id in BTreeSet::from_iter(self.documents.keys().chain(expected.documents.keys())) {
-            let (found, right) = (self.document(id), expected.document(id));
+            let found = self.document(id);
+            let right = expected.document(id);
             if found != right {
                 errors.push(format!("{id}: expected {right:?}, found {found:?}"));
             }
@@ -145,6 +148,7 @@ pub(super) async fn wait_for_event(
         id_prefix: Some(id.to_owned()),
         ..EventFilter::default()
     };
+
     let mut patience = Patience::new(0, Instant::now());
     loop {
         let events = read_events(store, filter.clone()).await?;

@@ -62,6 +62,7 @@ async fn send(
 ) -> anyhow::Result<Vec<DemoEvent>> {
     let mut log = world.stand_in.lock_log().await;
     let events = happen(&mut world.business, &mut world.rng);
+
     for event in &events {
         let mut kinds = vec![RequestKind::New];
         if world.rng.u8(..DUPLICATE_ODDS) == 0 {

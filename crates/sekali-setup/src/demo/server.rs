@@ -46,7 +46,9 @@ pub(super) async fn listen() -> anyhow::Result<TcpListener> {
 impl DemoServer {
     /// Writes the files into a folder, and starts the server.
     pub(super) async fn start(folder: &Path, stand_in_url: &str) -> anyhow::Result<Self> {
-        let (public, internal, admin) = (listen().await?, listen().await?, listen().await?);
+        let public = listen().await?;
+        let internal = listen().await?;
+        let admin = listen().await?;
         let address = public.local_addr()?;
         let console_address = admin.local_addr()?;
 
