@@ -105,7 +105,8 @@ impl Init {
         let lacks_test_mark = preset.is_some_and(|preset| environment::mark(preset).is_none());
         ensure!(
             self.environment.is_none() || !lacks_test_mark,
-            "--environment: this provider does not mark its test events; give each environment a source and a secret of its own"
+            "--environment: this provider does not mark its test events; give each environment a \
+             source and a secret of its own"
         );
         if let Some(reference) = &self.api_key {
             api::check_reference(reference)?;
@@ -356,7 +357,8 @@ fn print_all(generated: &file::GeneratedConfig, schema: &Path) {
 fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         bail!(
-            "{} already exists and was not changed; `sekali init --add` with --mirror, --table or --app adds to a config file, and `sekali init -` prints one to copy from",
+            "{} already exists and was not changed; `sekali init --add` with --mirror, --table or \
+             --app adds to a config file, and `sekali init -` prints one to copy from",
             path.display()
         );
     }

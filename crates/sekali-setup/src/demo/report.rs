@@ -36,7 +36,8 @@ fn print_business(outcome: &DemoOutcome) {
     let expected = &outcome.expected;
     let customers = expected.customers.len();
     output::lines(&format!(
-        "\n1. A subscription business with {customers} customers. They and Stripe are simulated.\n   \
+        "\n1. A subscription business with {customers} customers. \
+         They and Stripe are simulated.\n   \
          {}, and 1 never came.\n",
         mishaps(&outcome.stripe),
     ));

@@ -65,7 +65,8 @@ impl Finder<'_> {
         } else if objects[0].fields.is_empty() && table.is_some() && is_chosen {
             let known: Vec<_> = preset.payloads().objects.into_keys().collect();
             bail!(
-                "the preset {} describes no object {name}, only {known:?}; --sample event.json works for any",
+                "the preset {} describes no object {name}, only {known:?}; --sample event.json \
+                 works for any",
                 preset.name
             );
         }
@@ -265,8 +266,8 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         object.guesses.push(guess.to_owned());
     }
     if !object.has_order {
-        let guess = "nothing was found that orders these events, so a late one overwrites a newer one; \
-            set map.entity_id and map.occurred_at, or states, and remove order = \"none\"";
+        let guess = "nothing was found that orders these events, so a late one overwrites a newer \
+            one; set map.entity_id and map.occurred_at, or states, and remove order = \"none\"";
         object.guesses.push(guess.to_owned());
     }
 }

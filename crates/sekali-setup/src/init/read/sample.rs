@@ -404,8 +404,9 @@ impl SamplePayload {
 
     /// Writes `[source.map]` for a provider without a preset.
     pub(crate) fn map(&self, object: &Object) -> String {
-        const BY_BODY: &str = "# The sample has no event id, so equal bodies count as one event. If a header has the id, \
-            write \"header:NAME\".\nevent_id = \"hash:body\"\n";
+        const BY_BODY: &str = "# The sample has no event id, so equal bodies count as one event. \
+            If a header has the id, write \"header:NAME\".\n\
+            event_id = \"hash:body\"\n";
 
         let entity_id = format!("{}{}", object.at, object.id);
         let envelope_id = || {
@@ -499,7 +500,8 @@ fn syntax_error(body: &[u8], error: &JsonError) -> anyhow::Error {
         .take(20)
         .collect();
     anyhow::anyhow!(
-        "line {line}: unexpected {found:?}; JSON has no comments, code fences or commas before a closing bracket"
+        "line {line}: unexpected {found:?}; JSON has no comments, code fences or commas before a \
+         closing bracket"
     )
 }
 

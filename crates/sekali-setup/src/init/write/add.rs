@@ -203,7 +203,8 @@ impl Draft {
 
         ensure!(
             !self.has_secrets_query(),
-            "the file was not changed, because the source has secrets_query, and a mirror has the objects of one account"
+            "the file was not changed, because the source has secrets_query, and a mirror has the \
+             objects of one account"
         );
         let has_mark = init.find_preset()?.and_then(environment::mark).is_some();
         let runs_both = self
@@ -211,7 +212,8 @@ impl Draft {
             .is_some_and(|source| has_mark && !source.has_one_environment());
         ensure!(
             !(runs_both && init.mirror.is_some()),
-            "the file was not changed, because a mirror keeps test and live objects apart; give the source environment = \"live\" or \"test\""
+            "the file was not changed, because a mirror keeps test and live objects apart; give \
+             the source environment = \"live\" or \"test\""
         );
 
         self.text =
@@ -259,7 +261,8 @@ impl Draft {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         ensure!(
             !path.exists(),
-            "the file was not changed, because the new tables belong in {}, which exists and is not store.setup; rename it",
+            "the file was not changed, because the new tables belong in {}, which exists and is \
+             not store.setup; rename it",
             path.display()
         );
         self.text = edit::add_to_store(&self.text, &file::setup_line(&name)).context(UNUSUAL)?;
@@ -296,7 +299,8 @@ impl Draft {
         match edited.find(|text| Config::parse(text, self.config.path()).is_ok()) {
             Some(text) => self.text = text,
             None => output::note(
-                "warning: write handlers = true into the source's import settings, so that imports reach your handlers",
+                "warning: write handlers = true into the source's import settings, so that imports \
+                 reach your handlers",
             ),
         }
         Ok(())
@@ -342,13 +346,15 @@ impl Draft {
             .and_then(|source| source.import.as_ref());
         if import.is_some_and(|import| import.write && import.every.is_some()) {
             output::note(&format!(
-                "warning: the source has import.write = true, so its schedule will also correct the rows of {table}"
+                "warning: the source has import.write = true, so its schedule will also correct \
+                 the rows of {table}"
             ));
         }
         if self.has_secrets_query() {
             output::note(
-                "warning: the source has secrets_query, and the new effects do not choose their rows by the tenant. Add a column \
-                 such as shop_id = \"event:scope\" to each key, or one tenant can change another's rows",
+                "warning: the source has secrets_query, and the new effects do not choose their \
+                 rows by the tenant. Add a column such as shop_id = \"event:scope\" to each key, \
+                 or one tenant can change another's rows",
             );
         }
 
@@ -404,8 +410,9 @@ impl Draft {
         let id = self.source_id(init).to_owned();
         ensure!(
             !self.has_secrets_query(),
-            "the file was not changed, because source {id} has secrets_query. The handlers that init writes find an order by its id \
-             alone, so one tenant could pay another's; write them as in docs/use/tenants.md"
+            "the file was not changed, because source {id} has secrets_query. The handlers that \
+             init writes find an order by its id alone, so one tenant could pay another's; write \
+             them as in docs/use/tenants.md"
         );
 
         self.config.ignore_environments();
@@ -439,15 +446,17 @@ impl Draft {
             && written.contains(&&*table)
         {
             summary += &format!(
-                "warning: the application's models declare {table}, which the source has already. Remove it from store.setup, \
-                 and mark its migration as applied if the table exists\n\n"
+                "warning: the application's models declare {table}, which the source has already. \
+                 Remove it from store.setup, and mark its migration as applied if the table \
+                 exists\n\n"
             );
         }
         let mirror = self.add_mirror(init, kind_of_app)?;
         let has_key = self.has_api_key(init);
         summary += &mirror.summary(has_key);
         if !mirror.is_empty() {
-            summary += "store.url must be your application's database, in which the handlers read the mirror\n\n";
+            summary += "store.url must be your application's database, in which the handlers read \
+                the mirror\n\n";
         }
 
         let existing = find_app(&self.config)?;
@@ -587,6 +596,7 @@ fn find_app(config: &Config) -> anyhow::Result<Option<&str>> {
         _ => format!("it has several applications: {}", apps.join(", ")),
     };
     bail!(
-        "the file was not changed, because {obstacle}; `sekali init - --preset NAME --app FRAMEWORK` prints settings to copy"
+        "the file was not changed, because {obstacle}; \
+         `sekali init - --preset NAME --app FRAMEWORK` prints settings to copy"
     )
 }

@@ -31,7 +31,8 @@ pub(crate) fn check_reference(reference: &str) -> anyhow::Result<()> {
         .or(reference.strip_prefix("file:"));
     ensure!(
         name.is_some_and(|name| !name.is_empty()),
-        "--api-key takes env:NAME or file:PATH, and not the key itself, which must stay out of the config file"
+        "--api-key takes env:NAME or file:PATH, and not the key itself, which must stay out of the \
+         config file"
     );
     Ok(())
 }
@@ -61,11 +62,13 @@ pub(crate) fn tables(
     source: SourceUse<'_>,
 ) -> anyhow::Result<String> {
     let checks = preset.and_then(ProviderChecks::of).context(
-        "--api-key: Sekali knows no API of this provider; docs/reference/own-provider.md says how to describe one",
+        "--api-key: Sekali knows no API of this provider; docs/reference/own-provider.md says how \
+         to describe one",
     )?;
     if checks.answers_with_events() && source.unfinished.is_none() {
         output::note(
-            "warning: a lost notification does not run until you write import.unfinished in the file, which has an example",
+            "warning: a lost notification does not run until you write import.unfinished in the \
+             file, which has an example",
         );
     }
     Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(source))
@@ -210,7 +213,8 @@ impl ProviderChecks {
             format!("reads {title}'s log every 15 minutes")
         } else if self.answers_with_events() {
             format!(
-                "asks {title} about each notification and each unfinished row, and compares your rows daily"
+                "asks {title} about each notification and each unfinished row, and compares your \
+                 rows daily"
             )
         } else {
             format!("compares your rows with {title}'s objects daily")
@@ -242,8 +246,10 @@ impl ProviderChecks {
 
     fn reconcile_table(&self) -> String {
         if self.log.is_some() {
-            return "\n# Fills in the events that the provider's log has and this source lacks, from the first webhook of each type on.\n\
-                    [source.reconcile]\nevery = \"15m\"\n"
+            return "\n# Fills in the events that the provider's log has and this source lacks, \
+                from the first webhook of each type on.\n\
+                [source.reconcile]\n\
+                every = \"15m\"\n"
                 .to_owned();
         }
         if !self.needs_fetch() {
@@ -253,8 +259,10 @@ impl ProviderChecks {
         let now = time(Clock::System.now_ms() / 1000 * 1000);
         format!(
             "\n[source.reconcile]\n\
-             # This must be the time at which Sekali takes over from your earlier handler. A payment from after it runs your ledgers\n\
-             # and handlers when the API shows it, so an earlier time pays again what that handler has paid.\n\
+             # This must be the time at which Sekali takes over from your earlier handler. A \
+             payment from after it runs your ledgers\n\
+             # and handlers when the API shows it, so an earlier time pays again what that handler \
+             has paid.\n\
              start = \"{now}\"\n"
         )
     }
@@ -271,8 +279,10 @@ impl ProviderChecks {
                 " It takes one request for each row."
             };
             let mut text = format!(
-                "\n# Compares your rows with the provider's objects, as `sekali import {}` does.{cost}\n\
-                 [source.import]\nevery = \"1d\"\n",
+                "\n# Compares your rows with the provider's objects, as `sekali import {}` \
+                 does.{cost}\n\
+                 [source.import]\n\
+                 every = \"1d\"\n",
                 self.preset.name
             );
             if source.writes_only_mirror {
@@ -288,17 +298,21 @@ impl ProviderChecks {
         let head = format!(
             "\n# A lost notification runs once, with all of its effects, when the API shows it.\n\
              [source.import]\n\
-             # Finds lost refunds. It takes one request for each order in a table that an effect writes.\n\
+             # Finds lost refunds. It takes one request for each order in a table that an effect \
+             writes.\n\
              {mark}every = \"1d\"\n"
         );
         match source.unfinished {
             Some(query) => format!(
-                "{head}write = true\n# Finds lost payments sooner. Each of these rows takes one request.\n\
-                 unfinished.every = \"5m\"\nunfinished.query = {}\n",
+                "{head}write = true\n\
+                 # Finds lost payments sooner. Each of these rows takes one request.\n\
+                 unfinished.every = \"5m\"\n\
+                 unfinished.query = {}\n",
                 literal(query)
             ),
             None => format!(
-                "{head}# To run lost payments within minutes, select the ids of the orders that still wait. Each takes one request.\n\
+                "{head}# To run lost payments within minutes, select the ids of the orders that \
+                 still wait. Each takes one request.\n\
                  # write = true\n\
                  # unfinished.every = \"5m\"\n\
                  # unfinished.query = \"select order_id from orders where status = 'pending'\"\n"

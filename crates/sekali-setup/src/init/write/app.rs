@@ -57,8 +57,10 @@ struct Starter {
 
 const PIP: &str = "pip install \"$SEKALI/libraries/python\"";
 const NPM: &str = "npm install \"$($SEKALI/packaging/build --out packages app-node)\"";
-const COMPOSER: &str = "$SEKALI/packaging/build --out packages app-php && composer config repositories.sekali artifact packages && composer require sekali/app";
-const BUNDLER: &str = "gem unpack \"$($SEKALI/packaging/build --out tmp app-ruby)\" --target vendor/gems && \
+const COMPOSER: &str = "$SEKALI/packaging/build --out packages app-php && \
+    composer config repositories.sekali artifact packages && composer require sekali/app";
+const BUNDLER: &str = "gem unpack \"$($SEKALI/packaging/build --out tmp app-ruby)\" \
+    --target vendor/gems && \
     echo 'gem \"sekali-app\", path: \"vendor/gems\"' >> Gemfile && bundle install";
 const GO_MODULES: &str =
     "go mod edit -replace \"example.com/sekali=$SEKALI/libraries/go\" && go mod tidy";
@@ -68,7 +70,8 @@ impl Framework {
         match self {
             Self::Express if drizzle.is_some() => Starter {
                 handlers: "lib/webhooks.ts",
-                steps: "# your server: import { webhooks } from \"./lib/webhooks\", and app.post(\"/sekali\", webhooks.express)",
+                steps: "# your server: import { webhooks } from \"./lib/webhooks\", and \
+                    app.post(\"/sekali\", webhooks.express)",
                 ..self.starter(None)
             },
             Self::Nextjs if drizzle.is_some() => Starter {
@@ -84,7 +87,8 @@ impl Framework {
                 url: "http://127.0.0.1:8000/sekali",
                 install: PIP,
                 steps: "# settings.py: add \"sekali_app.django\" to INSTALLED_APPS\n\
-                    # urls.py: from webhooks import webhooks, and add path(\"sekali\", webhooks.view)\n\
+                    # urls.py: from webhooks import webhooks, \
+                    and add path(\"sekali\", webhooks.view)\n\
                     python manage.py migrate",
             },
             Self::Fastapi => Starter {
@@ -94,8 +98,10 @@ impl Framework {
                 url: "http://127.0.0.1:8000/sekali",
                 install: PIP,
                 steps: "# set DATABASE_URL, or give webhooks.py your application's sessionmaker\n\
-                    # main.py: from webhooks import webhooks, and app.add_route(\"/sekali\", webhooks.asgi, methods=[\"POST\"])\n\
-                    sekali-app migrate webhooks:webhooks     # with Alembic: sekali_app.sqlalchemy.add_tables(metadata)",
+                    # main.py: from webhooks import webhooks, \
+                    and app.add_route(\"/sekali\", webhooks.asgi, methods=[\"POST\"])\n\
+                    sekali-app migrate webhooks:webhooks     \
+                    # with Alembic: sekali_app.sqlalchemy.add_tables(metadata)",
             },
 
             // JavaScript, without Drizzle
@@ -107,7 +113,8 @@ impl Framework {
                 install: NPM,
                 steps: "npm install express pg\n\
                     # set DATABASE_URL, or let pool.mjs export your application's pool\n\
-                    # your server: import { webhooks } from \"./webhooks.mjs\", and app.post(\"/sekali\", webhooks.express)\n\
+                    # your server: import { webhooks } from \"./webhooks.mjs\", and \
+                    app.post(\"/sekali\", webhooks.express)\n\
                     npx sekali-app migrate webhooks.mjs",
             },
             Self::Nextjs => Starter {
@@ -116,9 +123,12 @@ impl Framework {
                 has_sql: false,
                 url: "http://127.0.0.1:3000/api/sekali",
                 install: NPM,
-                steps: "# if you have no Prisma yet: npm install prisma@7 @prisma/client@7, because Prisma 8 has another client API\n\
-                    # let lib/prisma.ts export your PrismaClient as `prisma`, and exempt /api/sekali from any login middleware\n\
-                    npx sekali-app schema postgresql --prisma >> prisma/schema.prisma     # or mysql, or sqlite\n\
+                steps: "# if you have no Prisma yet: npm install prisma@7 @prisma/client@7, \
+                    because Prisma 8 has another client API\n\
+                    # let lib/prisma.ts export your PrismaClient as `prisma`, and exempt \
+                    /api/sekali from any login middleware\n\
+                    npx sekali-app schema postgresql --prisma >> prisma/schema.prisma     \
+                    # or mysql, or sqlite\n\
                     npx prisma migrate dev --name sekali && npx prisma generate",
             },
 
@@ -159,7 +169,8 @@ impl Framework {
                 has_sql: true,
                 url: "http://127.0.0.1:8080/sekali",
                 install: GO_MODULES,
-                steps: "# your server: receiver, err := webhooks.New(db, os.Getenv(\"SEKALI_APP_SECRET\"))\n\
+                steps: "# your server: \
+                    receiver, err := webhooks.New(db, os.Getenv(\"SEKALI_APP_SECRET\"))\n\
                     # then receiver.Migrate(ctx), and http.Handle(\"/sekali\", receiver)",
             },
         }
@@ -183,12 +194,14 @@ impl Framework {
 
         let steps = match self {
             _ if let Some(drizzle) = drizzle => format!(
-                "# {lib}/webhooks.ts and {lib}/{provider}.test.ts: import your Drizzle client as `db`\n\
-                npx sekali-app schema {} --drizzle > {lib}/sekali.ts\n\
-                # your Drizzle schema: export * from {lib}/sekali.ts, {lib}/mirror.ts and {lib}/{name}.ts\n\
-                npx drizzle-kit generate && npx drizzle-kit migrate     # or push\n\
-                npm install --save-dev vitest\n\
-                npx vitest run {provider}.test.ts plan.test.ts",
+                "# {lib}/webhooks.ts and {lib}/{provider}.test.ts: \
+                 import your Drizzle client as `db`\n\
+                 npx sekali-app schema {} --drizzle > {lib}/sekali.ts\n\
+                 # your Drizzle schema: export * from {lib}/sekali.ts, {lib}/mirror.ts and \
+                 {lib}/{name}.ts\n\
+                 npx drizzle-kit generate && npx drizzle-kit migrate     # or push\n\
+                 npm install --save-dev vitest\n\
+                 npx vitest run {provider}.test.ts plan.test.ts",
                 drizzle.dialect(),
                 lib = lib.display()
             ),
@@ -200,8 +213,9 @@ impl Framework {
                 mirror = with_mirror(" mirror")
             ),
             Self::Fastapi => format!(
-                "python -c 'import {name}.models as m, webhooks; m.Base.metadata.create_all(webhooks.engine)'     # or with Alembic\n\
-                python -m pytest {name}"
+                "python -c 'import {name}.models as m, webhooks; \
+                 m.Base.metadata.create_all(webhooks.engine)'     # or with Alembic\n\
+                 python -m pytest {name}"
             ),
             Self::Express => format!(
                 "psql \"$DATABASE_URL\" -f {name}.sql{}\n\
@@ -210,10 +224,11 @@ impl Framework {
                 with_mirror(" plan.test.mjs")
             ),
             Self::Nextjs => format!(
-                "cat prisma/{name}.prisma{mirror} >> prisma/schema.prisma && rm prisma/{name}.prisma{mirror}\n\
-                npx prisma migrate dev --name {name} && npx prisma generate\n\
-                npm install --save-dev vitest\n\
-                npx vitest run {provider}.test.ts{}     # export DATABASE_URL for it",
+                "cat prisma/{name}.prisma{mirror} >> prisma/schema.prisma && \
+                 rm prisma/{name}.prisma{mirror}\n\
+                 npx prisma migrate dev --name {name} && npx prisma generate\n\
+                 npm install --save-dev vitest\n\
+                 npx vitest run {provider}.test.ts{}     # export DATABASE_URL for it",
                 with_mirror(" plan.test.ts"),
                 mirror = with_mirror(" prisma/mirror.prisma")
             ),
@@ -238,7 +253,8 @@ impl Framework {
             ),
             Self::Go => format!(
                 "psql \"$DATABASE_URL\" -f {name}.sql{}     # or your database's client\n\
-                go test ./webhooks     # it opens DATABASE_URL with lib/pq, which needs ?sslmode=disable without TLS",
+                 go test ./webhooks     # it opens DATABASE_URL with lib/pq, which needs \
+                 ?sslmode=disable without TLS",
                 with_mirror(" -f mirror.sql")
             ),
         };
@@ -250,7 +266,9 @@ impl Framework {
         let url = self.starter(None).url;
         let address = if in_container {
             format!(
-                "url = \"{}\"     # the machine that runs the container; or the name of another service\nallow_private = true",
+                "url = \"{}\"     # the machine that runs the container; \
+                 or the name of another service\n\
+                 allow_private = true",
                 url.replace("127.0.0.1", HOST)
             )
         } else {
@@ -258,14 +276,20 @@ impl Framework {
         };
 
         let concurrency = if let Self::Rails = self {
-            "concurrency = 2     # each event takes one of Puma's threads, so keep this below their number\n"
+            "concurrency = 2     # each event takes one of Puma's threads, so keep this below \
+             their number\n"
         } else {
             ""
         };
 
         format!(
-            "\n[[destination]]\nid = \"{DESTINATION}\"     # never change it: the application's receipts depend on it\nkind = \"app\"\n\
-             {address}\nsecret = \"env:SEKALI_APP_SECRET\"\n{concurrency}"
+            "\n[[destination]]\n\
+             id = \"{DESTINATION}\"     # never change it: \
+             the application's receipts depend on it\n\
+             kind = \"app\"\n\
+             {address}\n\
+             secret = \"env:SEKALI_APP_SECRET\"\n\
+             {concurrency}"
         )
     }
 
@@ -273,7 +297,9 @@ impl Framework {
     fn first_steps(self, drizzle: Option<Drizzle>) -> anyhow::Result<String> {
         let Starter { install, steps, .. } = self.starter(drizzle);
         Ok(format!(
-            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # $SEKALI is your clone of Sekali\n{steps}",
+            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n\
+             {install}     # $SEKALI is your clone of Sekali\n\
+             {steps}",
             // The prefix marks the console's tokens.
             new_secret()?.trim_start_matches("sek_")
         ))
@@ -372,8 +398,8 @@ pub(crate) fn database_steps(framework: Option<Framework>) -> String {
     if let Some(Framework::Rails) = framework {
         return format!(
             "{EXPORT}, mysql2://… or sqlite3:PATH\n  \
-             # keep Sekali's tables out of db/schema.rb, unless config/initializers/sekali.rb does: \
-             ActiveRecord::SchemaDumper.ignore_tables += Sekali::SERVER_TABLES\n"
+             # keep Sekali's tables out of db/schema.rb, unless config/initializers/sekali.rb \
+             does: ActiveRecord::SchemaDumper.ignore_tables += Sekali::SERVER_TABLES\n"
         );
     }
     format!("{EXPORT}, mysql://… or sqlite:PATH\n")
@@ -388,7 +414,8 @@ fn start_steps(in_container: bool) -> String {
         ", at the url in the config file".to_owned()
     };
     format!(
-        "# start your application{listening}\nsekali destinations test app     # is the url right, and the secret?"
+        "# start your application{listening}\n\
+         sekali destinations test app     # is the url right, and the secret?"
     )
 }
 
@@ -399,8 +426,11 @@ pub(crate) fn add_effect(
     destination: &str,
 ) -> anyhow::Result<String> {
     let mut effect = format!(
-        "\n# Every event goes to your handlers, which choose their types. `when = [\"…\"]` would send only some.\n\
-         [[source.effect]]\nkind = \"message\"\nto = {}\n",
+        "\n# Every event goes to your handlers, which choose their types. `when = [\"…\"]` would \
+         send only some.\n\
+         [[source.effect]]\n\
+         kind = \"message\"\n\
+         to = {}\n",
         quoted(destination)
     );
 
@@ -419,8 +449,9 @@ pub(crate) fn add_effect(
         .values()
         .any(|object| object.states.is_some());
     if has_states {
-        effect += "# `latest` handlers follow the provider's states, so a failed payment attempt does not undo a paid one.\n\
-                   follow_states = true\n";
+        effect += "# `latest` handlers follow the provider's states, so a failed payment attempt \
+            does not undo a paid one.\n\
+            follow_states = true\n";
     }
 
     let repeats = Repeats::of(&source);

@@ -14,7 +14,8 @@ pub(crate) const LISTEN: &str = "0.0.0.0:8686";
 /// The machine that runs the container. The compose file declares this name.
 pub(crate) const HOST: &str = "host.docker.internal";
 
-pub(crate) const STEPS: &str = "\n\nfor the container, write those variables into .env, and start it with `docker compose up --build`;\n\
+pub(crate) const STEPS: &str = "\n\nfor the container, write those variables into .env, and start \
+    it with `docker compose up --build`;\n\
     run other commands in it, as in `docker compose run --rm sekali check --strict`";
 
 /// Warns of the URLs in a config file that a container would send to itself. It names only lines, since a URL may have a password.
@@ -31,8 +32,9 @@ pub(crate) fn loopback_warning(config: &str) -> String {
     for (line, number) in config.lines().zip(1..) {
         if is_loopback(line) {
             warnings += &format!(
-                "warning: in a container, the url in line {number} leads to the container itself; there, write {HOST} as its host, \
-         and allow_private = true if it is an application\n"
+                "warning: in a container, the url in line {number} leads to the container itself; \
+                 there, write {HOST} as its host, and allow_private = true if it is an \
+                 application\n"
             );
         }
     }

@@ -7,8 +7,9 @@ use toml::de::DeTable;
 
 use crate::init::quoted;
 
-pub(crate) const UNUSUAL: &str = "the file was not changed, because its tables are not written as [[source]], [[source.effect]], \
-    [[destination]], [store] and [check]; `sekali init -` with --preset and without --add prints settings to copy";
+pub(crate) const UNUSUAL: &str = "the file was not changed, because its tables are not written as \
+    [[source]], [[source.effect]], [[destination]], [store] and [check]; `sekali init -` with \
+    --preset and without --add prints settings to copy";
 
 /// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
 /// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.

@@ -55,8 +55,9 @@ pub(crate) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     text += &key(object, &map.key);
     // A payment without its order must not go unnoticed.
     if map.is_update && !object.is_payment() {
-        text += "# An event waits until its row exists. If some rows never will, as for customers without an account, uncomment this:\n\
-                 # no_row = \"skip\"\n";
+        text += "# An event waits until its row exists. If some rows never will, as for customers \
+            without an account, uncomment this:\n\
+            # no_row = \"skip\"\n";
     }
 
     if let Some(known) = &object.states {
@@ -74,8 +75,11 @@ pub(crate) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         } else {
             let _ = write!(
                 text,
-                "\n# The table has its own primary key, so rows are not deleted. To delete them, uncomment this.\n\
-                 # A delete waits while other rows refer to its row, unless their foreign keys have `on delete` in the database.\n{}",
+                "\n# The table has its own primary key, so rows are not deleted. To delete them, \
+                 uncomment this.\n\
+                 # A delete waits while other rows refer to its row, unless their foreign keys \
+                 have `on delete` in the database.\n\
+                 {}",
                 commented(&delete)
             );
         }
@@ -135,13 +139,16 @@ pub(crate) fn list_effect(list: &ListMap, object: &Object) -> String {
     if let Some(filter) = object.incomplete_if.get(each) {
         let _ = writeln!(
             text,
-            "# The provider sends only a part of a long list. Then no row is deleted.\nincomplete_if = {}",
+            "# The provider sends only a part of a long list. Then no row is deleted.\n\
+             incomplete_if = {}",
             quoted(filter)
         );
     }
     text.push_str(
-        "# If the table has rows from before Sekali, this deletes those that a parent's newest list lacks.\n\
-         # Leave it out if your application keeps rows of its own there.\n# delete_unknown = true\n",
+        "# If the table has rows from before Sekali, this deletes those that a parent's newest \
+         list lacks.\n\
+         # Leave it out if your application keeps rows of its own there.\n\
+         # delete_unknown = true\n",
     );
     text + &columns(table, map, object.missing)
 }
@@ -188,7 +195,8 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
 
     for form in &described.forms {
         if let Some((effect, is_complete)) = effect(form, form.states(described)) {
-            text += "\n# These events report the same rows with other fields. If you edit the effect above, edit this one too.\n";
+            text += "\n# These events report the same rows with other fields. If you edit the \
+                effect above, edit this one too.\n";
             if is_complete {
                 text += &effect;
             } else {
@@ -201,7 +209,8 @@ fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> 
     if let Some(form) = &described.refund
         && let Some((effect, _)) = effect(form, states::with_refund(form, described))
     {
-        text += "\n# To show refunds in the row, uncomment this. The event does not say how much was paid, so a partial refund counts as a full one.\n";
+        text += "\n# To show refunds in the row, uncomment this. The event does not say how much \
+            was paid, so a partial refund counts as a full one.\n";
         let settings = effect
             .split_inclusive('\n')
             .filter(|line| !line.starts_with('#') || is_answer(line));
@@ -325,7 +334,8 @@ fn translated(paths: &[String], translation: &str, is_state: bool) -> String {
     {
         let name = quoted(name);
         return format!(
-            "{parent} | objects | select(has({name})) | {member} | if . == null then . else {translation} end"
+            "{parent} | objects | select(has({name})) | {member} | \
+             if . == null then . else {translation} end"
         );
     }
 
@@ -450,7 +460,10 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
         )
     };
 
-    let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
+    let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" \
+        empties it.\n\
+        [source.effect.columns]\n"
+        .to_owned();
     text.extend(shared.iter().map(|question| mark(&question.text(table))));
     for mapped in &map.columns {
         if let Some(current) = &mapped.current {
@@ -467,7 +480,10 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
     }
 
     if !map.starting.is_empty() {
-        text.push_str("# No field is known for these. A new row starts with these values, and after that they are yours.\n");
+        text.push_str(
+            "# No field is known for these. A new row starts with these values, and \
+             after that they are yours.\n",
+        );
     }
     for mapped in &map.starting {
         text += &asked(mapped);

@@ -34,7 +34,8 @@ impl Choice {
             return String::new();
         }
         format!(
-            "environment = \"{self}\"     # live, test or any; events of the other kind are stored, and run nothing\n"
+            "environment = \"{self}\"     # live, test or any; events of the other kind are \
+             stored, and run nothing\n"
         )
     }
 

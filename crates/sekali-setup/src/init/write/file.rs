@@ -101,7 +101,8 @@ pub(crate) async fn generate(
         Some(preset) => source(init, preset, &secret),
         None => custom_source(id, &secret),
     };
-    config += "keep_rejected = 5     # how many requests with an invalid signature to keep for `sekali verify`\n";
+    config += "keep_rejected = 5     # how many requests with an invalid signature to keep for \
+        `sekali verify`\n";
     if preset.is_none()
         && let Some(sample) = &sample
         && let Some(plan) = &plan
@@ -177,9 +178,15 @@ pub(crate) fn setup_line(file: &str) -> String {
 
 const EDITION: &str = "edition = 2\n";
 
-const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
-    # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
-    # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
+const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the \
+    event as applied:\n\
+    #\n\
+    # [[source.effect]]\n\
+    # kind = \"upsert\"\n\
+    # when = [\"order.created\", \"order.updated\"]\n\
+    # table = \"orders\"\n\
+    # key = { id = \"event:entity_id\" }\n\
+    # columns = { changed_at = \"event:occurred_at\" }\n";
 
 async fn store_table(database: &Config) -> String {
     format!(
@@ -205,10 +212,14 @@ fn footer(preset: Option<&Preset>) -> String {
 
 fn custom_source(id: &str, secret: &str) -> String {
     format!(
-        "\n# POST /hooks/{id}\n[[source]]\nid = \"{id}\"\n\
-         # A sample does not show how the provider signs. This scheme expects X-Signature: <hex HMAC-SHA256 of the body>.\n\
+        "\n# POST /hooks/{id}\n\
+         [[source]]\n\
+         id = \"{id}\"\n\
+         # A sample does not show how the provider signs. \
+         This scheme expects X-Signature: <hex HMAC-SHA256 of the body>.\n\
          # docs/reference/own-provider.md describes others.\n\
-         scheme = \"body-hmac\"\nsecrets = [\"env:{secret}\"]\n\
+         scheme = \"body-hmac\"\n\
+         secrets = [\"env:{secret}\"]\n\
          unusable = \"store\"     # events of other shapes are stored, not refused\n"
     )
 }
@@ -264,7 +275,8 @@ pub(crate) fn unsigned_fields(preset: Option<&'static Preset>, api_key: Option<&
 
     if !preset.uncovered.is_empty() {
         return format!(
-            "not signed by {}: {}\nAnyone who has seen one delivery can send it again with other unsigned values.\n\n",
+            "not signed by {}: {}\n\
+             Anyone who has seen one delivery can send it again with other unsigned values.\n\n",
             preset.title,
             preset.uncovered.join("; ")
         );
@@ -280,7 +292,8 @@ pub(crate) fn unsigned_fields(preset: Option<&'static Preset>, api_key: Option<&
     }
     format!(
         "not signed by {}: the id and time of a delivery\n\
-             Some events differ only in these, so a captured one counts as new under another id. `sekali providers {}` says which.\n\n",
+         Some events differ only in these, so a captured one counts as new under another id. \
+         `sekali providers {}` says which.\n\n",
         preset.title, preset.name
     )
 }
@@ -297,8 +310,9 @@ pub(crate) fn next_steps(
         None => format!("  set `scheme` to how your provider signs\n  export {secret}=…\n"),
     };
     format!(
-        "next:\n{app_steps}{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \
-         send to https://YOUR-HOST/hooks/{id}",
+        "next:\n\
+         {app_steps}{first}  sekali check --strict        # validate the configuration\n  \
+         sekali serve                 # then configure {} to send to https://YOUR-HOST/hooks/{id}",
         preset.map_or("the provider", |preset| &preset.title)
     )
 }

@@ -94,7 +94,8 @@ fn chosen_kinds(preset: &Preset, names: &str) -> anyhow::Result<Vec<String>> {
     if kinds.is_empty() {
         let others = Preset::all().filter(|other| !listed_kinds(other).is_empty());
         bail!(
-            "--mirror: Sekali cannot list the objects of {}, only those of {}; map a table with --table instead",
+            "--mirror: Sekali cannot list the objects of {}, only those of {}; map a table with \
+             --table instead",
             preset.title,
             Vec::from_iter(others.map(|other| other.name)).join(", ")
         );
@@ -151,7 +152,8 @@ impl Mirror {
         if let Some(names) = &init.mirror {
             ensure!(
                 init.environment != Some(environment::Choice::Any),
-                "--mirror keeps test and live objects apart, so it needs --environment live or test; give each a database of its own"
+                "--mirror keeps test and live objects apart, so it needs --environment live or \
+                 test; give each a database of its own"
             );
             kinds.extend(chosen_kinds(preset, names)?);
         }
@@ -215,8 +217,10 @@ impl Mirror {
             return format!("the mirror has {names}\n\n");
         }
         format!(
-            "the mirror has {names}\nwarning: it gets only the objects that change from now on. An account that already has customers \
-             needs a key, or handlers would miss their other objects: `sekali init --add --api-key env:NAME`\n\n"
+            "the mirror has {names}\n\
+             warning: it gets only the objects that change from now on. An account that already \
+             has customers needs a key, or handlers would miss their other objects: \
+             `sekali init --add --api-key env:NAME`\n\n"
         )
     }
 
@@ -272,7 +276,11 @@ impl MirrorTable {
             .map(|text| format!("condition = {}\n", filter(text)));
         let head = |kind: &str, types: &[String]| {
             format!(
-                "\n[[source.effect]]\nkind = \"{kind}\"\ntable = {}\nwhen = {}\n{}key.id = \"{at}{id}\"\n",
+                "\n[[source.effect]]\n\
+                 kind = \"{kind}\"\n\
+                 table = {}\n\
+                 when = {}\n\
+                 {}key.id = \"{at}{id}\"\n",
                 quoted(&self.name),
                 list(types),
                 condition.as_deref().unwrap_or_default()
@@ -337,10 +345,11 @@ impl MirrorTable {
 
         // `store.setup` runs at every start. Outside of the `if`, these statements would lock a table that is in use.
         format!(
-            "do $$ begin if to_regclass('{table}') is null then\n{sql}\
-             -- Only the table's owner can read it, and not a platform's public API.\n\
+            "do $$ begin if to_regclass('{table}') is null then\n\
+             {sql}-- Only the table's owner can read it, and not a platform's public API.\n\
              alter table {table} enable row level security;\n\
-             -- lz4 is faster than the default compression. A server that lacks it keeps the default.\n\
+             -- lz4 is faster than the default compression. \
+             A server that lacks it keeps the default.\n\
              begin execute 'alter table {table} alter column data set compression lz4';\n\
              exception when syntax_error or feature_not_supported then null; end;\n\
              end if; end $$;\n"

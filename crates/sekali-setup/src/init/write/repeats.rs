@@ -46,7 +46,8 @@ impl Repeats {
 
     pub(crate) fn summary(&self) -> String {
         format!(
-            "warning: {}; make such a handler safe to repeat. The file accepts this in [check].\n\n",
+            "warning: {}; make such a handler safe to repeat. \
+             The file accepts this in [check].\n\n",
             self.risk()
         )
     }

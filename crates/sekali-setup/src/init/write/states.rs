@@ -39,12 +39,15 @@ pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
     }
 
     let mut text = format!(
-        "# If times are equal or absent, the state that is later in `order` wins.\nstates.state = {state}\nstates.order = {}\n",
+        "# If times are equal or absent, the state that is later in `order` wins.\n\
+         states.state = {state}\n\
+         states.order = {}\n",
         list(&order)
     );
     let has_attempts = attempt(object, &map.key).is_some();
     if has_attempts && let Some(own) = &known.attempt {
-        text += "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\n";
+        text += "# A row can have several payment attempts. It shows the best: paid, then \
+            refunded, then pending, then failed.\n";
         let _ = writeln!(text, "states.attempt = {}", source(own));
     } else if object.has_paid_states() && can_guard(object, map) {
         text += "# A late event does not undo a payment that the row had before Sekali.\n";
@@ -62,9 +65,11 @@ pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         }
     }
     if state_column.is_some() {
-        text += "# After a payment, a value of your own in the state's column stays, until a refund, a chargeback or a void.\n";
+        text += "# After a payment, a value of your own in the state's column stays, until a \
+            refund, a chargeback or a void.\n";
         text += "states.keep_after_payment = true\n";
-        text += "# For rows that were paid before Sekali, list those values.\n# states.keep = [\"SHIPPED\"]\n";
+        text += "# For rows that were paid before Sekali, list those values.\n\
+            # states.keep = [\"SHIPPED\"]\n";
     }
     text
 }

@@ -8,7 +8,8 @@ use sekali_terminal::output;
 pub(crate) async fn line(config: &Config) -> String {
     match survey(config).await.as_ref().and_then(choose) {
         Some(name) => format!(
-            "schema = {}     # keeps Sekali's tables apart from those that your migrations manage\n",
+            "schema = {}     # keeps Sekali's tables apart from those that your migrations \
+             manage\n",
             crate::init::quoted(name)
         ),
         None => String::new(),
@@ -31,7 +32,8 @@ fn choose(survey: &NamespaceSurvey) -> Option<&str> {
         1 => survey.other_installation(None),
         _ => {
             output::note(
-                "warning: several schemas of this database have Sekali's tables; choose one with store.schema",
+                "warning: several schemas of this database have Sekali's tables; choose one with \
+                 store.schema",
             );
             None
         }

@@ -158,8 +158,10 @@ pub(crate) struct Application {
 impl Application {
     /// Returns `None` without `--app`, or if the provider gets only a skeleton in that framework.
     pub(crate) fn of(init: &Init) -> Option<Self> {
-        const BILLING: &str = "put your own prices into the plan and the tests, and store each customer that you create at Stripe\n\
-            # if a webhook handler of yours is live already, go on with docs/use/switch.md, since the two must never get events at the same time";
+        const BILLING: &str = "put your own prices into the plan and the tests, and store each \
+            customer that you create at Stripe\n\
+            # if a webhook handler of yours is live already, go on with docs/use/switch.md, since \
+            the two must never get events at the same time";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
 
         let has_shop = !matches!(init.app?, Framework::Rails | Framework::Go);
@@ -296,7 +298,8 @@ impl AppFile {
         let shown = path.display();
         let step = if self.is_addition {
             format!(
-                "add the printed handlers to those that you have, under your one Handlers, as in {shown}"
+                "add the printed handlers to those that you have, under your one Handlers, as in \
+                 {shown}"
             )
         } else {
             let is_already_there = fs::read_to_string(&path)
