@@ -62,17 +62,7 @@ pub(crate) async fn generate(
     let kind_of_app = application.and_then(|application| application.mirrored_kind);
     let mirror = Mirror::plan(init, id, kind_of_app, &[])?;
 
-    // Handlers can only read a mirror that is in their own database.
-    let mut database = Config::default();
-    database.store.url.clone_from(&init.store);
-    if init.app.is_some() && !mirror.is_empty() {
-        database
-            .store
-            .url
-            .get_or_insert_with(|| APP_DATABASE.to_owned());
-    }
-    // `init` only reads. `serve` reports unsafe durability settings later.
-    database.store.allow_unsafe_durability = true;
+    let database = database_config(init, &mirror);
     if let Some((cost, remedy)) = database.serverless_warning() {
         sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
     }
@@ -167,6 +157,22 @@ pub(crate) async fn generate(
 }
 
 const APP_DATABASE: &str = "env:DATABASE_URL";
+
+/// Returns a configuration with nothing but the database that the new file will name.
+fn database_config(init: &Init, mirror: &Mirror) -> Config {
+    let mut config = Config::default();
+    config.store.url.clone_from(&init.store);
+
+    // Handlers can only read a mirror that is in their own database.
+    let handlers_read_mirror = init.app.is_some() && !mirror.is_empty();
+    if handlers_read_mirror && config.store.url.is_none() {
+        config.store.url = Some(APP_DATABASE.to_owned());
+    }
+
+    // `init` only reads. `serve` reports unsafe durability settings later.
+    config.store.allow_unsafe_durability = true;
+    config
+}
 
 /// Returns the line of `[store]` that names the file with the new tables.
 pub(crate) fn setup_line(file: &str) -> String {
