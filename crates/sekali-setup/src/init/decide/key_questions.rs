@@ -33,8 +33,10 @@ impl Matcher<'_> {
         let is_alias = object.aliases.iter().any(|(alias, name)| {
             normalize(alias) == normalize(&column.name) && *name == field.name
         });
-        let (own, theirs) = (words(&column.name), words(&field.name));
-        let names_order = has_word(&own, "order") || (self.holds_orders && own == ["id"]);
+        let column_words = words(&column.name);
+        let field_words = words(&field.name);
+        let names_order =
+            has_word(&column_words, "order") || (self.holds_orders && column_words == ["id"]);
         if is_alias || (names_order && self.is_order_id(field)) {
             return true;
         }
@@ -42,12 +44,12 @@ impl Matcher<'_> {
         let mut context = self.context_words();
         context
             .extend(["id", "external", "provider", &normalize(self.provider)].map(str::to_owned));
-        let means_nothing_else = own
+        let means_nothing_else = column_words
             .iter()
-            .all(|word| has_word(&theirs, word) || is_short_for(word, &context));
+            .all(|word| has_word(&field_words, word) || is_short_for(word, &context));
 
-        let known = [own, words(self.name), words(&object.name)].concat();
-        let has_all_words = theirs
+        let known = [column_words, words(self.name), words(&object.name)].concat();
+        let has_all_words = field_words
             .iter()
             .all(|word| word == "id" || has_word(&known, word));
         means_nothing_else && has_all_words
@@ -55,15 +57,13 @@ impl Matcher<'_> {
 
     /// Returns whether the preset says that a payment has the shop's own id of its order in this field.
     fn is_order_id(&self, field: &Field) -> bool {
-        self.object
-            .states
-            .as_ref()
-            .is_some_and(|states| match &states.order_id {
-                Some(path) => *path == field.path,
-                None => {
-                    field.name == self.object.id && states.attempt.as_ref() != Some(&field.path)
-                }
-            })
+        let Some(states) = &self.object.states else {
+            return false;
+        };
+        match &states.order_id {
+            Some(path) => *path == field.path,
+            None => field.name == self.object.id && states.attempt.as_ref() != Some(&field.path),
+        }
     }
 
     /// Adds a question to a key of one column, if its name does not match its field.
@@ -72,10 +72,10 @@ impl Matcher<'_> {
         let path = object.path_of(&mapped.from);
         let is_known_to_preset =
             object.key.as_deref() == Some(path) && object.description.is_some();
-        let Some(field) = object
-            .field_at(path)
-            .filter(|_| !is_known_to_preset && !object.is_element())
-        else {
+        if is_known_to_preset || object.is_element() {
+            return mapped;
+        }
+        let Some(field) = object.field_at(path) else {
             return mapped;
         };
         if self.is_named_for(column, field) {
@@ -98,28 +98,35 @@ impl Matcher<'_> {
         // A column named just `id` most likely holds the provider's own id, so that answer stays first.
         let plain = |other: &Field| self.key_answer(column, &other.path);
         let stays_first = normalize(&column.name) == "id";
-        let answers = (stays_first.then(|| plain(field)).into_iter())
-            .chain(named.into_iter().map(plain))
-            .chain(whole.iter().map(|(_, other)| plain(other)))
-            .chain([plain(field)])
-            .chain(partial.iter().map(|(_, other)| plain(other)));
-        let asked = key_question(
-            format!("is the key, but is not named like the provider's id {path}"),
-            answers,
-        );
-        let has_choice = |asked: &MappedColumn| {
-            asked
-                .question
-                .as_ref()
-                .is_some_and(|question| question.answers.len() > 1)
+        let mut answers = Vec::new();
+        if stays_first {
+            answers.push(plain(field));
+        }
+        answers.extend(named.into_iter().map(plain));
+        answers.extend(whole.iter().map(|(_, other)| plain(other)));
+        answers.push(plain(field));
+        answers.extend(partial.iter().map(|(_, other)| plain(other)));
+
+        let doubt = format!("is the key, but is not named like the provider's id {path}");
+        let Some(asked) = key_question(doubt, answers) else {
+            return mapped;
         };
+        let has_choice = asked
+            .question
+            .as_ref()
+            .is_some_and(|question| question.answers.len() > 1);
+        if stays_first && !has_choice {
+            return mapped;
+        }
         asked
-            .filter(|asked| !stays_first || has_choice(asked))
-            .unwrap_or(mapped)
     }
 
     /// Finds a column such as `razorpaySubId`, which says more clearly than a plain `id` that it has the provider's id.
     pub(crate) fn key_by_words(&self) -> Option<&TableColumn> {
+        if self.object.is_element() {
+            return None;
+        }
+
         let id = self.object.field_at(&self.object.id_path())?;
         let is_named = |column: &&TableColumn| {
             let own = words(&column.name);
@@ -128,9 +135,10 @@ impl Matcher<'_> {
                 && self.is_named_for(column, id)
                 && fits(id, column)
         };
-        let columns = self.table.columns.iter();
-        columns
-            .filter(|column| self.may_be_key(column) && !self.object.is_element())
+        self.table
+            .columns
+            .iter()
+            .filter(|column| self.may_be_key(column))
             .find(is_named)
     }
 
@@ -156,6 +164,7 @@ impl Matcher<'_> {
         let may_come_later = self
             .column(&key.column)
             .is_some_and(|column| column.is_nullable && !column.is_primary);
+
         let doubt = match map.columns.iter().find(is_other_id) {
             Some(other) if may_come_later => rival_doubt(&other.column, &other.from),
             _ if normalize(&key.column) == "id" && key.evidence.is_none() => {
@@ -169,22 +178,26 @@ impl Matcher<'_> {
 
     /// Finds a key for a table in which no column is named like an id of the provider's.
     pub(crate) fn key_by_likeness(&self) -> Option<MappedColumn> {
-        let mut columns = self.table.columns.iter().filter(|column| {
-            self.may_be_key(column) && !column.is_primary && !self.object.is_element()
-        });
+        if self.object.is_element() {
+            return None;
+        }
+
+        let mut columns = self
+            .table
+            .columns
+            .iter()
+            .filter(|column| self.may_be_key(column) && !column.is_primary);
         columns.find_map(|column| {
-            let similar = self
+            let answers = self
                 .similar_fields(column)
                 .into_iter()
-                .filter(|(likeness, field)| likeness.has_whole_name && self.is_id(&field.path));
-            let answers = similar.map(|(_, field)| self.key_answer(column, &field.path));
-            key_question(
-                format!(
-                    "is the key, because no column has the provider's {}",
-                    self.object.id
-                ),
-                answers,
-            )
+                .filter(|(likeness, field)| likeness.has_whole_name && self.is_id(&field.path))
+                .map(|(_, field)| self.key_answer(column, &field.path));
+            let doubt = format!(
+                "is the key, because no column has the provider's {}",
+                self.object.id
+            );
+            key_question(doubt, answers)
         })
     }
 
@@ -235,19 +248,20 @@ impl Matcher<'_> {
                 found.path.len(),
             )
         })?;
+
         if !is_in_key(best) {
             let column = self.column(&best.column)?;
             let mapped = self.key_answer(column, &best.path);
             let is_named = object
                 .field_at(&best.path)
                 .is_some_and(|field| self.is_named_for(column, field));
-            let asked = key_question(
-                "is the key, because its values match the provider's ids, although its name does \
-                 not suggest that"
-                    .to_owned(),
-                [mapped.clone()],
-            );
-            *key = vec![if is_named { mapped } else { asked? }];
+            *key = if is_named {
+                vec![mapped]
+            } else {
+                let doubt = "is the key, because its values match the provider's ids, although its \
+                    name does not suggest that";
+                vec![key_question(doubt.to_owned(), [mapped])?]
+            };
         }
 
         // Example: a payment's id finds an order as well as the order's id does, until the order has a second attempt.
@@ -277,7 +291,8 @@ impl Matcher<'_> {
 
 fn rival_doubt(column: &str, path: &str) -> String {
     format!(
-        "is the key, but {column} could find the rows too, by {path}; the key must be in a row before its first event, and never change"
+        "is the key, but {column} could find the rows too, by {path}; the key must be in a row \
+         before its first event, and never change"
     )
 }
 

@@ -34,6 +34,7 @@ impl Matcher<'_> {
         let Some(chosen) = chosen else {
             return Ok(self.likeliest_keys());
         };
+
         let map = |name: &str| {
             let column = self
                 .column(name)
@@ -54,6 +55,7 @@ impl Matcher<'_> {
             Some(key) if !is_plain(key) => Some(key),
             plain => self.key_by_words().or(plain),
         };
+
         let is_weak = |key: &TableColumn| {
             !self.is_unique(key) || (self.is_counted(key) && self.names_id(key).is_none())
         };
@@ -91,9 +93,12 @@ impl Matcher<'_> {
                     .map(|name| self.key_part(self.column(name)?));
                 Some((index, parts.collect::<Option<Vec<_>>>()?))
             })?;
+
         let mut columns = index.columns.iter().filter_map(|name| self.column(name));
-        if !columns.any(|column| self.names_id(column).is_some() || self.names_order(column)) {
-            let guess = "is in a key without the provider's id, so an object gets a second row if a part of that key changes";
+        let has_id = columns.any(|column| self.names_id_or_order(column));
+        if !has_id {
+            let guess = "is in a key without the provider's id, so an object gets a second row if \
+                a part of that key changes";
             parts[0].question.get_or_insert(Question::new(guess));
         }
         Some(parts)
@@ -112,100 +117,113 @@ impl Matcher<'_> {
     /// Says why one column may be the wrong key.
     fn doubt_about(&self, key: &TableColumn) -> Option<String> {
         let object = self.object;
-        let other = self
+        let is_counted = self.is_counted(key);
+        let is_weak = !self.is_unique(key) || is_counted;
+        let other_index = self
             .table
             .unique
             .iter()
             .find(|index| match &index.columns[..] {
-                [only] => {
-                    self.is_counted(key) && *only != key.name && normalize(only).ends_with("id")
-                }
+                [only] => is_counted && *only != key.name && normalize(only).ends_with("id"),
                 _ => true,
             });
-        if let Some(index) = other
-            && (!self.is_unique(key) || self.is_counted(key))
-        {
+        if is_weak && let Some(index) = other_index {
             return Some(format!(
                 "is the key, but the table has the unique index ({}); if that index identifies a \
                  row, map its columns in the effect's key",
                 index.columns.join(", ")
             ));
         }
+
         let template = object.entity_template.as_ref()?;
         // With `key`, the preset knows which part applications store.
-        let is_open = object.description.as_ref()?.key.is_none();
-        let guess = format!(
-            "is the whole key, but the provider's id has several parts ({template}); check that it gets what you store"
-        );
-        is_open.then_some(guess)
+        if object.description.as_ref()?.key.is_some() {
+            return None;
+        }
+        Some(format!(
+            "is the whole key, but the provider's id has several parts ({template}); check that it \
+             gets what you store"
+        ))
     }
 
     /// Maps one column of a key that has several.
     fn key_part(&self, column: &TableColumn) -> Option<MappedColumn> {
-        if ["provider", "gateway", "processor"].contains(&&*normalize(&column.name)) {
+        let holds_provider_name =
+            ["provider", "gateway", "processor"].contains(&&*normalize(&column.name));
+        if holds_provider_name {
             let doubt = format!(
                 "gets {:?}, which your application may spell otherwise",
                 self.provider
             );
-            return Some(
-                MappedColumn::new(&column.name, &format!("literal:{}", self.provider))
-                    .doubted(doubt),
-            );
+            let constant = format!("literal:{}", self.provider);
+            return Some(MappedColumn::new(&column.name, &constant).doubted(doubt));
         }
-        let by_role = || {
-            (self.names_id(column).is_some() || self.names_order(column))
-                .then(|| self.map_key(column, true))
+
+        let mapped = if let Ok(mapped) = self.map_column(column) {
+            mapped
+        } else if let Some(tenant) = self.tenant(column) {
+            tenant
+        } else if self.names_id_or_order(column) {
+            self.map_key(column, true)
+        } else {
+            self.map_from_sample(column)?
         };
-        let outside = || {
-            let is_named = |path: &String| {
-                path.match_indices('/')
-                    .any(|(at, _)| normalize(&path[at..]) == normalize(&column.name))
-            };
-            let fields = self
-                .sample?
-                .fields("/")
-                .filter(|field| field.kind != Some(FieldKind::Json) && !field.path.contains("/0/"));
-            let path = fields
-                .map(|field| field.path)
-                .filter(is_named)
-                .min_by_key(String::len)?;
-            self.catalogue
-                .reference(self.table, column)
-                .is_none()
-                .then(|| MappedColumn::new(&column.name, &path))
-        };
-        let mapped = self
-            .map_column(column)
-            .ok()
-            .or_else(|| self.tenant(column))
-            .or_else(by_role)
-            .or_else(outside)?;
         Some(MappedColumn {
             needs_time_as_text: false,
             ..mapped
         })
     }
 
+    /// Maps a column to the shortest path in the whole sample that ends with the column's name.
+    fn map_from_sample(&self, column: &TableColumn) -> Option<MappedColumn> {
+        if self.catalogue.reference(self.table, column).is_some() {
+            return None;
+        }
+
+        let is_named = |path: &String| {
+            path.match_indices('/')
+                .any(|(at, _)| normalize(&path[at..]) == normalize(&column.name))
+        };
+        let path = self
+            .sample?
+            .fields("/")
+            .filter(|field| field.kind != Some(FieldKind::Json) && !field.path.contains("/0/"))
+            .map(|field| field.path)
+            .filter(is_named)
+            .min_by_key(String::len)?;
+        Some(MappedColumn::new(&column.name, &path))
+    }
+
     fn map_key(&self, key: &TableColumn, is_chosen: bool) -> MappedColumn {
         let object = self.object;
-        // A stored event's entity id never changes. A key read from a field can be corrected and redriven.
-        let other = self.field(key).filter(|(strength, field)| {
-            // A column `id` is the table's key for the entity, unless another column has that.
-            let is_own_id = normalize(&key.name) == "id"
-                && !self
-                    .table
-                    .columns
-                    .iter()
-                    .any(|column| self.names_id(column).is_some() && column.name != key.name);
-            !is_own_id
-                && (field.name != object.id
-                    || (is_chosen && *strength == MatchStrength::Name && object.key.is_none()))
+
+        // A column `id` is the table's key for the entity, unless another column has that.
+        let has_other_id = self
+            .table
+            .columns
+            .iter()
+            .any(|column| self.names_id(column).is_some() && column.name != key.name);
+        let is_own_id = normalize(&key.name) == "id" && !has_other_id;
+
+        // A stored event's entity id never changes. A key read from a field can be corrected and
+        // redriven.
+        let namesake = self.field(key).filter(|(strength, field)| {
+            let is_chosen_by_name =
+                is_chosen && *strength == MatchStrength::Name && object.key.is_none();
+            field.name != object.id || is_chosen_by_name
         });
-        let order_id = self.order_id().filter(|_| self.names_order(key));
-        let from = order_id
-            .or(other.map(|(_, field)| &*field.path))
-            .or(object.key.as_deref())
-            .unwrap_or(ENTITY_ID);
+        let from = if let Some(order_id) = self.order_id()
+            && self.names_order(key)
+        {
+            order_id
+        } else if let Some((_, field)) = namesake
+            && !is_own_id
+        {
+            &field.path
+        } else {
+            object.key.as_deref().unwrap_or(ENTITY_ID)
+        };
+
         let field = object.fields.iter().find(|field| field.path == from);
         MappedColumn {
             formerly: field.and_then(|field| object.related(&object.formerly, field)),
@@ -220,99 +238,84 @@ impl Matcher<'_> {
 
     /// Returns whether a column holds the id of a payment's order.
     fn names_order(&self, column: &TableColumn) -> bool {
-        let (name, field) = (normalize(&column.name), self.field(column));
-        let is_of_orders = name == "id" && self.holds_orders;
-        self.order_id().is_some_and(|path| match field {
-            Some((_, field)) if name != "id" => field.path == path,
-            _ => {
-                is_of_orders
-                    || ["orderid", "ordernumber", "ordercode", "orderreference"].contains(&&*name)
-            }
-        })
+        let Some(order_id) = self.order_id() else {
+            return false;
+        };
+
+        let name = normalize(&column.name);
+        if name == "id" {
+            return self.holds_orders;
+        }
+        match self.field(column) {
+            Some((_, field)) => field.path == order_id,
+            None => ["orderid", "ordernumber", "ordercode", "orderreference"].contains(&&*name),
+        }
+    }
+
+    fn names_id_or_order(&self, column: &TableColumn) -> bool {
+        self.names_id(column).is_some() || self.names_order(column)
     }
 
     /// Returns how clearly a column's name says that it holds the entity id.
     fn names_id(&self, column: &TableColumn) -> Option<MatchStrength> {
         match self.field(column) {
-            Some((strength, field)) => (field.name == self.object.id).then_some(strength),
-            None => ["externalid", "providerid"]
-                .contains(&&*normalize(&column.name))
-                .then_some(MatchStrength::Alias),
+            Some((strength, field)) if field.name == self.object.id => Some(strength),
+            None if ["externalid", "providerid"].contains(&&*normalize(&column.name)) => {
+                Some(MatchStrength::Alias)
+            }
+            _ => None,
         }
     }
 
     /// Finds the column that holds the provider's id. Generated columns never qualify.
     fn key(&self) -> Option<&TableColumn> {
         let id = self.object.field(&self.object.id);
-        let is_unique = |column: &TableColumn| {
-            self.table
-                .unique
-                .iter()
-                .any(|index| index.columns == [&*column.name])
-        };
-
-        // Give each column the best reason that it has to be the key.
-        let ranked = self.table.columns.iter().filter_map(|column| {
-            if column.is_generated
-                || check_name(&column.name).is_err()
-                || id.is_some_and(|id| !fits(id, column))
-            {
-                return None;
-            }
-
-            let name = normalize(&column.name);
-            let field = self.field(column).map(|(_, field)| &*field.path);
-            let attempt = self
-                .object
-                .states
-                .as_ref()
-                .and_then(|states| states.attempt.as_deref());
-
-            let kind = match self.names_id(column) {
-                // An order exists before its payment attempts, whose column may be unique too.
-                None if self.holds_orders
-                    && is_unique(column)
-                    && field.is_some()
-                    && self.names_order(column) =>
-                {
-                    KeyKind::OwnOrder
-                }
-                Some(MatchStrength::ProviderPrefix) => KeyKind::ProviderId,
-                Some(_) if name != "id" && is_unique(column) => KeyKind::UniqueId,
-                // An upsert needs a unique index. If the entity's column has none, the rows may be its payment attempts, or its orders.
-                None if is_unique(column) && field.is_some() && field == attempt => {
-                    KeyKind::Attempt
-                }
-                None if is_unique(column) && field.is_some() && self.names_order(column) => {
-                    KeyKind::OrderField
-                }
-                None if self.holds_orders
-                    && is_unique(column)
-                    && name != "id"
-                    && self.names_order(column) =>
-                {
-                    KeyKind::OrderField
-                }
-                // Prefer `external_id` to the primary key, which the application then generates itself.
-                Some(_) if !column.is_primary => KeyKind::Id,
-                _ if column.is_primary && is_unique(column) && column.default.is_none() => {
-                    KeyKind::Primary
-                }
-                _ if is_unique(column) && self.names_order(column) => KeyKind::OrderByName,
-                _ if is_unique(column)
-                    && field.is_some()
-                    && self.object.description.is_none()
-                    && !self.object.is_element() =>
-                {
-                    KeyKind::UniqueField
-                }
-                _ => return None,
-            };
-            Some((kind, column))
-        });
-
-        ranked
+        self.table
+            .columns
+            .iter()
+            .filter(|column| !column.is_generated && check_name(&column.name).is_ok())
+            .filter(|column| id.is_none_or(|id| fits(id, column)))
+            .filter_map(|column| Some((self.key_kind(column)?, column)))
             .min_by_key(|(kind, _)| *kind)
             .map(|(_, column)| column)
+    }
+
+    /// Returns the best reason that a column has to be the key.
+    fn key_kind(&self, column: &TableColumn) -> Option<KeyKind> {
+        let object = self.object;
+        let is_unique = self
+            .table
+            .unique
+            .iter()
+            .any(|index| index.columns == [&*column.name]);
+        let is_plain_id = normalize(&column.name) == "id";
+        let is_order_key = is_unique && self.names_order(column);
+
+        let field = self.field(column).map(|(_, field)| &*field.path);
+        let has_field = field.is_some();
+        let attempt = object
+            .states
+            .as_ref()
+            .and_then(|states| states.attempt.as_deref());
+        let is_object_of_sample = object.description.is_none() && !object.is_element();
+
+        let kind = match self.names_id(column) {
+            // An order exists before its payment attempts, whose column may be unique too.
+            None if is_order_key && has_field && self.holds_orders => KeyKind::OwnOrder,
+            Some(MatchStrength::ProviderPrefix) => KeyKind::ProviderId,
+            Some(_) if is_unique && !is_plain_id => KeyKind::UniqueId,
+            // An upsert needs a unique index. If the entity's column has none, the rows may be its
+            // payment attempts, or its orders.
+            None if is_unique && has_field && field == attempt => KeyKind::Attempt,
+            None if is_order_key && has_field => KeyKind::OrderField,
+            None if is_order_key && self.holds_orders && !is_plain_id => KeyKind::OrderField,
+            // Prefer `external_id` to the primary key, which the application then generates itself.
+            Some(_) if !column.is_primary => KeyKind::Id,
+            _ if column.is_primary && is_unique && column.default.is_none() => KeyKind::Primary,
+            _ if is_order_key => KeyKind::OrderByName,
+            _ if is_unique && has_field && is_object_of_sample => KeyKind::UniqueField,
+            _ => return None,
+        };
+        Some(kind)
     }
 }
