@@ -30,8 +30,10 @@ mod words;
 impl Matcher<'_> {
     fn findings_of(&self, column: &TableColumn) -> Option<(&Findings, &ColumnFindings)> {
         let findings = &self.evidence?.findings;
-        let of_column = findings.columns.get(&column.name)?;
-        (findings.usable > 0).then_some((findings, of_column))
+        if findings.usable == 0 {
+            return None;
+        }
+        Some((findings, findings.columns.get(&column.name)?))
     }
 
     /// Returns whether the rows have values in a column that no field gives.
@@ -59,6 +61,7 @@ impl Matcher<'_> {
         if column.is_primary || !is_writable(column) || self.whole_object(column).is_some() {
             return by_name;
         }
+
         let check = ColumnCheck {
             matcher: self,
             column,
@@ -108,6 +111,7 @@ impl Matcher<'_> {
                 _ => self.without_field(column, Unwritten::NoLikelyField),
             };
         }
+
         match named {
             Some(named) => check.contradict(named),
             None if by_name.is_ok() || check.ranked.is_empty() => by_name,
@@ -130,10 +134,9 @@ impl Matcher<'_> {
             let is_refuted_lookup = candidate.lookup.is_some()
                 && candidate.errors > 1
                 && candidate.errors * 10 > found.filled;
-            !is_refuted_lookup
-                && (found.is_explained_by(candidate)
-                    || found.has_values_of(candidate)
-                    || confirms_name)
+            let is_supported =
+                found.is_explained_by(candidate) || found.has_values_of(candidate) || confirms_name;
+            is_supported && !is_refuted_lookup
         };
         let mut ranked: Vec<&Candidate> = found.candidates.iter().filter(is_telling).collect();
 
@@ -143,7 +146,7 @@ impl Matcher<'_> {
             let likeness = self.likeness(column, &candidate.path);
             (
                 candidate.errors,
-                Reverse(likeness.is_similar().then_some(likeness)),
+                Reverse(likeness.if_similar()),
                 candidate.conversion != Conversion::Plain,
                 !self.is_described(&candidate.path) && !is_filter(&candidate.path),
                 !candidate.path.starts_with(&self.object.at),
@@ -183,6 +186,7 @@ impl Matcher<'_> {
             kind: None,
         };
         let field = self.object.field_at(path).unwrap_or(&outside);
+
         let mut mapped = if is_filter(path) {
             self.compute(column, path)
         } else {
@@ -196,7 +200,8 @@ impl Matcher<'_> {
         match &candidate.conversion {
             Conversion::Plain => {}
             Conversion::UnixNumber => {
-                (mapped.needs_time_as_number, mapped.needs_time_as_text) = (true, false)
+                mapped.needs_time_as_number = true;
+                mapped.needs_time_as_text = false;
             }
             Conversion::MinorUnits => match self.object.currency_of(field) {
                 Some(currency) => mapped.minor_units = Some(currency),
@@ -248,21 +253,22 @@ impl ColumnCheck<'_> {
 
     /// Returns the candidates that agree in all rows.
     fn agreeing(&self) -> &[&Candidate] {
-        &self.ranked[..self
+        let count = self
             .ranked
-            .partition_point(|candidate| candidate.errors == 0)]
+            .partition_point(|candidate| candidate.errors == 0);
+        &self.ranked[..count]
     }
 
     /// Returns `None` if the mapping gives less than half of the column's values, or no event has its field.
     fn errors_of(&self, mapped: &MappedColumn) -> Option<usize> {
-        let is_it = |candidate: &&Candidate| {
+        let gives_mapping = |candidate: &&Candidate| {
             candidate.conversion != Conversion::UnixNumber
                 && self
                     .matcher
                     .mapping_of(self.column, candidate)
                     .is_same(mapped)
         };
-        Some(self.found.candidates.iter().find(is_it)?.errors)
+        Some(self.found.candidates.iter().find(gives_mapping)?.errors)
     }
 
     /// Removes the lookups that the names suggest, and that more than a tenth of the rows contradict.
@@ -276,6 +282,7 @@ impl ColumnCheck<'_> {
                 && self.found.filled > 0
                 && !self.errors_of(mapped).is_some_and(is_tolerable)
         };
+
         let Ok(mut mapped) = by_name else {
             return by_name;
         };
@@ -285,6 +292,7 @@ impl ColumnCheck<'_> {
         if !is_refuted(&mapped) {
             return Ok(mapped);
         }
+
         match mapped.question {
             Some(question) if !question.answers.is_empty() => question.with_likeliest(),
             _ => Err(Unwritten::NoLikelyField),
@@ -298,15 +306,23 @@ impl ColumnCheck<'_> {
 
     /// Accepts the field of the column's name, which agrees in all rows.
     fn confirm(&self, named: &MappedColumn) -> Result<MappedColumn, Unwritten> {
-        let (matcher, column) = (self.matcher, self.column);
+        let Self {
+            matcher, column, ..
+        } = self;
+        let is_constant = self.found.unusual == 0;
+
         let mut mapped = named.clone();
-        mapped.evidence = (self.found.unusual > 0).then(|| evidence(self.findings, 0));
+        mapped.evidence = if is_constant {
+            None
+        } else {
+            Some(evidence(self.findings, 0))
+        };
         if self.is_conclusive() && !is_enum(column) {
             mapped.question = None;
         }
 
         // A constant column proves nothing. Example: the application's own `locked` is false in every row, and so is GitHub's.
-        if self.found.unusual == 0 && !matcher.is_named_after_provider(named) {
+        if is_constant && !matcher.is_named_after_provider(named) {
             let doubt = "has one value or none in all rows that were compared, so init cannot \
                 tell whether the provider or your application sets it";
             mapped.question.get_or_insert(Question::shared(doubt));
@@ -314,14 +330,10 @@ impl ColumnCheck<'_> {
 
         // Example: Paddle's `details/adjusted_totals/total` equals `details/totals/total` until there is a refund.
         let at = &matcher.object.at;
-        let is_nested = named
-            .from
-            .strip_prefix(at)
-            .is_some_and(|name| name.contains('/'));
+        let is_nested = |path: &str| path.strip_prefix(at).is_some_and(|name| name.contains('/'));
         let is_twin = |candidate: &&&Candidate| {
-            let name = candidate.path.strip_prefix(at);
             candidate.path != named.from
-                && name.is_some_and(|name| name.contains('/'))
+                && is_nested(&candidate.path)
                 && matcher.likeness(column, &candidate.path).has_whole_name
         };
         let twins: Vec<MappedColumn> = self
@@ -330,9 +342,10 @@ impl ColumnCheck<'_> {
             .filter(is_twin)
             .map(|twin| self.answer(twin))
             .collect();
-        if !is_nested || twins.is_empty() {
+        if !is_nested(&named.from) || twins.is_empty() {
             return Ok(mapped);
         }
+
         Question::new("matches the values of several fields that have its name")
             .offering([mapped].into_iter().chain(twins))
             .with_likeliest()
@@ -340,7 +353,8 @@ impl ColumnCheck<'_> {
 
     /// Takes the best candidate, with a question unless the rows settle it. Returns `None` if it is not good enough to be written.
     fn learn(&self, named: Option<&MappedColumn>) -> Option<Result<MappedColumn, Unwritten>> {
-        let (best, rows) = (*self.ranked.first()?, self.findings.usable);
+        let best = *self.ranked.first()?;
+        let rows = self.findings.usable;
         let is_close = best.errors * 10 <= rows;
         let is_good_enough =
             is_close || (self.found.has_values_of(best) && self.found.filled * 2 >= rows);
@@ -353,6 +367,7 @@ impl ColumnCheck<'_> {
             .agreeing()
             .get(1)
             .is_some_and(|second| !has_exact_name(best) || has_exact_name(second));
+
         let doubt = if best.errors > 0 {
             format!(
                 "differs from its likeliest field in {} of {rows} rows",
@@ -367,26 +382,22 @@ impl ColumnCheck<'_> {
 
             // If the column's name suggests another field, the user has to choose between the two.
             if named.is_none_or(|named| named.from == best.path) {
-                return Some(
-                    Question::shared(doubt)
-                        .offering(self.answers())
-                        .with_likeliest(),
-                );
+                let question = Question::shared(doubt).offering(self.answers());
+                return Some(question.with_likeliest());
             }
             doubt
         } else {
             return Some(Ok(self.answer(best)));
         };
-        Some(
-            Question::new(doubt)
-                .offering(self.answers().chain(named.cloned()))
-                .with_likeliest(),
-        )
+
+        let question = Question::new(doubt).offering(self.answers().chain(named.cloned()));
+        Some(question.with_likeliest())
     }
 
     /// Asks about the field of the column's name, from which some rows differ.
     fn contradict(&self, named: &MappedColumn) -> Result<MappedColumn, Unwritten> {
-        let (errors, rows) = (self.errors_of(named), self.findings.usable);
+        let errors = self.errors_of(named);
+        let rows = self.findings.usable;
         if errors.is_none() && self.found.filled == 0 {
             // No event has the field, and no row a value.
             return self.confirm(named);
@@ -394,10 +405,8 @@ impl ColumnCheck<'_> {
 
         let is_harmless = self.found.filled == 0;
         let is_needed = errors.is_some() && self.column.is_required_in(self.matcher.database);
-        if is_harmless
-            || is_needed
-            || errors.is_some_and(|errors| errors <= 1 || errors * 10 <= rows)
-        {
+        let is_close = errors.is_some_and(|errors| errors <= 1 || errors * 10 <= rows);
+        if is_harmless || is_needed || is_close {
             let count = errors.map_or("most".to_owned(), |errors| errors.to_string());
             return Question::new(format!(
                 "differs from the field of its name in {count} of {rows} rows"
@@ -435,9 +444,11 @@ fn evidence(findings: &Findings, errors: usize) -> String {
 
 /// Writes the jq filter that joins two members of one object. An event without the first leaves the column as it is.
 fn join_filter(first: &str, second: &str) -> Option<String> {
-    let ((parent, first), (_, second)) = first.rsplit_once('/').zip(second.rsplit_once('/'))?;
+    let (parent, first) = first.rsplit_once('/')?;
+    let (_, second) = second.rsplit_once('/')?;
     Some(format!(
-        r#"{} | objects | select(has({})) | [{}, {}] | map(select(. != null and . != "")) | if . == [] then null else join(" ") end"#,
+        "{} | objects | select(has({})) | [{}, {}] | map(select(. != null and . != \"\")) | \
+         if . == [] then null else join(\" \") end",
         jq_path(parent)?,
         quoted(first),
         jq_path(&format!("/{first}"))?,

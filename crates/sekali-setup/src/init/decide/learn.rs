@@ -142,6 +142,7 @@ pub(crate) fn learn(rows: &PairedRows<'_>) -> Findings {
             .word_tables
             .extend(word_table::tables(column, &rows.histories));
     }
+
     Findings {
         usable: usable.len(),
         stale: stale.len(),
@@ -178,9 +179,8 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
             found.count(&cells);
         }
 
-        for (path, conversion) in
-            conversion::propose(column, &cells, &fields, rows.time_offset.is_some())
-        {
+        let has_local_times = rows.time_offset.is_some();
+        for (path, conversion) in conversion::propose(column, &cells, &fields, has_local_times) {
             let mut candidate = Candidate {
                 path: path.to_owned(),
                 conversion,
@@ -193,6 +193,7 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
                     .next()
                     .map(|value| (*value).to_owned()),
             };
+
             let agreements = histories
                 .iter()
                 .zip(&cells)
@@ -216,7 +217,8 @@ fn count_errors(
     agreements: impl Iterator<Item = bool>,
 ) -> Option<[usize; 2]> {
     let allowed = cells.iter().flatten().count() / 2;
-    let (mut in_values, mut in_nulls) = (0, 0);
+    let mut in_values = 0;
+    let mut in_nulls = 0;
     for (cell, _) in cells.iter().zip(agreements).filter(|(_, agrees)| !agrees) {
         match cell {
             Some(_) if in_values == allowed => return None,

@@ -31,6 +31,11 @@ impl Likeness {
     pub(crate) fn is_similar(self) -> bool {
         self.has_whole_name || self.shared_words > 0
     }
+
+    /// Returns a key for sorting, by which all names that are not similar rank equally low.
+    pub(super) fn if_similar(self) -> Option<Self> {
+        if self.is_similar() { Some(self) } else { None }
+    }
 }
 
 impl Matcher<'_> {
@@ -49,10 +54,10 @@ impl Matcher<'_> {
 
     /// Compares a column's name with the path of a field.
     pub(crate) fn likeness(&self, column: &TableColumn, path: &str) -> Likeness {
-        let theirs = words(path.strip_prefix(&self.object.at).unwrap_or(path));
-        let all = words(&column.name);
+        let field_words = words(path.strip_prefix(&self.object.at).unwrap_or(path));
+        let column_words = words(&column.name);
         let context = self.context_words();
-        let own: Vec<String> = all
+        let own_words: Vec<String> = column_words
             .iter()
             .filter(|word| !is_short_for(word, &context))
             .cloned()
@@ -60,20 +65,26 @@ impl Matcher<'_> {
 
         // Every object has an id, so that word says nothing by itself.
         let ends_with = |name: &[String]| {
-            let mut pairs = name.iter().rev().zip(theirs.iter().rev());
-            let is_telling = name.iter().any(|word| word != "id") || theirs == ["id"];
+            let mut pairs = name.iter().rev().zip(field_words.iter().rev());
+            let is_telling = name.iter().any(|word| word != "id") || field_words == ["id"];
             !name.is_empty()
                 && is_telling
-                && name.len() <= theirs.len()
+                && name.len() <= field_words.len()
                 && pairs.all(|(one, other)| is_same_word(one, other))
         };
+        let shared_words = own_words
+            .iter()
+            .filter(|word| *word != "id" && has_word(&field_words, word))
+            .count();
+        let other_words = field_words
+            .iter()
+            .filter(|word| !has_word(&column_words, word))
+            .count();
+
         Likeness {
-            has_whole_name: ends_with(&all) || ends_with(&own),
-            shared_words: own
-                .iter()
-                .filter(|word| *word != "id" && has_word(&theirs, word))
-                .count(),
-            other_words: Reverse(theirs.iter().filter(|word| !has_word(&all, word)).count()),
+            has_whole_name: ends_with(&column_words) || ends_with(&own_words),
+            shared_words,
+            other_words: Reverse(other_words),
         }
     }
 
@@ -83,18 +94,17 @@ impl Matcher<'_> {
         let outside = self
             .sample
             .into_iter()
-            .flat_map(|sample| sample.fields("/"));
-        let outside =
-            outside.filter(|field| !field.path.starts_with(&object.at) && !object.is_element());
-
-        let mut similar = Vec::new();
-        for field in object
+            .flat_map(|sample| sample.fields("/"))
+            .filter(|field| !field.path.starts_with(&object.at) && !object.is_element());
+        let fields = object
             .fields
             .iter()
             .cloned()
             .chain(outside)
-            .chain(self.untyped_fields())
-        {
+            .chain(self.untyped_fields());
+
+        let mut similar = Vec::new();
+        for field in fields {
             let mut likeness = self.likeness(column, &field.path);
             let is_outside = !field.path.starts_with(&object.at);
             if is_outside && !likeness.has_whole_name {
@@ -110,6 +120,7 @@ impl Matcher<'_> {
                 similar.push((likeness, field));
             }
         }
+
         similar.sort_by_key(|(likeness, _)| Reverse(*likeness));
         similar
     }
@@ -124,6 +135,7 @@ impl Matcher<'_> {
             .members
             .iter()
             .flat_map(|(at, names)| names.iter().map(move |name| format!("{at}{name}")));
+
         let field = |path: String| {
             let name = path.strip_prefix(&object.at)?.to_owned();
             let is_known = object
@@ -131,7 +143,10 @@ impl Matcher<'_> {
                 .iter()
                 .any(|known| known.path == path || known.path.starts_with(&format!("{path}/")));
             let is_former = object.formerly.values().any(|former| *former == name);
-            (!is_known && !is_former).then_some(Field {
+            if is_known || is_former {
+                return None;
+            }
+            Some(Field {
                 name,
                 path,
                 kind: None,
@@ -147,6 +162,7 @@ impl Matcher<'_> {
             .sample
             .is_some_and(|sample| sample.has_unix_time(&field.path));
         let is_time = field.kind == Some(FieldKind::Time) || is_unix_time;
+
         let Some(kind) = field.kind else {
             return fits(field, column) && column.column_type != ColumnType::Uuid;
         };
@@ -200,6 +216,7 @@ impl Matcher<'_> {
         if is_likely && !needs_more && !disagrees {
             return question.offering(fields).with_likeliest();
         }
+
         question.doubt += ", and is not written";
         let types = self.event_types(column);
         if let Some(types) = &types {
@@ -216,21 +233,24 @@ impl Matcher<'_> {
         if question.answers.is_empty() && types.is_none() {
             return Err(Unwritten::NoLikelyField);
         }
-        // A time's name often shares a word with the wrong field, as `ends_at` does with a trial's end.
-        let other_times = self
-            .fields_of_type(column, map)
-            .into_iter()
-            .filter(|_| holds_times(column) && !disagrees);
+
+        // A time's name often shares a word with the wrong field, as `ends_at` does with a trial's
+        // end.
+        let other_times = if holds_times(column) && !disagrees {
+            self.fields_of_type(column, map)
+        } else {
+            Vec::new()
+        };
         Err(Unwritten::Asked(question.offering(other_times)))
     }
 
     /// Decides about a column that no field resembles.
     pub(crate) fn by_type(&self, column: &TableColumn, map: &RowMap) -> Unwritten {
         let fitting = self.fields_of_type(column, map);
-        if column.column_type == ColumnType::Json
+        let may_hold_whole_object = column.column_type == ColumnType::Json
             && !map.is_update
-            && self.object.at.starts_with('/')
-        {
+            && self.object.at.starts_with('/');
+        if may_hold_whole_object {
             let whole = MappedColumn::new(&column.name, self.object.at.trim_end_matches('/'));
             let question = Question::new("has no field of a similar name, and is not written");
             return Unwritten::Asked(question.offering([whole].into_iter().chain(fitting)));
@@ -267,12 +287,14 @@ impl Matcher<'_> {
     /// Lists the unused fields of a column's type, unless that is text. Those that applications are known to store come first.
     fn fields_of_type(&self, column: &TableColumn, map: &RowMap) -> Vec<MappedColumn> {
         let object = self.object;
-        if matches!(
+        let holds_text = matches!(
             column.column_type,
             ColumnType::Text { .. } | ColumnType::Enum(_)
-        ) {
+        );
+        if holds_text {
             return Vec::new();
         }
+
         let is_number =
             |field: &Field| matches!(field.kind, Some(FieldKind::Integer | FieldKind::Decimal));
         let mut fields: Vec<&Field> = object
@@ -283,6 +305,7 @@ impl Matcher<'_> {
             })
             .filter(|field| is_number(field) || !column.column_type.is_numeric())
             .collect();
+
         fields.sort_by_key(|field| !object.aliases.values().any(|name| *name == field.name));
         fields
             .into_iter()
@@ -308,8 +331,11 @@ impl Matcher<'_> {
     /// Finds the event types after which a time or a flag is named, as `bounced_at` is after `email.bounced`.
     fn event_types(&self, column: &TableColumn) -> Option<Vec<String>> {
         let object = self.object;
-        let is_time_or_flag = holds_times(column) || is_flag(column);
-        let last = words(&column.name).pop().filter(|_| is_time_or_flag)?;
+        if !holds_times(column) && !is_flag(column) {
+            return None;
+        }
+
+        let last = words(&column.name).pop()?;
         if last == "paid" && !object.paid_types.is_empty() {
             return Some(object.paid_types.clone());
         }
@@ -322,7 +348,10 @@ impl Matcher<'_> {
             matches!(&action[..], [only] if is_same_word(only, &last))
         };
         let types: Vec<String> = object.types.iter().filter(is_named).cloned().collect();
-        (!types.is_empty()).then_some(types)
+        if types.is_empty() {
+            return None;
+        }
+        Some(types)
     }
 
     /// Returns the answer that only events of these types write: their time, or true.
@@ -346,17 +375,19 @@ impl Matcher<'_> {
         if !is_flag(column) {
             return None;
         }
+
         let status = object.status()?;
-        let all = object
+        let listed_states = object
             .description
             .iter()
             .filter_map(|known| known.values.get(&status.name))
             .flatten();
-        let mut own = words(&column.name);
-        own.retain(|word| !is_short_for(word, &self.context_words()));
-        let state = all
+        let mut own_words = words(&column.name);
+        own_words.retain(|word| !is_short_for(word, &self.context_words()));
+        let state = listed_states
             .chain(&object.seen_states)
-            .find(|state| words(state) == own)?;
+            .find(|state| words(state) == own_words)?;
+
         let filter = format!(
             "{} // empty | . == {}",
             jq_path(&status.path)?,

@@ -46,18 +46,11 @@ impl ColumnCheck<'_> {
             .filter_map(|table| {
                 let case = self.letter_case(table)?;
                 let errors = table.errors_of_copy(&case);
-                is_likely(table, errors).then_some((table, case, errors))
+                Some((table, case, errors))
             })
+            .filter(|(table, _, errors)| is_likely(table, *errors))
             .min_by_key(|(table, _, errors)| (*errors, !is_namesake(table)))?;
 
-        let candidate = Candidate {
-            path: table.path.clone(),
-            conversion: case,
-            lookup: None,
-            errors,
-            errors_in_nulls: 0,
-            real_value: table.sent.first().cloned(),
-        };
         let agrees = format!(
             "agrees in {} of {} rows",
             table.rows() - errors,
@@ -68,6 +61,15 @@ impl ColumnCheck<'_> {
             doubt +=
                 "; it is an enum, so an event with a value that it lacks becomes a dead letter";
         }
+
+        let candidate = Candidate {
+            path: table.path.clone(),
+            conversion: case,
+            lookup: None,
+            errors,
+            errors_in_nulls: 0,
+            real_value: table.sent.first().cloned(),
+        };
         let copy = MappedColumn {
             is_state: is_namesake(table) && namesake.is_some_and(|own| own.is_state),
             evidence: Some(agrees),
@@ -83,6 +85,7 @@ impl ColumnCheck<'_> {
         if !self.holds_text() {
             return None;
         }
+
         let named = namesake
             .filter(|own| own.is_state || self.has_fixed_words(&own.from))
             .map(|own| &own.from);
@@ -91,6 +94,7 @@ impl ColumnCheck<'_> {
             .first()
             .map(|best| &best.path)
             .filter(|path| self.has_fixed_words(path));
+
         named.into_iter().chain(copied).find_map(|path| {
             let mut tables = self.found.word_tables.iter();
             tables.find(|table| table.path == *path)
@@ -99,8 +103,10 @@ impl ColumnCheck<'_> {
 
     /// Finds the table of the field whose words tell the column's values best, if that is better than any copy.
     pub(super) fn table_of_followed_field(&self) -> Option<&WordTable> {
-        let (matcher, unusual) = (self.matcher, self.found.unusual);
+        let matcher = self.matcher;
         let object = matcher.object;
+        let unusual = self.found.unusual;
+
         let is_followed = |table: &&WordTable| {
             let exceptions = table.exceptions();
             let explains_column = unusual > 0 && exceptions * 2 <= unusual;
@@ -111,6 +117,7 @@ impl ColumnCheck<'_> {
                 && explains_column
                 && beats_copies
         };
+
         let followed = self.found.word_tables.iter().filter(is_followed);
         followed.min_by_key(|table| {
             let path = &table.path;
@@ -123,7 +130,7 @@ impl ColumnCheck<'_> {
                 table.exceptions(),
                 !is_state,
                 !matcher.is_described(path),
-                Reverse(likeness.is_similar().then_some(likeness)),
+                Reverse(likeness.if_similar()),
                 !path.starts_with(&object.at),
                 path.len(),
             )
@@ -182,8 +189,12 @@ impl ColumnCheck<'_> {
 
         // Another letter case needs a jq filter, which can read only the body.
         let is_in_body = table.path.starts_with('/') || is_filter(&table.path);
-        let others = Conversion::LETTER_CASES.into_iter().filter(|_| is_in_body);
-        [Conversion::Plain].into_iter().chain(others).find(|case| {
+        let mut cases = vec![Conversion::Plain];
+        if is_in_body {
+            cases.extend(Conversion::LETTER_CASES);
+        }
+
+        cases.into_iter().find(|case| {
             let spelled: BTreeSet<String> = words.iter().map(|word| case.spell(word)).collect();
             table.stored().all(|cell| spelled.contains(cell))
         })

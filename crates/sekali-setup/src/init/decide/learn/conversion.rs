@@ -69,11 +69,12 @@ pub(super) fn propose<'e>(
 
     let mut proposed = Vec::new();
     for (&path, values) in fields {
-        let mut conversions = vec![if is_time && has_numbers {
+        let usual = if is_time && has_numbers {
             Conversion::UnixNumber
         } else {
             Conversion::Plain
-        }];
+        };
+        let mut conversions = vec![usual];
 
         // The others need a jq filter or a currency, so they work only on a field of a JSON body.
         if path.starts_with('/') && column.lookup.is_none() {
@@ -109,30 +110,32 @@ pub(super) fn propose<'e>(
 fn joined<'e>(cells: &[Option<&str>], fields: &Fields<'e>) -> Vec<(&'e str, Conversion)> {
     const TRIED_ROWS: usize = 5;
     let with_value = |row: usize, text: &str| -> Vec<&'e str> {
-        let has_it = fields
+        fields
             .iter()
-            .filter(|(path, values)| path.starts_with('/') && values[row] == Some(text));
-        has_it.map(|(path, _)| *path).collect()
+            .filter(|(path, values)| path.starts_with('/') && values[row] == Some(text))
+            .map(|(path, _)| *path)
+            .collect()
     };
     let parent = |path: &'e str| path.rsplit_once('/').map(|(parent, _)| parent);
 
     let mut pairs = BTreeSet::new();
-    let rows = cells
+    let rows_with_space = cells
         .iter()
         .enumerate()
-        .filter_map(|(row, cell)| Some((row, (*cell)?)));
-    for (row, cell) in rows.filter(|(_, cell)| cell.contains(' ')).take(TRIED_ROWS) {
+        .filter_map(|(row, cell)| Some((row, (*cell)?)))
+        .filter(|(_, cell)| cell.contains(' '));
+    for (row, cell) in rows_with_space.take(TRIED_ROWS) {
         for (at, _) in cell.match_indices(' ').take(4) {
             for first in with_value(row, &cell[..at]) {
-                let seconds = with_value(row, &cell[at + 1..]).into_iter();
-                pairs.extend(
-                    seconds
-                        .filter(|second| parent(second) == parent(first))
-                        .map(|second| (first, second)),
-                );
+                for second in with_value(row, &cell[at + 1..]) {
+                    if parent(second) == parent(first) {
+                        pairs.insert((first, second));
+                    }
+                }
             }
         }
     }
+
     pairs
         .into_iter()
         .map(|(first, second)| (first, Conversion::JoinedWith(second.to_owned())))
@@ -149,10 +152,9 @@ impl Candidate {
         time_offset: Option<&str>,
     ) -> bool {
         if let Conversion::JoinedWith(second) = &self.conversion {
-            let parts = [&self.path, second].map(|path| history.value(path));
-            let parts: Vec<&str> = parts
+            let parts: Vec<&str> = [&self.path, second]
                 .into_iter()
-                .flatten()
+                .filter_map(|path| history.value(path))
                 .filter(|part| !part.is_empty())
                 .collect();
             return cell.unwrap_or_default().trim() == parts.join(" ");
@@ -179,10 +181,10 @@ impl Candidate {
                 let is_local = parse_any(value, NumberUnit::Auto, None).is_none();
                 is_local && is_stored_as(value, cell, &column.column_type, None)
             }
-            Conversion::MinorUnits => {
-                let numbers = value.parse::<f64>().ok().zip(cell.parse::<f64>().ok());
-                numbers.is_some_and(|(cents, whole)| (cents - whole * 100.0).abs() < 0.01)
-            }
+            Conversion::MinorUnits => match (value.parse::<f64>(), cell.parse::<f64>()) {
+                (Ok(cents), Ok(whole)) => (cents - whole * 100.0).abs() < 0.01,
+                _ => false,
+            },
             case @ (Conversion::UpperCase | Conversion::LowerCase | Conversion::Capitalized) => {
                 case.spell(value) == cell
             }
@@ -193,7 +195,6 @@ impl Candidate {
 
 /// Returns whether a column of this type shows `value` as `cell`.
 fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Option<&str>) -> bool {
-    const SECOND_NS: u64 = 1_000_000_000;
     const UTC: Option<&str> = Some("+00:00");
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
     let time = |text: &str, offset| parse_any(text, NumberUnit::Auto, offset);
@@ -201,8 +202,7 @@ fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Optio
     match column {
         // The old handler may have cut off the fraction of a second. A time that is only close is the handler's own clock.
         ColumnType::Timestamp { .. } => {
-            let times = time(value, time_offset.or(UTC)).zip(time(cell, UTC));
-            times.is_some_and(|(sent, stored)| sent.abs_diff(stored) < SECOND_NS)
+            is_within_a_second(time(value, time_offset.or(UTC)), time(cell, UTC))
         }
         _ if value == cell => true,
         ColumnType::Date => {
@@ -213,8 +213,10 @@ fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Optio
         _ if is_same_flag(value, cell) => true,
         // Large ids must not be compared as floats.
         number if number.is_numeric() && (value.contains('.') || cell.contains('.')) => {
-            let numbers = value.parse::<f64>().ok().zip(cell.parse::<f64>().ok());
-            numbers.is_some_and(|(sent, stored)| (sent - stored).abs() < 1e-9)
+            match (value.parse::<f64>(), cell.parse::<f64>()) {
+                (Ok(sent), Ok(stored)) => (sent - stored).abs() < 1e-9,
+                _ => false,
+            }
         }
         // PostgreSQL writes the list `["a","b"]` as `{a,b}`.
         ColumnType::Array(_) | ColumnType::Uuid => {
@@ -225,17 +227,21 @@ fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Optio
             letters(value) == letters(cell)
         }
         // Text may have a time with more or fewer digits than the event.
-        _ if parse_time(value)
-            .zip(parse_time(cell))
-            .is_some_and(|(sent, stored)| sent.abs_diff(stored) < SECOND_NS) =>
-        {
-            true
-        }
+        _ if is_within_a_second(parse_time(value), parse_time(cell)) => true,
         _ => {
             value.starts_with(['{', '['])
                 && cell.starts_with(['{', '['])
                 && json(value) == json(cell)
         }
+    }
+}
+
+/// Returns whether both times are known, and less than a second apart.
+fn is_within_a_second(sent_ns: Option<i64>, stored_ns: Option<i64>) -> bool {
+    const SECOND_NS: u64 = 1_000_000_000;
+    match (sent_ns, stored_ns) {
+        (Some(sent_ns), Some(stored_ns)) => sent_ns.abs_diff(stored_ns) < SECOND_NS,
+        _ => false,
     }
 }
 

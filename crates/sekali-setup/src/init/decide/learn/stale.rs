@@ -28,7 +28,10 @@ pub(super) fn find(
             let found = &findings[&column.name];
             let best = found.candidates.first()?;
             let is_reliable = found.is_explained_by(best) && best.errors * 5 <= count;
-            (is_reliable && best.lookup == column.lookup).then_some((column, best))
+            if !is_reliable || best.lookup != column.lookup {
+                return None;
+            }
+            Some((column, best))
         })
         .collect();
 

@@ -75,11 +75,13 @@ fn each_conversion_is_found() {
         ],
         |row| {
             format!(
-                "/local=2026-01-01T10:00:{row:02}.250 /end={} /cents={row}50 /code=c{row} /first=f{row} /last=l{row}",
+                "/local=2026-01-01T10:00:{row:02}.250 /end={} /cents={row}50 /code=c{row} \
+                 /first=f{row} /last=l{row}",
                 1_767_225_600 + row
             )
         },
     );
+
     for (column, expected) in [
         ("paid", "/local Plain"),
         ("ends", "/end Plain"),

@@ -76,6 +76,7 @@ impl WordTable {
             let cells = counts.entry(word).or_default();
             *cells.entry(cell.clone()).or_default() += 1;
         }
+
         let events = histories.iter().flat_map(|history| history.0);
         Self {
             path: path.to_owned(),
