@@ -33,6 +33,7 @@ impl Matcher<'_> {
                 Err(why) => unnamed.push((column, why)),
             }
         }
+
         let mut unwritten = Vec::new();
         for (column, why) in unnamed {
             let outcome = match why {
@@ -44,6 +45,7 @@ impl Matcher<'_> {
                 Err(why) => unwritten.push((column, why)),
             }
         }
+
         for mapped in &mut map.columns {
             let column = self.column(&mapped.column);
             mapped.is_required = column.is_some_and(|column| column.is_required_in(self.database));
@@ -55,12 +57,14 @@ impl Matcher<'_> {
         if let Some(cause) = self.why_application_creates_rows(&map, &open) {
             map.is_update = true;
             map.guesses.push(format!(
-                "events only update its rows, and wait until your application has created them, because {cause}; \
-                 if events should create them, write kind = \"upsert\" and map what a new row needs"
+                "events only update its rows, and wait until your application has created them, \
+                 because {cause}; if events should create them, write kind = \"upsert\" and map \
+                 what a new row needs"
             ));
             self.ask_about_own_key(&mut map);
             self.leave_out_own_values(&mut map);
         }
+
         for (column, why) in unwritten {
             self.add_unwritten(&mut map, column, why);
         }
@@ -88,7 +92,7 @@ impl Matcher<'_> {
         }
         let key = self.column(&map.key.first()?.column)?;
         let may_lack_key = key.is_nullable && !key.is_primary;
-        let named = |column: &TableColumn| format!("{}.{}", self.name, column.name);
+        let full_name = |column: &TableColumn| format!("{}.{}", self.name, column.name);
 
         // A required column may just have its default in the ORM, as Django's `is_active` does. That is unlikely in a payment, whose
         // order comes first, and in a row that can exist without the provider's id.
@@ -104,19 +108,20 @@ impl Matcher<'_> {
                 || self.is_unique(column)
                 || self.differs_in_most_rows(column)
         };
-        if !required.is_empty()
-            && (self.object.is_payment() || may_lack_key || required.iter().any(takes_no_constant))
-        {
-            let names: Vec<String> = required.into_iter().map(named).collect();
+        let cannot_start_row =
+            self.object.is_payment() || may_lack_key || required.iter().any(takes_no_constant);
+        if !required.is_empty() && cannot_start_row {
+            let names: Vec<String> = required.into_iter().map(full_name).collect();
             return Some(format!("a new row needs {}", names.join(", ")));
         }
 
-        if self
+        let has_rows_without_key = self
             .evidence
-            .is_some_and(|evidence| evidence.has_rows_without_key)
-        {
+            .is_some_and(|evidence| evidence.has_rows_without_key);
+        if has_rows_without_key {
             return Some(format!("some rows have no {}", key.name));
         }
+
         let is_own_identity = |column: &&TableColumn| {
             let mapped = map
                 .columns
@@ -127,12 +132,15 @@ impl Matcher<'_> {
                 && self.is_unique(column)
                 && !mapped.is_some_and(|mapped| self.is_providers(mapped))
         };
-        let identity = self.table.columns.iter().find(is_own_identity);
-        identity
-            .filter(|column| {
-                may_lack_key && !normalize(&column.name).contains(&normalize(self.provider))
-            })
-            .map(|column| format!("a row can have its {} before its {}", column.name, key.name))
+        let identity = self.table.columns.iter().find(is_own_identity)?;
+        let names_provider = normalize(&identity.name).contains(&normalize(self.provider));
+        if !may_lack_key || names_provider {
+            return None;
+        }
+        Some(format!(
+            "a row can have its {} before its {}",
+            identity.name, key.name
+        ))
     }
 
     /// Returns whether a column's value originates at the provider, so that the application cannot have set it first.
@@ -158,6 +166,7 @@ impl Matcher<'_> {
             let Some(column) = self.column(&mapped.column) else {
                 continue;
             };
+
             // If the rows show that it has the provider's time, it is not the time at which the application has created the row.
             if is_time_of_creation(column) {
                 if mapped.evidence.is_some() {
@@ -228,11 +237,19 @@ impl Matcher<'_> {
             other => other,
         };
 
-        let Some(mut start) = self.start(column).filter(|_| !map.is_update) else {
+        let start = if map.is_update {
+            None
+        } else {
+            self.start(column)
+        };
+        let Some(mut start) = start else {
             map.unmapped.push((column.name.clone(), why));
             return;
         };
-        if let (Some(question), Unwritten::Asked(asked)) = (&mut start.question, why) {
+
+        if let Some(question) = &mut start.question
+            && let Unwritten::Asked(asked) = why
+        {
             question.answers = asked.answers;
             if !asked.word_table.is_empty() {
                 question.doubt = format!("{}, and then {}", question.doubt, asked.doubt);
@@ -248,9 +265,11 @@ impl Matcher<'_> {
         let is_set_by_orm = normalize(&column.name) == "createdat"
             && column.default.is_none()
             && matches!(column.column_type, ColumnType::Timestamp { .. });
-        let value = self
-            .starting_value(column)
-            .or(is_set_by_orm.then_some(RECEIVED_AT))?;
+        let value = match self.starting_value(column) {
+            Some(value) => value,
+            None if is_set_by_orm => RECEIVED_AT,
+            None => return None,
+        };
         let start = MappedColumn::new(&column.name, value);
 
         Some(match value.strip_prefix("literal:") {
@@ -272,10 +291,13 @@ impl Matcher<'_> {
         };
         let is_shared =
             object.name == "subscription" && !map.key.is_empty() && !map.key.iter().any(is_own_id);
-        is_shared.then(|| {
-            "a customer can have several subscriptions, and the end of an old one overwrites a new one here; \
-             derive the plan from a mirror instead, as docs/use/switch.md shows"
-                .to_owned()
-        })
+        if !is_shared {
+            return None;
+        }
+
+        let guess = "a customer can have several subscriptions, and the end of an old one \
+            overwrites a new one here; derive the plan from a mirror instead, as \
+            docs/use/switch.md shows";
+        Some(guess.to_owned())
     }
 }

@@ -15,10 +15,13 @@ const CHOSEN: &str = "your answer";
 
 impl InitPlan {
     pub(crate) fn ask(&mut self, ask: Ask<'_>) -> anyhow::Result<()> {
-        let (table, object) = (&self.table, &mut self.object);
+        let table = &self.table;
+        let object = &mut self.object;
+
         if let Some(guess) = &object.types_guess
             && let Some(answer) = ask(&format!(
-                "{table}: {guess}.\nIs that right? yes, or the types with commas between them [decide later]"
+                "{table}: {guess}.\nIs that right? yes, or the types with commas between them \
+                 [decide later]"
             ))?
             && !is_one_of(&answer, NO)
         {
@@ -33,11 +36,12 @@ impl InitPlan {
         }
         confirm_all(table, &mut object.guesses, ask)?;
 
+        let own = self.map.iter_mut().map(|map| (table, map));
         let lists = self
             .lists
             .iter_mut()
             .map(|list| (&list.table, &mut list.map));
-        for (table, map) in self.map.iter_mut().map(|map| (table, map)).chain(lists) {
+        for (table, map) in own.chain(lists) {
             confirm_all(table, &mut map.guesses, ask)?;
             map.ask_about_columns(table, ask)?;
         }
@@ -60,11 +64,14 @@ impl RowMap {
             .filter(|(column, _)| !left_open.iter().any(|open| open == column))
             .map(|(column, question)| (column.to_owned(), question.clone()))
             .collect();
+
         for (column, question) in questions {
             let text = self.listing(table, &column, &question);
-            while let Some(answer) = ask(&text)?
-                && !self.take_answer(&column, &question, answer)
-            {}
+            while let Some(answer) = ask(&text)? {
+                if self.take_answer(&column, &question, answer) {
+                    break;
+                }
+            }
         }
 
         if let Some(question) = self.leftover_question(table)
@@ -124,8 +131,10 @@ impl RowMap {
             };
             return text
                 + pick
-                + "With which value does it start in a new row? Write \"\" for empty text [decide later]";
+                + "With which value does it start in a new row? Write \"\" for empty text [decide \
+                    later]";
         }
+
         if !self.key.iter().any(is_named) {
             text += "  0  nothing; events leave it alone\n";
         }
@@ -152,6 +161,7 @@ impl RowMap {
             evidence: Some(CHOSEN.to_owned()),
             ..mapped
         };
+
         let number = answer.parse::<usize>().ok();
         let picked = number.and_then(|number| {
             self.choices(column, question)
@@ -160,7 +170,11 @@ impl RowMap {
         });
 
         if let Some(key) = self.key.iter_mut().find(|key| is_named(key)) {
-            return picked.map(|picked| *key = settled(picked)).is_some();
+            let Some(picked) = picked else {
+                return false;
+            };
+            *key = settled(picked);
+            return true;
         }
         if let Some(start) = self.starting.iter_mut().find(|start| is_named(start))
             && picked.is_none()
@@ -173,7 +187,7 @@ impl RowMap {
             return false;
         }
 
-        let was = self
+        let previous = self
             .columns
             .extract_if(.., |mapped| is_named(mapped))
             .next();
@@ -183,13 +197,18 @@ impl RowMap {
             .count()
             > 0;
         self.unmapped.retain(|(name, _)| name != column);
+
         match picked {
-            Some(picked) => self.columns.push(MappedColumn {
-                is_required: was_starting || was.as_ref().is_some_and(|was| was.is_required),
-                is_state: picked.is_state
-                    || was.is_some_and(|was| was.is_state && was.from == picked.from),
-                ..settled(picked)
-            }),
+            Some(picked) => {
+                let was_required = previous.as_ref().is_some_and(|old| old.is_required);
+                let was_same_state =
+                    previous.is_some_and(|old| old.is_state && old.from == picked.from);
+                self.columns.push(MappedColumn {
+                    is_required: was_starting || was_required,
+                    is_state: picked.is_state || was_same_state,
+                    ..settled(picked)
+                });
+            }
             None => self
                 .unmapped
                 .push((column.to_owned(), Unwritten::Own(CHOSEN))),

@@ -21,7 +21,10 @@ pub(crate) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
     let name = matcher.name;
     let (column, reference) = matcher.table.columns.iter().find_map(|column| {
         let reference = matcher.catalogue.reference(matcher.table, column)?;
-        (is_same_table(reference.name, parent) && !column.is_primary).then_some((column, reference))
+        if column.is_primary || !is_same_table(reference.name, parent) {
+            return None;
+        }
+        Some((column, reference))
     })?;
 
     // Map the column that refers to the parent's row.
@@ -45,7 +48,7 @@ pub(crate) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
         &parent_key.from
     };
     let parent = MappedColumn {
-        lookup: (by.name != reference.column.name).then(|| Lookup::new(&reference, by)),
+        lookup: Lookup::if_needed(&reference, by),
         ..MappedColumn::new(&column.name, from)
     };
 
@@ -58,26 +61,26 @@ pub(crate) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
             let is_whole = normalize(&things_in(name)[0]).ends_with(&normalize(&element.name));
             (is_whole, element.fields.len())
         })?;
-    let mut map = Matcher {
+    let of_element = Matcher {
         object: &element,
         ..matcher
-    }
-    .map(None)
-    .ok()?;
+    };
+    let mut map = of_element.map(None).ok()?;
     map.columns.retain(|mapped| mapped.column != column.name);
     map.starting.retain(|mapped| mapped.column != column.name);
     map.unmapped.retain(|(other, _)| *other != column.name);
 
     // The element's id is the key, if it has one.
-    let key = match map
-        .key
-        .pop()
-        .filter(|key| key.column != column.name && element.field("id").is_some())
+    let key = if let Some(key) = map.key.pop()
+        && key.column != column.name
+        && element.field("id").is_some()
     {
-        Some(key) => MappedColumn::new(&key.column, "item:/id"),
-        None => other_key(matcher, column, &mut map)?,
+        MappedColumn::new(&key.column, "item:/id")
+    } else {
+        other_key(matcher, column, &mut map)?
     };
     map.key = vec![key];
+
     Some(ListMap {
         table: name.to_owned(),
         each,
@@ -109,6 +112,7 @@ fn other_key(matcher: Matcher<'_>, parent: &TableColumn, map: &mut RowMap) -> Op
     {
         return Some(map.columns.remove(index));
     }
+
     let is_place = |column: &&TableColumn| {
         ["position", "index", "linenumber", "lineno"].contains(&&*normalize(&column.name))
     };
@@ -118,6 +122,7 @@ fn other_key(matcher: Matcher<'_>, parent: &TableColumn, map: &mut RowMap) -> Op
         .iter()
         .filter(is_place)
         .find(|column| is_unique(&column.name))?;
+
     map.starting.retain(|mapped| mapped.column != place.name);
     map.unmapped.retain(|(name, _)| *name != place.name);
     Some(MappedColumn::new(&place.name, "item:index"))

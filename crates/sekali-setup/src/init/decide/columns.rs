@@ -176,6 +176,14 @@ impl Lookup {
             is_indexed: reference.table.is_unique(std::slice::from_ref(&by.name)),
         }
     }
+
+    /// Returns `None` if `by` is the referenced column itself, whose value needs no lookup.
+    pub(super) fn if_needed(reference: &Reference<'_>, by: &TableColumn) -> Option<Self> {
+        if by.name == reference.column.name {
+            return None;
+        }
+        Some(Self::new(reference, by))
+    }
 }
 
 /// How well a column's name matches a field, from weakest to strongest.
@@ -216,10 +224,12 @@ impl Matcher<'_> {
         if column.is_primary {
             return Err(Unwritten::Own("it is your own key"));
         }
-        self.map_column(column).or_else(|why| {
-            self.tenant(column)
-                .map_or_else(|| self.without_field(column, why), Ok)
-        })
+
+        self.map_column(column)
+            .or_else(|why| match self.tenant(column) {
+                Some(tenant) => Ok(tenant),
+                None => self.without_field(column, why),
+            })
     }
 
     /// Decides about a column that no field fills. It stays unwritten for the reason `why`, unless it is for a time of the row itself.
@@ -253,7 +263,7 @@ impl Matcher<'_> {
     pub(crate) fn compute(&self, column: &TableColumn, filter: &str) -> MappedColumn {
         let is_text = self.starting_value(column) == Some("literal:") && !self.is_in_unique(column);
         MappedColumn {
-            if_null: is_text.then_some(""),
+            if_null: if is_text { Some("") } else { None },
             ..MappedColumn::new(&column.name, filter)
         }
     }
@@ -264,17 +274,13 @@ impl Matcher<'_> {
 
     pub(crate) fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
         let object = self.object;
+        let is_sqlite = matches!(self.database, Database::Sqlite(_));
         MappedColumn {
             formerly: object.related(&object.formerly, field),
             replaced_by: object.replaced_by.get(&field.name).cloned(),
             is_minor: object.is_minor(field),
             current: object.related(&object.current, field),
-            needs_time_as_text: self.is_first_edition
-                && matches!(self.database, Database::Sqlite(_))
-                && matches!(
-                    column.column_type,
-                    ColumnType::Date | ColumnType::Timestamp { .. }
-                ),
+            needs_time_as_text: self.is_first_edition && is_sqlite && holds_times(column),
             ..MappedColumn::new(&column.name, &field.path)
         }
     }
@@ -292,7 +298,10 @@ impl Matcher<'_> {
         // SQLite allows null in a primary key.
         let is_required = column.is_required_in(self.database)
             || (column.is_primary && column.default.is_none() && !column.is_generated);
-        column.starting_value().filter(|_| is_own && is_required)
+        if !is_own || !is_required {
+            return None;
+        }
+        column.starting_value()
     }
 
     /// Finds the column in which a referred table keeps the provider's id of a `thing`.
@@ -302,36 +311,35 @@ impl Matcher<'_> {
         thing: &str,
     ) -> Option<&'c TableColumn> {
         let provider = normalize(self.provider);
-        let names = [
+        let names_by_rank = [
             format!("{provider}{thing}id"),
             format!("{provider}id"),
             format!("{thing}id"),
             "externalid".to_owned(),
             "providerid".to_owned(),
         ];
-        let unique = reference.table.columns.iter().filter(|column| {
+
+        let is_usable = |column: &&TableColumn| {
             reference
                 .table
                 .is_unique(std::slice::from_ref(&column.name))
-        });
-        let mut usable: Vec<_> = unique
-            .filter(|column| !column.is_generated && check_name(&column.name).is_ok())
-            .collect();
-        usable.retain(|column| names.contains(&normalize(&column.name)));
-        usable.into_iter().min_by_key(|column| {
-            names
-                .iter()
-                .position(|name| *name == normalize(&column.name))
+                && is_writable(column)
+        };
+        names_by_rank.iter().find_map(|name| {
+            let mut usable = reference.table.columns.iter().filter(is_usable);
+            usable.find(|column| normalize(&column.name) == *name)
         })
     }
 
     /// Lists a lookup for each other column of the table that a column refers to, if that is unique or holds text.
     pub(crate) fn possible_lookups(&self, column: &TableColumn) -> Vec<Lookup> {
-        let reference = self.catalogue.reference(self.table, column);
-        let Some(reference) = reference.filter(|reference| (self.may_look_up)(reference.name))
-        else {
+        let Some(reference) = self.catalogue.reference(self.table, column) else {
             return Vec::new();
         };
+        if !(self.may_look_up)(reference.name) {
+            return Vec::new();
+        }
+
         let is_other_key = |by: &&TableColumn| {
             let is_unique = reference.table.is_unique(std::slice::from_ref(&by.name));
             let is_text = matches!(by.column_type, ColumnType::Text { .. });
@@ -344,40 +352,39 @@ impl Matcher<'_> {
     /// Maps a column that refers to another table. Returns `None` if it holds the provider's id as it is.
     fn map_reference(&self, column: &TableColumn) -> Option<Result<MappedColumn, Unwritten>> {
         let reference = self.catalogue.reference(self.table, column)?;
+
         // `users.stripe_customer_id` shows that a `user_id` is found by the customer.
         let provider = normalize(self.provider);
         let stored =
             reference.table.columns.iter().filter_map(|column| {
                 Some(referent(&column.name)?.strip_prefix(&provider)?.to_owned())
             });
+        let in_table_name = things_in(reference.name)
+            .into_iter()
+            .map(|thing| normalize(&thing));
         let things = referent(&column.name)
             .into_iter()
-            .chain(
-                things_in(reference.name)
-                    .iter()
-                    .map(|thing| normalize(thing))
-                    .collect::<Vec<_>>(),
-            )
+            .chain(in_table_name)
             .chain(stored);
+
         let found = things.filter(|thing| !thing.is_empty()).find_map(|thing| {
-            Some((
-                self.object.reference(&thing)?,
-                self.provider_id(&reference, &thing)?,
-            ))
+            let field = self.object.reference(&thing)?;
+            let by = self.provider_id(&reference, &thing)?;
+            Some((field, by))
         });
+
         match found {
             Some((field, by)) if by.name != reference.column.name && fits(field, by) => {
-                Some(if (self.may_look_up)(reference.name) {
-                    Ok(MappedColumn {
-                        lookup: Some(Lookup::new(&reference, by)),
-                        ..self.plain(column, field)
-                    })
-                } else {
-                    Err(Unwritten::asked(
+                if !(self.may_look_up)(reference.name) {
+                    return Some(Err(Unwritten::asked(
                         "is not written, because it refers to a table whose events already wait \
                          for this table's rows",
-                    ))
-                })
+                    )));
+                }
+                Some(Ok(MappedColumn {
+                    lookup: Some(Lookup::new(&reference, by)),
+                    ..self.plain(column, field)
+                }))
             }
             None if reference.is_declared && reference.column.is_generated => {
                 Some(Err(Unwritten::NoLikelyField))
@@ -387,7 +394,8 @@ impl Matcher<'_> {
     }
 
     pub(crate) fn field(&self, column: &TableColumn) -> Option<(MatchStrength, &Field)> {
-        let (object, name) = (self.object, normalize(&column.name));
+        let object = self.object;
+        let name = normalize(&column.name);
         let find = |name: &str| match object.field(name) {
             Some(field) => Some((MatchStrength::Name, field)),
             None if name == normalize(&object.name) + "id" => {
@@ -395,20 +403,24 @@ impl Matcher<'_> {
             }
             None => Some((MatchStrength::Alias, object.aliased(name)?)),
         };
-        name.strip_prefix(&normalize(self.provider))
-            .and_then(|rest| {
-                // Of a sample's object, `mux_asset_id` is the id too, whatever the table is called.
-                let is_inferred_id =
-                    object.types_guess.is_some() && rest.ends_with("id") && self.is_unique(column);
-                let id = object.field(&object.id).map(|id| (MatchStrength::Name, id));
-                match find(rest) {
-                    _ if rest == "id" => id,
-                    None if is_inferred_id => id,
-                    found => found,
-                }
-            })
-            .map(|(_, field)| (MatchStrength::ProviderPrefix, field))
-            .or_else(|| find(&name))
+
+        if let Some(rest) = name.strip_prefix(&normalize(self.provider)) {
+            // Of a sample's object, `mux_asset_id` is the id too, whatever the table is called.
+            let is_inferred_id =
+                object.types_guess.is_some() && rest.ends_with("id") && self.is_unique(column);
+            let id = object.field(&object.id);
+            let field = match find(rest) {
+                _ if rest == "id" => id,
+                Some((_, field)) => Some(field),
+                None if is_inferred_id => id,
+                None => None,
+            };
+            if let Some(field) = field {
+                return Some((MatchStrength::ProviderPrefix, field));
+            }
+        }
+
+        find(&name)
     }
 
     /// Maps a JSON column `data` to the whole object, unless the object has a field of that name or the rows hold something else.
@@ -426,7 +438,27 @@ impl Matcher<'_> {
 
         let is_data = normalize(&column.name) == DATA && column.column_type == ColumnType::Json;
         let is_whole = is_data && object.at.starts_with('/') && !has_such_field && !is_refuted;
-        is_whole.then(|| MappedColumn::new(&column.name, object.at.trim_end_matches('/')))
+        if !is_whole {
+            return None;
+        }
+        Some(MappedColumn::new(
+            &column.name,
+            object.at.trim_end_matches('/'),
+        ))
+    }
+
+    /// Finds the jq filter that the preset has for a column of this name and type.
+    fn preset_filter(&self, column: &TableColumn) -> Option<&String> {
+        if is_flag(column) {
+            return self.object.flags.get(&column.name);
+        }
+        if column.column_type.is_numeric() {
+            return None;
+        }
+
+        let mut computed = self.object.computed.iter();
+        let (_, filter) = computed.find(|(name, _)| normalize(name) == normalize(&column.name))?;
+        Some(filter)
     }
 
     /// Maps a column, or returns the reason why it stays unmapped.
@@ -439,33 +471,20 @@ impl Matcher<'_> {
                 "is not written, because its name is not allowed in an effect",
             ));
         }
+
         // Other times are often the provider's despite `default now()`, as a subscription's `current_period_end` is.
         let is_set_by_database = !column.default.as_deref().is_none_or(is_constant);
-        if is_set_by_database && ["createdat", "updatedat"].contains(&&*normalize(&column.name)) {
+        let is_own_time = ["createdat", "updatedat"].contains(&&*normalize(&column.name));
+        if is_set_by_database && is_own_time {
             return Err(OWN_TIME);
         }
+
         if let Some(mapped) = self.map_reference(column) {
             return mapped;
         }
-
-        let is_it = |(name, _): &(&String, _)| normalize(name) == normalize(&column.name);
-        let computed = self
-            .object
-            .computed
-            .iter()
-            .find(is_it)
-            .map(|(_, filter)| filter)
-            .filter(|_| !is_flag(column) && !column.column_type.is_numeric());
-        if let Some(filter) = self
-            .object
-            .flags
-            .get(&column.name)
-            .filter(|_| is_flag(column))
-            .or(computed)
-        {
+        if let Some(filter) = self.preset_filter(column) {
             return Ok(self.compute(column, filter));
         }
-
         if let Some(whole) = self.whole_object(column) {
             return Ok(whole);
         }
@@ -477,6 +496,7 @@ impl Matcher<'_> {
                 field.path
             )));
         }
+
         // If the table has `stripe_status` or `payment_status`, a plain `status` belongs to the application.
         let has_better_column = self.table.columns.iter().any(|other| {
             self.field(other).is_some_and(|(other_strength, same)| {
@@ -490,7 +510,8 @@ impl Matcher<'_> {
 
         let mapped = self.fill(column, field).ok_or_else(|| {
             Unwritten::asked(format!(
-                "is not written, because {} is in minor units such as cents, and its currency is unknown",
+                "is not written, because {} is in minor units such as cents, and its currency is \
+                 unknown",
                 field.path
             ))
         })?;

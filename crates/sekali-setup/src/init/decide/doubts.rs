@@ -3,7 +3,7 @@
 use sekali_db::{ColumnType, TableColumn};
 use sekali_verify::FieldKind;
 
-use super::columns::{Lookup, MappedColumn, Matcher, Unwritten, holds_times, is_constant};
+use super::columns::{MappedColumn, Matcher, Unwritten, holds_times, is_constant};
 use super::questions::Question;
 use crate::init::read::names::{normalize, words};
 use crate::init::read::object::Field;
@@ -46,11 +46,6 @@ impl Matcher<'_> {
         mapped: &MappedColumn,
     ) -> Option<Question> {
         let name = self.object.often_means.get(&field.name)?;
-        let usual = Field {
-            name: name.clone(),
-            path: format!("{}{name}", self.object.at),
-            kind: field.kind,
-        };
         let has_own_column = self
             .table
             .columns
@@ -59,15 +54,22 @@ impl Matcher<'_> {
         if has_own_column {
             return None;
         }
-        let doubt = format!(
-            "is named like {}, but that name often means another field",
-            field.path
-        );
+
+        let usual = Field {
+            name: name.clone(),
+            path: format!("{}{name}", self.object.at),
+            kind: field.kind,
+        };
         let mut answers = [mapped.clone(), self.fill(column, &usual)?];
         // It goes first only if the preset knows that this object has it.
         if self.object.field_at(&usual.path).is_some() {
             answers.reverse();
         }
+
+        let doubt = format!(
+            "is named like {}, but that name often means another field",
+            field.path
+        );
         Some(Question::new(doubt).offering(answers))
     }
 
@@ -78,10 +80,6 @@ impl Matcher<'_> {
             .table
             .counted_columns(self.database)
             .any(|name| name == reference.column.name);
-        let looked_up = |lookup: Lookup| MappedColumn {
-            lookup: Some(lookup),
-            ..mapped.clone()
-        };
         let mut lookups = self.possible_lookups(column);
         lookups.retain(|lookup| {
             lookup.is_indexed && words(&lookup.by).last().is_some_and(|word| word == "id")
@@ -94,10 +92,11 @@ impl Matcher<'_> {
             "would get the provider's id, but {} may number its rows itself, which needs a lookup",
             reference.name
         );
-        Some(
-            Question::new(doubt)
-                .offering(lookups.into_iter().map(looked_up).chain([mapped.clone()])),
-        )
+        let looked_up = lookups.into_iter().map(|lookup| MappedColumn {
+            lookup: Some(lookup),
+            ..mapped.clone()
+        });
+        Some(Question::new(doubt).offering(looked_up.chain([mapped.clone()])))
     }
 
     /// Asks about a whole object in a column for text, which more often holds one of its members.
@@ -107,18 +106,19 @@ impl Matcher<'_> {
         field: &Field,
         mapped: &MappedColumn,
     ) -> Option<Question> {
-        if field.kind != Some(FieldKind::Json)
-            || !matches!(column.column_type, ColumnType::Text { .. })
-        {
+        let is_object = field.kind == Some(FieldKind::Json);
+        let is_text = matches!(column.column_type, ColumnType::Text { .. });
+        if !is_object || !is_text {
             return None;
         }
+
         let prefix = format!("{}/", field.path);
-        let members = self
+        let answers = self
             .object
             .fields
             .iter()
-            .filter(|member| member.path.starts_with(&prefix));
-        let answers = members.filter_map(|member| self.fill(column, member));
+            .filter(|member| member.path.starts_with(&prefix))
+            .filter_map(|member| self.fill(column, member));
         let doubt = "is for text, and gets a whole object or list as JSON";
         Some(Question::new(doubt).offering([mapped.clone()].into_iter().chain(answers)))
     }
@@ -131,15 +131,15 @@ impl Matcher<'_> {
         mut mapped: MappedColumn,
     ) -> Result<MappedColumn, Unwritten> {
         let object = self.object;
-        let all = object
+        let listed = object
             .description
             .as_ref()
             .and_then(|known| known.values.get(&field.name));
         let is_status = object
             .status()
             .is_some_and(|status| status.path == field.path);
-        let mut values: Vec<String> = match all {
-            Some(all) => all.clone(),
+        let mut values: Vec<String> = match listed {
+            Some(listed) => listed.clone(),
             None if is_status => object.seen_states.clone(),
             None => Vec::from_iter(
                 self.sample
@@ -154,14 +154,14 @@ impl Matcher<'_> {
             .any(|value| !labels.contains(value) && labels.contains(&value.to_uppercase()));
         if has_capitals && field.path.starts_with('/') {
             mapped.translation = Some("ascii_upcase".to_owned());
-            values
-                .iter_mut()
-                .for_each(|value| value.make_ascii_uppercase());
+            for value in &mut values {
+                value.make_ascii_uppercase();
+            }
         }
 
         let (known, lacking): (Vec<String>, Vec<String>) =
             values.into_iter().partition(|value| labels.contains(value));
-        let doubt = match all {
+        let doubt = match listed {
             Some(_) if lacking.is_empty() => return Ok(mapped),
             Some(_) => format!(
                 "is an enum without {}, and an event with such a value becomes a dead letter",
@@ -171,7 +171,7 @@ impl Matcher<'_> {
                 .to_owned(),
         };
 
-        let is_providers = if all.is_some() {
+        let is_providers = if listed.is_some() {
             known.len() > lacking.len()
         } else {
             !known.is_empty() && lacking.is_empty()
@@ -179,7 +179,9 @@ impl Matcher<'_> {
         if is_providers {
             return Ok(mapped.doubted(doubt));
         }
-        let doubt = "is not written, because it is an enum that may lack the provider's values; a jq filter can translate them";
+
+        let doubt = "is not written, because it is an enum that may lack the provider's values; a \
+            jq filter can translate them";
         Err(Unwritten::Asked(Question::new(doubt).offering([mapped])))
     }
 
@@ -193,24 +195,33 @@ impl Matcher<'_> {
         let is_known = self.object.is_minor(field)
             || self.object.is_element()
             || described.any(|(name, _)| name == field.name);
-        (!is_known && field.kind == Some(FieldKind::Integer) && column.has_decimals()).then(|| {
-            "gets a whole number as it is; if that is in cents, add minor_units".to_owned()
-        })
+        let needs_unit = field.kind == Some(FieldKind::Integer) && column.has_decimals();
+        if is_known || !needs_unit {
+            return None;
+        }
+
+        Some("gets a whole number as it is; if that is in cents, add minor_units".to_owned())
     }
 
     /// Describes a time in nanoseconds, or a placeholder in the year 1.
     fn unusable_time(&self, column: &TableColumn, field: &Field) -> Option<String> {
         const DIGITS_OF_MILLISECONDS: usize = 13;
+        if !holds_times(column) {
+            return None;
+        }
+
         let value = self.sample?.value(&field.path)?;
         let is_too_fine =
             value.len() > DIGITS_OF_MILLISECONDS && value.bytes().all(|byte| byte.is_ascii_digit());
         let is_placeholder = value.starts_with("000");
-        (holds_times(column) && (is_too_fine || is_placeholder)).then(|| {
-            format!(
-                "gets {}, which is no usable time in the sample; convert it with a jq filter",
-                field.path
-            )
-        })
+        if !is_too_fine && !is_placeholder {
+            return None;
+        }
+
+        Some(format!(
+            "gets {}, which is no usable time in the sample; convert it with a jq filter",
+            field.path
+        ))
     }
 }
 
@@ -218,10 +229,12 @@ impl Matcher<'_> {
 fn replaced_default(column: &TableColumn, field: &Field) -> Option<String> {
     let is_set_by_database = !column.default.as_deref().is_none_or(is_constant);
     let has_same_name = normalize(&field.name).ends_with(&normalize(&column.name));
-    (is_set_by_database && !has_same_name).then(|| {
-        format!(
-            "gets {}, although the database has a default for it",
-            field.path
-        )
-    })
+    if !is_set_by_database || has_same_name {
+        return None;
+    }
+
+    Some(format!(
+        "gets {}, although the database has a default for it",
+        field.path
+    ))
 }

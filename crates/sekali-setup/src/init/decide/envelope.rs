@@ -32,8 +32,11 @@ pub(crate) fn time_of_change(column: &TableColumn) -> Option<MappedColumn> {
         column.column_type,
         ColumnType::Timestamp { .. } | ColumnType::Text { .. }
     );
-    (holds_times && is_writable(column) && is_time_of_change(column))
-        .then(|| MappedColumn::new(&column.name, RECEIVED_AT))
+    if holds_times && is_writable(column) && is_time_of_change(column) {
+        Some(MappedColumn::new(&column.name, RECEIVED_AT))
+    } else {
+        None
+    }
 }
 
 pub(crate) fn is_writable(column: &TableColumn) -> bool {
@@ -47,29 +50,31 @@ impl Matcher<'_> {
         let field = place.trim_end_matches("/id").rsplit(['/', ':']).next()?;
         let tenant = self.stem(field.trim_start_matches("x-"));
         let stem = self.stem(&column.name);
-        let name = normalize(&column.name);
+        let is_named_for_tenant = stem == tenant || stem == "tenant";
+        if !is_named_for_tenant || !is_writable(column) {
+            return None;
+        }
+
         // A plain `account_id` or `tenant_id` is often the application's own.
+        let name = normalize(&column.name);
         let is_certain =
             name.contains(&normalize(self.provider)) || (stem == tenant && !name.ends_with("id"));
         let is_needed = column.is_required_in(self.database) || self.is_in_unique(column);
-        if !is_writable(column)
-            || (stem != tenant && stem != "tenant")
-            || !(is_certain || is_needed)
-        {
+        if !is_certain && !is_needed {
             return None;
         }
+
         let mut mapped = MappedColumn::new(&column.name, TENANT);
         if let Some(reference) = self.catalogue.reference(self.table, column) {
             let by = reference.table.columns.iter().find(|theirs| {
                 let names_tenant = self.stem(&theirs.name) == tenant
                     || normalize(&theirs.name).ends_with("domain");
-                names_tenant
-                    && is_writable(theirs)
-                    && reference
-                        .table
-                        .is_unique(std::slice::from_ref(&theirs.name))
+                let is_unique = reference
+                    .table
+                    .is_unique(std::slice::from_ref(&theirs.name));
+                names_tenant && is_writable(theirs) && is_unique
             })?;
-            mapped.lookup = (by.name != reference.column.name).then(|| Lookup::new(&reference, by));
+            mapped.lookup = Lookup::if_needed(&reference, by);
         } else if !is_certain {
             mapped.question = Some(Question::new(format!(
                 "gets the provider's tenant ({place}), but it may be an id of your own"

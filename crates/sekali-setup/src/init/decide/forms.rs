@@ -9,11 +9,12 @@ use crate::init::read::object::ENTITY_ID;
 /// Returns `None` if the form's events cannot name the row, or have nothing to write even after the user's translations.
 pub(crate) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm) -> Option<RowMap> {
     let carry = |mapped: &MappedColumn| map_column(mapped, object, form);
-    let is_update = map.is_update
-        || map
-            .columns
-            .iter()
-            .any(|mapped| mapped.is_required && carry(mapped).is_none());
+    let lacks_required_column = map
+        .columns
+        .iter()
+        .any(|mapped| mapped.is_required && carry(mapped).is_none());
+    let is_update = map.is_update || lacks_required_column;
+
     let starting = if is_update { &[][..] } else { &map.starting };
     let own = RowMap {
         key: map.key.iter().map(carry).collect::<Option<_>>()?,
@@ -24,8 +25,12 @@ pub(crate) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm)
         is_update,
         ..RowMap::default()
     };
+
     let waits_for_translation = !own.key.is_empty() && !own.unmapped.is_empty();
-    (own.is_complete() || waits_for_translation).then_some(own)
+    if !own.is_complete() && !waits_for_translation {
+        return None;
+    }
+    Some(own)
 }
 
 /// Asks again about each column that the user has to translate, if the form's events could write it.
@@ -42,15 +47,18 @@ fn untranslated(
         if asked.word_table.is_empty() {
             return None;
         }
+
         let answer = carry(asked.answers.first()?)?;
         let question = Question::new(
-            "is not written by the effect for the provider's other events either; translate it there too",
+            "is not written by the effect for the provider's other events either; translate it \
+             there too",
         );
         Some((
             column.clone(),
             Unwritten::Asked(question.offering([answer])),
         ))
     };
+
     map.unmapped.iter().filter_map(ask_again).collect()
 }
 
@@ -71,15 +79,15 @@ fn map_column(
         .states
         .as_ref()
         .is_some_and(|known| known.state.contains(&mapped.from));
+    let has_id_elsewhere = mapped.from == ENTITY_ID && !form.same.contains(&object.id);
     let place = |usual: &str| form.place(object, usual);
     let from = match &form.state {
-        _ if mapped.from == ENTITY_ID && !form.same.contains(&object.id) => {
-            form.read.get(&object.id)?.clone()
-        }
+        _ if has_id_elsewhere => form.read.get(&object.id)?.clone(),
         Some(state) if is_state_itself => state.clone(),
         Some(state) if mapped.is_state => place(&mapped.from).unwrap_or_else(|| state.clone()),
         _ => place(&mapped.from)?,
     };
+
     let mut own = MappedColumn {
         from,
         question: None,
@@ -89,7 +97,9 @@ fn map_column(
         own.minor_units = Some(place(currency)?);
     }
     if own.from != mapped.from {
-        (own.formerly, own.replaced_by, own.current) = (None, None, None);
+        own.formerly = None;
+        own.replaced_by = None;
+        own.current = None;
     }
     Some(own)
 }

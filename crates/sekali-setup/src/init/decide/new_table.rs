@@ -38,6 +38,7 @@ impl NewTable {
             path: path.to_owned(),
             kind: Some(kind),
         };
+
         Self(if object.at.starts_with('/') {
             vec![column(
                 "data",
@@ -88,16 +89,16 @@ impl NewTable {
     }
 
     pub(crate) fn map(&self, object: &Object) -> RowMap {
+        // No application stores ids in a new table yet, so its key is the entity id, unless several
+        // entities write one row.
+        let key = object
+            .key
+            .as_deref()
+            .filter(|key| object.entity_template.is_none() && !key.starts_with('.'))
+            .unwrap_or(ENTITY_ID);
+
         RowMap {
-            // No application stores ids in a new table yet, so its key is the entity id, unless several entities write one row.
-            key: vec![MappedColumn::new(
-                "id",
-                object
-                    .key
-                    .as_deref()
-                    .filter(|key| object.entity_template.is_none() && !key.starts_with('.'))
-                    .unwrap_or(ENTITY_ID),
-            )],
+            key: vec![MappedColumn::new("id", key)],
             is_mirror: true,
             columns: self
                 .0
@@ -118,6 +119,7 @@ impl NewTable {
             Database::MySql(_) => (EXACT_KEY, "json", "decimal(38, 10)"),
             Database::Sqlite(_) => ("text", "text", "numeric"),
         };
+
         let quoted = |name: &str| identifier(database, name);
         let mut sql = format!(
             "create table if not exists {} (\n    id {id} primary key",

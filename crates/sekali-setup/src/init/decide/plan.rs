@@ -52,6 +52,7 @@ impl InitPlan {
         );
         let name = finder.init.table.as_deref().unwrap_or("items");
         check_name(name).map_err(anyhow::Error::msg)?;
+
         let catalogue = &Catalogue::read(config, name).await?;
         let table = catalogue.get(name);
         let mut others = finder.objects(name, table)?;
@@ -64,13 +65,16 @@ impl InitPlan {
             Some(table) if whole.matches(table) => whole,
             _ => whole.completed(&object),
         };
+        let database = config.database()?;
+        let schema = match table {
+            Some(_) => None,
+            None => Some(proposed.sql(&database, name, &object)),
+        };
         let mut plan = Self {
             table: name.to_owned(),
             map: Some(proposed.map(&object)),
             rivals: describe_rivals(&others),
-            schema: table
-                .is_none()
-                .then_some(proposed.sql(&config.database()?, name, &object)),
+            schema,
             scratch_schema: scratch::new_table(&proposed, name, &object),
             similar: catalogue.similar(name),
             object,
@@ -96,8 +100,8 @@ impl InitPlan {
                 )
             })?;
         }
+
         if let Some(map) = &plan.map {
-            let database = config.database()?;
             plan.unfinished_query =
                 api::unfinished_query(&database, name, table, &plan.object, map);
         }
@@ -113,7 +117,8 @@ impl InitPlan {
         table: &Table,
         mut others: Vec<Object>,
     ) -> anyhow::Result<()> {
-        let (init, name) = (finder.init, &*self.table.clone());
+        let init = finder.init;
+        let name = &*self.table.clone();
         let written: Vec<&EffectDefinition> = config
             .source
             .iter()
@@ -160,14 +165,11 @@ impl InitPlan {
             ..matcher
         };
         if let Some((mut object, mut list)) = as_list(finder, matcher, name) {
-            list.map.guesses.extend(
-                object
-                    .types_guess
-                    .take()
-                    .into_iter()
-                    .chain(object.guesses.drain(..)),
-            );
-            (self.object, self.map, self.lists) = (object, None, vec![list]);
+            list.map.guesses.extend(object.types_guess.take());
+            list.map.guesses.append(&mut object.guesses);
+            self.object = object;
+            self.map = None;
+            self.lists = vec![list];
         } else {
             let evidence = Evidence::gather(finder, config, matcher).await?;
             let with_rows = Matcher {
@@ -176,25 +178,24 @@ impl InitPlan {
             };
             let mut map = with_rows.map(init.key.as_deref())?;
             self.rows_note.clone_from(&evidence.note);
+
             if let Some(state) = map.columns.iter().find(|mapped| mapped.is_state)
                 && self.object.is_payment()
             {
                 let stored = stored_values(config, name, &state.column).await?;
                 map.guesses.extend(matcher.own_states(state, stored));
             }
-            let children = catalogue
+
+            self.lists = catalogue
                 .iter()
-                .filter(|(child, _)| *child != name && !is_written(child) && map.is_complete());
-            self.lists = children
+                .filter(|(child, _)| *child != name && !is_written(child) && map.is_complete())
                 .filter_map(|(child, table)| {
-                    map_list(
-                        Matcher {
-                            name: child,
-                            table,
-                            ..matcher
-                        },
-                        name,
-                    )
+                    let of_child = Matcher {
+                        name: child,
+                        table,
+                        ..matcher
+                    };
+                    map_list(of_child, name)
                 })
                 .collect();
             self.map = Some(map);
@@ -226,51 +227,48 @@ impl InitPlan {
             .map
             .iter()
             .map(|map| effects(&self.table, &self.object, map));
-        own.chain(
-            self.lists
-                .iter()
-                .map(|list| list_effect(list, &self.object)),
-        )
-        .collect()
+        let lists = self
+            .lists
+            .iter()
+            .map(|list| list_effect(list, &self.object));
+        own.chain(lists).collect()
     }
 }
 
 /// Returns whether the effects of `table` look rows up in `other`, directly or through at most `depth` tables.
 fn waits_for(effects: &[&EffectDefinition], table: &str, other: &str, depth: usize) -> bool {
-    let own = effects
+    let mut looked_up = effects
         .iter()
-        .filter(|effect| effect.table().is_some_and(|own| is_same_table(own, table)));
-    let mut next = own
+        .filter(|effect| effect.table().is_some_and(|own| is_same_table(own, table)))
         .flat_map(|effect| effect.looked_up())
         .filter(|next| !is_same_table(next, table));
-    next.any(|next| {
+    looked_up.any(|next| {
         is_same_table(next, other) || (depth > 0 && waits_for(effects, next, other, depth - 1))
     })
 }
 
 /// Maps a table as the elements of a list in the object that one of its parents holds.
 fn as_list(finder: Finder<'_>, matcher: Matcher<'_>, name: &str) -> Option<(Object, ListMap)> {
-    let parents = matcher
+    if finder.init.key.is_some() {
+        return None;
+    }
+
+    let mut parents = matcher
         .table
         .columns
         .iter()
-        .filter_map(|column| matcher.catalogue.reference(matcher.table, column));
-    parents
-        .filter(|parent| parent.name != name && finder.init.key.is_none())
-        .find_map(|parent| {
-            let object = finder
-                .objects(parent.name, Some(parent.table))
-                .ok()?
-                .remove(0);
-            let list = map_list(
-                Matcher {
-                    object: &object,
-                    ..matcher
-                },
-                parent.name,
-            )?;
-            Some((object, list))
-        })
+        .filter_map(|column| matcher.catalogue.reference(matcher.table, column))
+        .filter(|parent| parent.name != name);
+    parents.find_map(|parent| {
+        let mut objects = finder.objects(parent.name, Some(parent.table)).ok()?;
+        let object = objects.remove(0);
+        let with_object = Matcher {
+            object: &object,
+            ..matcher
+        };
+        let list = map_list(with_object, parent.name)?;
+        Some((object, list))
+    })
 }
 
 /// Names the objects that `--object` can choose, each by its events.

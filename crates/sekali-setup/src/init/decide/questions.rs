@@ -119,6 +119,7 @@ impl MappedColumn {
             filter if self.is_computed() => format!("the filter {filter}"),
             path => path.to_owned(),
         };
+
         if let Some(lookup) = &self.lookup {
             let _ = write!(text, " (looked up in {}.{})", lookup.table, lookup.by);
         }
@@ -137,29 +138,29 @@ impl RowMap {
     ///
     /// They share one, because a table of users can have twenty, and the answer is nearly always that they are the application's.
     pub(crate) fn leftover_question(&self, table: &str) -> Option<String> {
-        let leftovers = self
+        let names: Vec<String> = self
             .unmapped
             .iter()
-            .filter(|(_, why)| matches!(why, Unwritten::NoLikelyField));
-        let names: Vec<String> = leftovers
+            .filter(|(_, why)| matches!(why, Unwritten::NoLikelyField))
             .map(|(column, _)| format!("{table}.{column}"))
             .collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "no field is likely for {}, so no event writes that; add a line for each column that the provider should fill",
-                names.join(", ")
-            )
-        })
+        if names.is_empty() {
+            return None;
+        }
+
+        Some(format!(
+            "no field is likely for {}, so no event writes that; add a line for each column that \
+             the provider should fill",
+            names.join(", ")
+        ))
     }
 
     /// Lists the questions that two or more columns share.
     pub(crate) fn shared_questions(&self) -> Vec<SharedQuestion> {
         let mut columns_by_doubt = BTreeMap::<&str, Vec<String>>::new();
         for mapped in &self.columns {
-            if let Some(question) = mapped
-                .question
-                .as_ref()
-                .filter(|question| question.is_shared)
+            if let Some(question) = &mapped.question
+                && question.is_shared
             {
                 columns_by_doubt
                     .entry(&question.doubt)
@@ -167,6 +168,7 @@ impl RowMap {
                     .push(mapped.column.clone());
             }
         }
+
         columns_by_doubt
             .into_iter()
             .filter(|(_, columns)| columns.len() > 1)
@@ -218,8 +220,10 @@ pub(crate) fn summary(effects: &str) -> String {
     if questions.is_empty() {
         return String::new();
     }
+
     format!(
-        "these questions are open; `check --strict` and `test` fail until you delete their lines, which begin with `{GUESS_MARK}`\n {}\n\n",
+        "these questions are open; `check --strict` and `test` fail until you delete their lines, \
+         which begin with `{GUESS_MARK}`\n {}\n\n",
         questions.join("\n ")
     )
 }

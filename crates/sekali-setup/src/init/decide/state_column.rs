@@ -15,13 +15,15 @@ impl Matcher<'_> {
     /// Returns the column with the most specific name. If a table has `payment_status`, a plain `status` belongs to the application.
     fn state_column(&self) -> Option<&TableColumn> {
         let object = self.object;
-        let payment = object.is_payment().then_some("payment");
-        let prefixes = [self.provider]
+        let mut prefixes = vec![self.provider];
+        if object.is_payment() {
+            prefixes.push("payment");
+        }
+        prefixes.extend([&*object.name, ""]);
+        let mut names = prefixes
             .into_iter()
-            .chain(payment)
-            .chain([&*object.name, ""]);
-        let mut names =
-            prefixes.flat_map(|prefix| ["status", "state"].map(|word| normalize(prefix) + word));
+            .flat_map(|prefix| ["status", "state"].map(|word| normalize(prefix) + word));
+
         let is_address = self
             .table
             .columns
@@ -55,7 +57,10 @@ impl Matcher<'_> {
             && self
                 .map_column(column)
                 .is_ok_and(|own| own.from == state.from || self.holds_orders);
-        is_copy.then_some(Err(Unwritten::NoLikelyField))
+        if !is_copy {
+            return None;
+        }
+        Some(Err(Unwritten::NoLikelyField))
     }
 
     /// Returns `None` if the object has no state that a column of this type could hold.
@@ -80,6 +85,7 @@ impl Matcher<'_> {
             Err(_) if is_text && !is_object => self.derived_state(column)?,
             Err(_) => return None,
         };
+
         match self.own_words(column, &mapped) {
             Some(question) => Some(question.with_likeliest()),
             None => Some(self.ask_if_field_has_name(column, mapped)),
@@ -91,14 +97,15 @@ impl Matcher<'_> {
         let object = self.object;
         let default = constant_default(column)?;
         let field = object.field_at(&mapped.from)?;
-        let all = object
+
+        let listed_states = object
             .description
             .as_ref()?
             .values
             .get(&field.name)
             .into_iter()
             .flatten();
-        let states: Vec<&String> = all
+        let states: Vec<&String> = listed_states
             .chain(object.states.iter().flat_map(|known| &known.order))
             .collect();
         let is_state = |word: &str| states.iter().any(|state| matches_pattern(state, word));
@@ -108,17 +115,25 @@ impl Matcher<'_> {
 
         let translation = if is_state(&default.to_lowercase()) {
             Some("ascii_upcase")
+        } else if is_state(&default.to_uppercase()) {
+            Some("ascii_downcase")
         } else {
-            is_state(&default.to_uppercase()).then_some("ascii_downcase")
+            None
         };
-        let in_own_case = translation
-            .filter(|_| field.path.starts_with('/'))
-            .map(|filter| MappedColumn {
+
+        let doubt = "has a default that is none of the provider's states, so your application may \
+            expect words of its own; a jq filter can translate them";
+        let mut question = Question::new(doubt);
+        if let Some(filter) = translation
+            && field.path.starts_with('/')
+        {
+            let in_own_case = MappedColumn {
                 translation: Some(filter.to_owned()),
                 ..mapped.clone()
-            });
-        let doubt = "has a default that is none of the provider's states, so your application may expect words of its own; a jq filter can translate them";
-        Some(Question::new(doubt).offering(in_own_case.into_iter().chain([mapped.clone()])))
+            };
+            question = question.offering([in_own_case]);
+        }
+        Some(question.offering([mapped.clone()]))
     }
 
     /// Asks about a state that is computed from the event's type or action, if the event also has a field of the column's name.
@@ -160,18 +175,17 @@ impl Matcher<'_> {
                 "gets the state from {path}, but your application may have values of its own for it"
             ))
         };
+
+        let namesake = self.field(column).map(|(_, field)| field);
         let shown = object
             .description
             .as_ref()
             .and_then(|known| object.field(known.shown.state.as_ref()?));
         let is_address = object.field("city").is_some();
+
         if let Some(filter) = object.computed.get("status") {
             Some(from(filter))
-        } else if let Some(field) = self
-            .field(column)
-            .map(|(_, field)| field)
-            .or(object.status())
-        {
+        } else if let Some(field) = namesake.or(object.status()) {
             Some(self.plain(column, field))
         } else if let Some(states) = &object.states {
             states.state.last().map(from)
@@ -179,8 +193,10 @@ impl Matcher<'_> {
             && !is_address
         {
             Some(guess(&field.path))
+        } else if object.has_state_in_type {
+            Some(guess("event:type"))
         } else {
-            object.has_state_in_type.then(|| guess("event:type"))
+            None
         }
     }
 
@@ -191,12 +207,15 @@ impl Matcher<'_> {
         let object = self.object;
         let known = object.states.as_ref().map_or(&[][..], |known| &known.state);
         let status = object.status().map(|field| &field.path);
-        let hides_refunds = object.states.iter().any(|known| !known.refunded.is_empty())
-            && !map
-                .columns
-                .iter()
-                .any(|mapped| mapped.from.contains("refund"));
+
+        let has_refunds = object.states.iter().any(|known| !known.refunded.is_empty());
+        let shows_refunds = map
+            .columns
+            .iter()
+            .any(|mapped| mapped.from.contains("refund"));
+        let hides_refunds = has_refunds && !shows_refunds;
         let needs_filter = hides_refunds || states::attempt(object, &map.key).is_some();
+
         for mapped in &mut map.columns {
             // The provider's own field does not change with a refund.
             if let [filter] = known
@@ -231,7 +250,7 @@ impl Matcher<'_> {
 
         let column = &mapped.column;
         let default = self.column(column)?.default.as_deref();
-        let theirs = self
+        let known_states = self
             .object
             .states
             .iter()
@@ -239,16 +258,25 @@ impl Matcher<'_> {
             .chain(&self.object.seen_states)
             .flat_map(|state| state.split(':'))
             .filter(|state| *state != "*");
-        let patterns: Vec<String> = theirs.chain(REPLACEABLE).map(str::to_lowercase).collect();
+        let patterns: Vec<String> = known_states
+            .chain(REPLACEABLE)
+            .map(str::to_lowercase)
+            .collect();
+
         stored.retain(|value| {
-            !patterns
+            let is_replaceable = patterns
                 .iter()
-                .any(|pattern| matches_pattern(pattern, &value.to_lowercase()))
-                && !default.is_some_and(|sql| sql.contains(&format!("'{value}'")))
+                .any(|pattern| matches_pattern(pattern, &value.to_lowercase()));
+            let is_default = default.is_some_and(|sql| sql.contains(&format!("'{value}'")));
+            !is_replaceable && !is_default
         });
-        let guess = format!(
-            "{column} has the values {stored:?}, which an event overwrites in a row that was paid before Sekali; list those that must stay in states.keep"
-        );
-        (!stored.is_empty()).then_some(guess)
+        if stored.is_empty() {
+            return None;
+        }
+
+        Some(format!(
+            "{column} has the values {stored:?}, which an event overwrites in a row that was paid \
+             before Sekali; list those that must stay in states.keep"
+        ))
     }
 }
