@@ -38,8 +38,11 @@ impl InitPlan {
         if self.map.as_ref().is_some_and(|map| !map.is_complete()) {
             return summary + &questions;
         }
-        let trial = self.try_out(finder, text, path, index).await;
-        let trial = trial.unwrap_or_else(|error| format!("the effects were not tried: {error:#}"));
+
+        let trial = self
+            .try_out(finder, text, path, index)
+            .await
+            .unwrap_or_else(|error| format!("the effects were not tried: {error:#}"));
         format!("{summary}{trial}\n\n{questions}")
     }
 
@@ -51,17 +54,22 @@ impl InitPlan {
         index: usize,
     ) -> anyhow::Result<String> {
         let (origin, samples) = self.events(finder)?;
-        let text = self.tables().iter().fold(text.to_owned(), |text, name| {
-            text.replace(&quoted(name), &quoted(without_schema(name)))
-        });
+
+        // The scratch database has no schemas.
+        let mut text = text.to_owned();
+        for name in self.tables() {
+            text = text.replace(&quoted(name), &quoted(without_schema(name)));
+        }
         let mut config = Config::parse(&text, path)?;
         config.ignore_environments();
+
         let mut source = config.source.swap_remove(index);
         source.effect.retain(|effect| {
             self.written_tables()
                 .any(|name| effect.table() == Some(without_schema(name)))
         });
         config.source = vec![source];
+
         let lines = preview(config, self.scratch_schema.clone(), samples).await?;
         Ok(format!(
             "on a scratch copy of the tables, {origin} gives:\n  {}",
@@ -84,23 +92,24 @@ impl InitPlan {
             };
             return Ok((origin.to_owned(), vec![request]));
         }
-        let scenario = (finder
-            .preset
-            .and_then(|preset| scenarios::for_object(preset, &self.object.name)))
-        .context(if finder.sample.is_some() {
+
+        let if_missing = if finder.sample.is_some() {
             "Sekali has no built-in example of these events, and does not show results for your \
              sample"
         } else {
             "Sekali has no built-in example of these events; try one of yours with --sample \
              event.json"
-        })?;
+        };
+        let scenario = finder
+            .preset
+            .and_then(|preset| scenarios::for_object(preset, &self.object.name))
+            .context(if_missing)?;
         let mut samples = scenario.samples()?;
         let mut origin = format!("the scenario {} ({})", scenario.name, scenario.about);
+
         // An empty table would show nothing of the mapping.
-        if samples
-            .pop_if(|last| last.ending == Some(FinalState::Gone))
-            .is_some()
-        {
+        let deletion = samples.pop_if(|last| last.ending == Some(FinalState::Gone));
+        if deletion.is_some() {
             origin += ", before its last event,";
         }
         Ok((origin, samples))
@@ -142,37 +151,39 @@ pub(crate) fn copy_tables(plan: &InitPlan, catalogue: &Catalogue) -> String {
 
 /// Only the columns that an upsert writes stay required, and its key becomes unique. `check` names what the table itself lacks.
 fn copy_table(name: &str, table: &Table, upsert: Option<&RowMap>) -> String {
-    let written = || upsert.into_iter().flat_map(|map| &map.columns);
-    let key = upsert.map(|map| Vec::from_iter(map.key.iter().map(|part| part.column.clone())));
     let identifier = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
-    let has_one_primary = table
+    let primary_columns = table
         .columns
         .iter()
         .filter(|column| column.is_primary)
-        .count()
-        == 1;
+        .count();
+
     let column = |column: &TableColumn| {
-        let is_id = column.is_primary && has_one_primary;
-        let rest = match column.default.as_deref() {
-            _ if is_id && matches!(column.column_type, ColumnType::Integer(_)) => {
-                " primary key".to_owned()
-            }
+        let is_id = column.is_primary && primary_columns == 1;
+        let is_integer = matches!(column.column_type, ColumnType::Integer(_));
+        let stays_required = upsert
+            .into_iter()
+            .flat_map(|map| &map.columns)
+            .any(|mapped| mapped.is_required && mapped.column == column.name);
+
+        let constraint = match column.default.as_deref() {
+            _ if is_id && is_integer => " primary key".to_owned(),
             _ if is_id => " default (lower(hex(randomblob(16))))".to_owned(),
-            Some(sql) if is_constant(sql) => format!(
-                " default {}",
-                sql.rfind("'::").map_or(sql, |cast| &sql[..=cast])
-            ),
-            None if written().any(|mapped| mapped.is_required && mapped.column == column.name) => {
-                " not null".to_owned()
+            Some(sql) if is_constant(sql) => {
+                let without_cast = sql.rfind("'::").map_or(sql, |cast| &sql[..=cast]);
+                format!(" default {without_cast}")
             }
+            None if stays_required => " not null".to_owned(),
             _ => String::new(),
         };
         format!(
-            "{} {}{rest}",
+            "{} {}{constraint}",
             identifier(&column.name),
             sqlite_type(&column.column_type)
         )
     };
+
+    let key = upsert.map(|map| Vec::from_iter(map.key.iter().map(|part| part.column.clone())));
     let unique = table
         .unique
         .iter()
@@ -185,6 +196,7 @@ fn copy_table(name: &str, table: &Table, upsert: Option<&RowMap>) -> String {
                 Vec::from_iter(columns.iter().map(identifier)).join(", ")
             )
         });
+
     let parts: Vec<String> = table.columns.iter().map(column).chain(unique).collect();
     format!(
         "create table \"{}\" ({});\n",

@@ -22,13 +22,16 @@ impl InitPlan {
         let mut text = match (&self.schema, &self.similar) {
             (None, _) => String::new(),
             (Some(_), None) => format!(
-                "there is no such table: {table}. `sekali migrate` or `sekali serve` will create it.\n\n"
+                "there is no such table: {table}. `sekali migrate` or `sekali serve` will create \
+                 it.\n\n"
             ),
             (Some(_), Some(similar)) if finder.init.add => format!(
-                "warning: there is no such table: {table}. Did you mean {similar}? Then remove its effects and its statement in store.setup, and run init again.\n\n"
+                "warning: there is no such table: {table}. Did you mean {similar}? Then remove its \
+                 effects and its statement in store.setup, and run init again.\n\n"
             ),
             (Some(_), Some(similar)) => format!(
-                "warning: there is no such table: {table}. Did you mean {similar}? Then delete the new files and run init again.\n\n"
+                "warning: there is no such table: {table}. Did you mean {similar}? Then delete the \
+                 new files and run init again.\n\n"
             ),
         };
 
@@ -54,6 +57,7 @@ impl InitPlan {
             }
             text += &self.caveats(map);
         }
+
         for ListMap {
             table,
             each,
@@ -66,16 +70,25 @@ impl InitPlan {
             text += &self.describe(map, Some(parent), &of_element);
         }
 
+        text + &self.notes(finder) + "\n"
+    }
+
+    /// Lists the warnings and limits that follow the tables of columns.
+    fn notes(&self, finder: Finder<'_>) -> String {
+        let object = &self.object;
+        let mut text = String::new();
         if let Some(preset) = finder.preset
             && object.description.is_some()
             && !object.is_checked
         {
             let _ = writeln!(
                 text,
-                "no checked sample confirms the types and fields of {}'s {}; compare them with your events",
+                "no checked sample confirms the types and fields of {}'s {}; compare them with \
+                 your events",
                 preset.title, object.name
             );
         }
+
         for mapped in self.columns() {
             if let Some(current) = &mapped.current {
                 let _ = writeln!(
@@ -85,21 +98,24 @@ impl InitPlan {
                 );
             }
         }
+
         text += &self.missing_indexes();
         text += &self.retired_fields();
         for other in &self.unwritten {
             let _ = writeln!(
                 text,
-                "an event waits until its row is in {other}; unless your application creates those rows, run `sekali init --add --table {other}`"
+                "an event waits until its row is in {other}; unless your application creates those \
+                 rows, run `sekali init --add --table {other}`"
             );
         }
+
         for limit in finder.preset.iter().flat_map(|preset| self.limits(preset)) {
             // A new file has the newest revision.
             if finder.init.add || !limit.starts_with("without revision") {
                 let _ = writeln!(text, "limit: {limit}");
             }
         }
-        text + "\n"
+        text
     }
 
     /// Names the unique index that each lookup lacks, also if the lookup is only an answer to a question.
@@ -110,11 +126,16 @@ impl InitPlan {
             .columns()
             .chain(offered)
             .filter_map(|mapped| mapped.lookup.as_ref());
-        let lines = lookups.filter(|lookup| !lookup.is_indexed).map(|Lookup { table, by, .. }| {
+
+        let mut lines = BTreeSet::new();
+        for Lookup { table, by, .. } in lookups.filter(|lookup| !lookup.is_indexed) {
             let index = format!("{}_{by}_sekali", table.replace('.', "_"));
-            format!("warning: a lookup needs a unique index on {table}.{by}; add it in a migration: create unique index {index} on {table} ({by});\n")
-        });
-        BTreeSet::from_iter(lines).into_iter().collect()
+            lines.insert(format!(
+                "warning: a lookup needs a unique index on {table}.{by}; add it in a migration: \
+                 create unique index {index} on {table} ({by});\n"
+            ));
+        }
+        lines.into_iter().collect()
     }
 
     /// Names the columns whose fields the provider's newest API no longer has.
@@ -167,12 +188,11 @@ impl InitPlan {
             }
         }
 
-        if object.has_paid_states()
-            && object
-                .states
-                .iter()
-                .all(|states| states.refunded.is_empty())
-        {
+        let reports_refunds = object
+            .states
+            .iter()
+            .any(|states| !states.refunded.is_empty());
+        if object.has_paid_states() && !reports_refunds {
             let has_effect = object.description.as_ref().is_some_and(|described| {
                 described
                     .refund
@@ -186,17 +206,18 @@ impl InitPlan {
             };
             let _ = writeln!(
                 text,
-                "these events do not report refunds, so a refunded payment stays paid; if you refund, {remedy}"
+                "these events do not report refunds, so a refunded payment stays paid; if you \
+                 refund, {remedy}"
             );
         }
 
-        if !object.knows_currencies
-            && map
-                .columns
-                .iter()
-                .any(|mapped| mapped.minor_units.is_some())
-        {
-            text += "amounts follow ISO 4217, so JPY is not divided; that is unconfirmed for this provider, so check your first amount in such a currency\n";
+        let converts_amounts = map
+            .columns
+            .iter()
+            .any(|mapped| mapped.minor_units.is_some());
+        if converts_amounts && !object.knows_currencies {
+            text += "amounts follow ISO 4217, so JPY is not divided; that is unconfirmed for this \
+                provider, so check your first amount in such a currency\n";
         }
 
         if !map.is_mirror && !object.ended.is_empty() {
@@ -218,10 +239,9 @@ impl InitPlan {
             |name: &str| singular(&name.rsplit('_').next().unwrap_or(name).to_lowercase());
 
         // A plain word such as `created` or `id` occurs in sentences about other things.
-        let fields = self
+        let mut own_names: Vec<String> = self
             .columns()
-            .filter_map(|mapped| mapped.from.rsplit('/').next());
-        let mut own_names: Vec<String> = fields
+            .filter_map(|mapped| mapped.from.rsplit('/').next())
             .filter(|field| field.contains(|letter: char| !letter.is_lowercase()))
             .map(|field| singular(&field.to_lowercase()))
             .collect();
@@ -251,6 +271,7 @@ impl InitPlan {
     fn describe_object(&self, finder: Finder<'_>) -> String {
         let Self { table, object, .. } = self;
         let mut text = String::new();
+
         if object.changed.iter().any(|types| types != "*") {
             let is_update = self.map.as_ref().is_some_and(|map| map.is_update);
             let verb = if is_update {
@@ -270,6 +291,7 @@ impl InitPlan {
                 object.changed.join(", ")
             );
         }
+
         if !self.rivals.is_empty() {
             let _ = writeln!(
                 text,
@@ -282,37 +304,37 @@ impl InitPlan {
 
     /// Says why the effect is only a comment, and which of the options that were not given may help.
     fn describe_failure(&self, finder: Finder<'_>, map: &RowMap) -> String {
-        let (table, init) = (&self.table, finder.init);
-        let (cause, options) = if map.has_fields() {
-            let cause = format!(
+        let table = &self.table;
+        let init = finder.init;
+
+        let mut options = Vec::new();
+        let cause = if map.has_fields() {
+            if init.key.is_none() {
+                options.push("--key COLUMN");
+            }
+            format!(
                 "no column of {table} is known to hold the provider's {}",
                 self.object.id
-            );
-            (cause, vec![(init.key.is_some(), "--key COLUMN")])
-        } else {
-            let options = vec![
-                (init.sample.is_some(), "--sample event.json"),
-                (init.object.is_some(), "--object NAME"),
-            ];
-            (
-                format!("no field is known to fill a column of {table}"),
-                options,
             )
+        } else {
+            if init.sample.is_none() {
+                options.push("--sample event.json");
+            }
+            if init.object.is_none() {
+                options.push("--object NAME");
+            }
+            format!("no field is known to fill a column of {table}")
         };
 
         let mut text = format!(
-            "warning: {cause}, so the effect is only a comment. Answer its questions and uncomment it"
+            "warning: {cause}, so the effect is only a comment. Answer its questions and uncomment \
+             it"
         );
-        let missing: Vec<&str> = options
-            .into_iter()
-            .filter(|(is_given, _)| !is_given)
-            .map(|(_, option)| option)
-            .collect();
-        if !missing.is_empty() {
+        if !options.is_empty() {
             let _ = write!(
                 text,
                 ", or delete it and run init again with {}",
-                missing.join(" or ")
+                options.join(" or ")
             );
         }
         text + ".\n"
@@ -325,14 +347,14 @@ impl InitPlan {
         parent: Option<&MappedColumn>,
         example: &dyn Fn(&str) -> Option<&'s str>,
     ) -> String {
-        let mut lines = vec![["column", "filled by", "example", "why"].map(str::to_owned)];
         let keys = parent.into_iter().chain(&map.key);
         let written = keys
             .map(|mapped| (mapped, " (key)"))
-            .chain(map.columns.iter().map(|mapped| (mapped, "")));
-        for (mapped, role) in
-            written.chain(map.starting.iter().map(|mapped| (mapped, " (new rows)")))
-        {
+            .chain(map.columns.iter().map(|mapped| (mapped, "")))
+            .chain(map.starting.iter().map(|mapped| (mapped, " (new rows)")));
+
+        let mut lines = vec![["column", "filled by", "example", "why"].map(str::to_owned)];
+        for (mapped, role) in written {
             let shown = MappedColumn {
                 from: self.object.path_of(&mapped.from).to_owned(),
                 ..mapped.clone()
@@ -366,7 +388,9 @@ fn describe_source(mapped: &MappedColumn) -> String {
     if let Some(newer) = &mapped.replaced_by {
         text = format!("{newer} or else {text}");
     }
-    if let Some(number) = mapped.if_null.filter(|_| mapped.is_occasional) {
+    if let Some(number) = mapped.if_null
+        && mapped.is_occasional
+    {
         let _ = write!(text, ", or {number} if there is none");
     }
     if mapped.is_minor && mapped.minor_units.is_none() && mapped.translation.is_none() {
@@ -404,6 +428,7 @@ fn align(lines: &[[String; 4]]) -> String {
             .unwrap_or(0)
     };
     let [first, second, third] = [0, 1, 2].map(width);
+
     let mut text = String::new();
     for [column, source, example, why] in lines {
         let line = format!("  {column:first$}  {source:second$}  {example:third$}  {why}");

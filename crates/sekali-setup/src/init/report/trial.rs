@@ -31,79 +31,79 @@ pub(crate) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Opti
         .iter()
         .filter(has_effect)
         .rfind(|source| is_meant(&source.id))?;
-    let (mut words, mut needs) = (
-        vec![format!("sekali test --source {}", source.id)],
-        Vec::new(),
-    );
+
+    // `words` make up the command, and `needs` say what the user has to do before running it.
+    let mut words = vec![format!("sekali test --source {}", source.id)];
+    let mut needs = Vec::new();
     if file != Path::new(DEFAULT_FILE) {
         words.push(format!(
             "--config {}",
             shell_word(&file.display().to_string())
         ));
     }
+
     let written: Vec<&str> = source
         .effect
         .iter()
         .filter_map(|effect| effect.table())
         .collect();
-    let database = usable_database(&config, plan, &written)
-        .await
-        .unwrap_or_else(|| {
+    let database = match usable_database(&config, plan, &written).await {
+        Some(url) => url,
+        None => {
             needs
                 .push("set TEST_DATABASE_URL to a database that has your tables, empty".to_owned());
             "env:TEST_DATABASE_URL".to_owned()
-        });
+        }
+    };
     words.push(format!("--database {}", shell_word(&database)));
-    let mut needed = plan.unwritten.clone();
+
+    let mut looked_up = plan.unwritten.clone();
     if plan.map.as_ref().is_some_and(|map| map.is_update) {
-        needed.push(plan.table.clone());
+        looked_up.push(plan.table.clone());
     }
-    if !needed.is_empty() {
+    if !looked_up.is_empty() {
         needs.push(format!(
             "write before.sql, which inserts the rows that events look up in {}",
-            needed.join(" and ")
+            looked_up.join(" and ")
         ));
         words.push("--before before.sql".to_owned());
     }
+
     let preset = init.preset.as_deref().and_then(Preset::find);
-    words.push(
-        match (
-            preset.and_then(|preset| scenarios::for_object(preset, &plan.object.name)),
-            &init.sample,
-        ) {
-            (Some(scenario), _) => format!("--scenario {}", scenario.name),
-            (None, Some(sample)) => shell_word(&sample.display().to_string()),
-            (None, None) => {
-                needs.push("save some real events in events.jsonl, one per line".to_owned());
-                "events.jsonl".to_owned()
-            }
-        },
-    );
+    let scenario = preset.and_then(|preset| scenarios::for_object(preset, &plan.object.name));
+    if let Some(scenario) = scenario {
+        words.push(format!("--scenario {}", scenario.name));
+    } else if let Some(sample) = &init.sample {
+        words.push(shell_word(&sample.display().to_string()));
+    } else {
+        needs.push("save some real events in events.jsonl, one per line".to_owned());
+        words.push("events.jsonl".to_owned());
+    }
+
     let needs: String = needs.iter().map(|need| format!("  # {need}\n")).collect();
     Some(format!(
-        "\n\nto test it in every order of events, on empty tables, which it leaves empty:\n{needs}  {}",
+        "\n\nto test it in every order of events, on empty tables, which it leaves \
+         empty:\n{needs}  {}",
         words.join(" ")
     ))
 }
 
 /// Returns the URL of a database on which the test can run as it is: the configured one, if the tables that it writes are empty.
 async fn usable_database(config: &Config, plan: &InitPlan, written: &[&str]) -> Option<String> {
+    let is_from_environment = config
+        .store
+        .url
+        .as_ref()
+        .is_some_and(|url| url.starts_with("env:"));
     let url = match config.database().ok()? {
         // It is never created, so the command still works after `serve` has received events.
         Database::Sqlite(_) if plan.schema.is_some() => return Some("sqlite:test.db".to_owned()),
-        Database::Sqlite(path)
-            if !config
-                .store
-                .url
-                .as_ref()
-                .is_some_and(|url| url.starts_with("env:")) =>
-        {
-            format!("sqlite:{}", path.display())
-        }
+        Database::Sqlite(path) if !is_from_environment => format!("sqlite:{}", path.display()),
         _ => config.store.url.clone().filter(|url| !has_password(url))?,
     };
     // An option cannot use the variables of `env_file`.
     resolve_url("--database", &url).ok()?;
+
     let schema = config.store.schema.as_deref();
     let sandbox = Sandbox::open(config.database().ok()?, schema, Clock::System)
         .await
@@ -120,5 +120,6 @@ async fn usable_database(config: &Config, plan: &InitPlan, written: &[&str]) -> 
         .collect();
     let is_empty = sandbox.filled(&tables).await.ok()?.is_empty();
     sandbox.close().await.ok()?;
-    is_empty.then_some(url)
+
+    if is_empty { Some(url) } else { None }
 }
