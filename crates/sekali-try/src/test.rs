@@ -108,13 +108,16 @@ impl TestArgs {
 
     async fn prepare_and_test(&self, report: &mut TrialReport) -> anyhow::Result<()> {
         let subject = TestSubject::read(self)?;
-        let expected = self.expect.as_deref().filter(|_| !self.update);
-        let expected = expected.map(expect::read).transpose()?;
+        let expected = match &self.expect {
+            Some(path) if !self.update => Some(expect::read(path)?),
+            _ => None,
+        };
 
         let database = parse_database("--database", &self.database)?;
         let schema = subject.config.store.schema.as_deref();
-        let sandbox = Sandbox::open(database, schema, Clock::manual(0)).await;
-        let sandbox = sandbox.context("could not open the test database")?;
+        let sandbox = Sandbox::open(database, schema, Clock::manual(0))
+            .await
+            .context("could not open the test database")?;
 
         // Close the sandbox even if the test fails or is interrupted.
         let ended = unless_interrupted(self.test(&subject, &sandbox, expected, report)).await;
@@ -150,12 +153,10 @@ impl TestArgs {
         report
             .prominent_notes
             .extend(ending::notes(subject, &found));
-        let guesses = subject.config.guesses(Some(&subject.source.id));
-        report.cases.extend(
-            guesses
-                .into_iter()
-                .map(|guess| TrialCase::new("guess", CaseResult::Fault, guess.message)),
-        );
+        for guess in subject.config.guesses(Some(&subject.source.id)) {
+            let case = TrialCase::new("guess", CaseResult::Fault, guess.message);
+            report.cases.push(case);
+        }
 
         // Wrong endings join the report last. `--update` writes nothing if the report has a fault, but the user needs that file to
         // accept a wrong ending. If the rows match the file, these faults become notes.
@@ -166,11 +167,10 @@ impl TestArgs {
                 None => expect::update(path, &found, report)?,
             };
             if case.result == CaseResult::Ok && !self.update {
-                let accepted = wrong_endings.drain(..);
-                report.notes.extend(
-                    accepted
-                        .map(|fault| format!("{}, as {} expects", fault.verdict, path.display())),
-                );
+                for fault in wrong_endings.drain(..) {
+                    let note = format!("{}, as {} expects", fault.verdict, path.display());
+                    report.notes.push(note);
+                }
             }
             report.cases.push(case);
         }

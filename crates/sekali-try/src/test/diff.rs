@@ -35,11 +35,17 @@ impl RowDifference {
         } else {
             format!("{table} ({row})")
         };
+
         let Some(column) = &self.column else {
-            let side = sides[usize::from(self.values[0].is_none())];
+            let side = if self.values[0].is_some() {
+                sides[0]
+            } else {
+                sides[1]
+            };
             return format!("{row}: this row exists only {side}");
         };
-        let [one, other] = spelled_apart([0, 1].map(|side| self.values[side].as_deref()));
+
+        let [one, other] = spelled_apart(self.values.each_ref().map(Option::as_deref));
         format!(
             "{row}: {column} is {one} {}, and {other} {}",
             sides[0], sides[1]
@@ -63,11 +69,11 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Ve
 
         // Pair each row of the left side with one of the right side. The rows that remain exist on one side only.
         for row in left {
-            let Some(other) = counterpart(row, &right, keys).map(|index| right.remove(index))
-            else {
+            let Some(index) = counterpart(row, &right, keys) else {
                 differences.push(difference(row, None, [whole(row), None]));
                 continue;
             };
+            let other = right.remove(index);
             for column in BTreeSet::from_iter(row.keys().chain(other.keys())) {
                 let values = [row, other].map(|row| row.get(column).cloned());
                 if values[0] != values[1] {
@@ -76,11 +82,9 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Ve
             }
         }
 
-        differences.extend(
-            right
-                .into_iter()
-                .map(|row| difference(row, None, [None, whole(row)])),
-        );
+        for row in right {
+            differences.push(difference(row, None, [None, whole(row)]));
+        }
     }
     differences
 }
@@ -89,17 +93,18 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Ve
 fn surplus(sides: [&[TestRow]; 2]) -> [Vec<&TestRow>; 2] {
     let mut counts = BTreeMap::<&TestRow, [usize; 2]>::new();
     for (side, rows) in sides.into_iter().enumerate() {
-        rows.iter()
-            .for_each(|row| counts.entry(row).or_default()[side] += 1);
+        for row in rows {
+            counts.entry(row).or_default()[side] += 1;
+        }
     }
-    [0, 1].map(|side| {
-        let extra = counts
-            .iter()
-            .map(|(row, count)| (*row, count[side].saturating_sub(count[1 - side])));
-        extra
-            .flat_map(|(row, count)| std::iter::repeat_n(row, count))
-            .collect()
-    })
+
+    let mut only_left = Vec::new();
+    let mut only_right = Vec::new();
+    for (row, [left, right]) in counts {
+        only_left.extend(std::iter::repeat_n(row, left.saturating_sub(right)));
+        only_right.extend(std::iter::repeat_n(row, right.saturating_sub(left)));
+    }
+    [only_left, only_right]
 }
 
 /// Finds the row with the same key. Without a key, it finds the most similar row.
@@ -111,6 +116,7 @@ fn counterpart(row: &TestRow, others: &[&TestRow], keys: &[Vec<String>]) -> Opti
         };
         return others.iter().position(has_key);
     }
+
     let likeness = |index: &usize| {
         row.iter()
             .filter(|(column, value)| others[*index].get(*column) == Some(value))
@@ -127,9 +133,13 @@ fn key_of<'k>(row: &TestRow, keys: &'k [Vec<String>]) -> Option<&'k Vec<String>>
 /// Names a row by its key, or else by its values other than `except`.
 fn name(row: &TestRow, keys: &[Vec<String>], except: Option<&String>) -> String {
     let key = key_of(row, keys);
-    let is_shown = |column: &String| key.map_or(Some(column) != except, |key| key.contains(column));
-    let shown = row.iter().filter(|(column, _)| is_shown(column));
-    let parts: Vec<String> = shown
+    let is_shown = |column: &String| match key {
+        Some(key) => key.contains(column),
+        None => Some(column) != except,
+    };
+    let parts: Vec<String> = row
+        .iter()
+        .filter(|(column, _)| is_shown(column))
         .map(|(column, value)| format!("{column} = {}", spelled(Some(value))))
         .collect();
     parts.join(", ")

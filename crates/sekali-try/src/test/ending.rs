@@ -42,8 +42,8 @@ pub(super) async fn find_wrong(
     for (index, event) in subject.events.iter().enumerate() {
         let effects = mirroring(subject, event);
         if event.ending.is_some() && !effects.is_empty() {
-            let variant = subject
-                .variant(|index, effect| effects.contains(&index).then(|| effect.forced()))?;
+            let variant =
+                subject.variant(|index| effects.contains(&index), |effect| effect.forced())?;
             let forced = runner.run_with(&given.order, &[index], variant).await?;
             changes.insert(
                 index,
@@ -66,7 +66,8 @@ pub(super) async fn find_wrong(
             let is_unchanged = changed
                 .iter()
                 .all(|other| other.place() != difference.place());
-            is_unchanged && writes(*event) && !(is_refunded(*event) && writes(event + 1))
+            let is_overwritten_by_refund = is_refunded(*event) && writes(event + 1);
+            is_unchanged && writes(*event) && !is_overwritten_by_refund
         })
     };
 
@@ -74,9 +75,10 @@ pub(super) async fn find_wrong(
     for (event, changed) in changes.iter().filter(|(event, _)| !is_refunded(**event)) {
         let mut differences = changed.clone();
         differences.retain(|difference| {
+            let shows_other_ending = || has_one_row(&difference.table) && shows_any(difference);
             is_decided(subject, given, difference)
                 && is_due(subject, given, *event, difference)
-                && !(has_one_row(&difference.table) && shows_any(difference))
+                && !shows_other_ending()
         });
         for of_table in differences.chunk_by(|one, other| one.table == other.table) {
             wrong.push(WrongEnding {
@@ -154,10 +156,10 @@ fn is_payment(subject: &TestSubject, event: &TestEvent) -> bool {
 
 /// Lists the effects by which an event would write a column.
 fn writers(subject: &TestSubject, event: usize, place: &RowDifference) -> Vec<usize> {
-    let mut effects = subject
-        .events
-        .get(event)
-        .map_or_else(Vec::new, |event| mirroring(subject, event));
+    let Some(event) = subject.events.get(event) else {
+        return Vec::new();
+    };
+    let mut effects = mirroring(subject, event);
     effects.retain(|index| {
         subject.source.effects[*index].may_write(&place.table, place.column.as_deref())
     });
@@ -180,6 +182,7 @@ fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDiffer
     let Some(column) = &difference.column else {
         return false;
     };
+
     let is_guarded = |effect: &Effect| {
         effect.guarding_columns().any(|guarded| {
             let column = (table.clone(), guarded.clone());
@@ -187,6 +190,7 @@ fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDiffer
             kept.iter().any(|value| !effect.is_unpaid_state(value))
         })
     };
+
     let mut writers = subject
         .source
         .effects
@@ -202,13 +206,12 @@ pub(super) fn passed(subject: &TestSubject, found: &SearchResult) -> Option<Tria
     let mut finals = subject.events.iter().filter(|event| event.ending.is_some());
     let is_compared =
         found.losses.is_empty() && finals.any(|event| !mirroring(subject, event).is_empty());
-    (is_compared && found.wrong_endings.is_empty()).then(|| {
-        TrialCase::new(
-            "ending",
-            CaseResult::Ok,
-            "the rows match each final event that an effect handles",
-        )
-    })
+    if !is_compared || !found.wrong_endings.is_empty() {
+        return None;
+    }
+
+    let verdict = "the rows match each final event that an effect handles";
+    Some(TrialCase::new("ending", CaseResult::Ok, verdict))
 }
 
 /// Returns a fault for each wrong ending that is certain.
@@ -239,6 +242,7 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
             .map(|index| subject.effect_name(*index))
             .collect();
         details.push(format!("written by: {}", names.join("; ")));
+
         let verdict = format!(
             "the story ends with {}, but {} does not show it",
             event.name, wrong.differences[0].table
@@ -277,20 +281,22 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
         if !matches!(last.ending, Some(FinalState::Final | FinalState::Gone)) {
             continue;
         }
+
         let is_of_entity = |event: &&TestEvent| {
             event.event.entity_id == last.event.entity_id
                 || event.ending == Some(FinalState::Refunded)
         };
+        let handles_entity = |effect: usize| {
+            subject
+                .events
+                .iter()
+                .filter(is_of_entity)
+                .any(|event| event.is_taken_by(effect))
+        };
         // The tables that other events of the entity write, but the final event does not.
         let stale: BTreeSet<&str> = effects()
             .filter(|(_, effect)| effect.is_ordered() && !effect.keeps_log(&subject.source.mapping))
-            .filter(|(index, _)| {
-                subject
-                    .events
-                    .iter()
-                    .filter(is_of_entity)
-                    .any(|event| event.is_taken_by(*index))
-            })
+            .filter(|(index, _)| handles_entity(*index))
             .flat_map(|(_, effect)| effect.written_tables())
             .filter(|table| !writes_table(subject, last, table) && has_rows(found, table))
             .collect();
@@ -332,15 +338,19 @@ fn has_rows(found: &SearchResult, table: &str) -> bool {
 
 /// Returns whether an effect writes a deletion just like any other event, so that the row is neither deleted nor marked.
 fn is_blind_to_deletion(subject: &TestSubject, effect: &Effect, deletion: &TestEvent) -> bool {
-    let mut types = subject.events.iter().map(|other| &other.event.event_type);
     let tells_apart = |from: String| {
         ["delet", "type", "action"]
             .iter()
             .any(|word| from.contains(word))
     };
-    effect
+    let writes_unmarked_row = effect
         .row()
-        .is_some_and(|row| row.write.kind().inserts() && !row.value_sources().any(tells_apart))
-        && !effect.keeps_log(&subject.source.mapping)
-        && types.any(|other| *other != deletion.event.event_type && effect.matches(other))
+        .is_some_and(|row| row.write.kind().inserts() && !row.value_sources().any(tells_apart));
+    let handles_other_types = subject
+        .events
+        .iter()
+        .map(|other| &other.event.event_type)
+        .any(|other| *other != deletion.event.event_type && effect.matches(other));
+
+    writes_unmarked_row && !effect.keeps_log(&subject.source.mapping) && handles_other_types
 }

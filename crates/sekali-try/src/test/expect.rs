@@ -14,13 +14,15 @@ use super::{diff, read_text};
 use crate::samples::edit;
 use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 
-const HEAD: &str = "# The rows that `sekali test` expects. `--update` writes this file. NULL and generated keys are left out.\n";
+const HEAD: &str = "# The rows that `sekali test` expects. `--update` writes this file. NULL and \
+                    generated keys are left out.\n";
 
 pub(super) fn read(path: &Path) -> anyhow::Result<TableContents> {
     let name = path.display();
     if !path.exists() {
         bail!("--expect: there is no file {name}; --update writes it");
     }
+
     let written: std::collections::BTreeMap<String, Vec<toml::Table>> =
         toml::from_str(&read_text("--expect", path)?)
             .with_context(|| format!("--expect: {name} must have a [[TABLE]] for each row"))?;
@@ -108,6 +110,7 @@ pub(super) fn update(
             }
         }
     }
+
     replace(path, &text).with_context(|| format!("could not write {name}"))?;
     Ok(TrialCase::new(
         "expect",
@@ -122,6 +125,7 @@ fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     if path.exists() && !path.is_file() {
         return std::fs::write(path, text);
     }
+
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let mut new = tempfile::Builder::new()
         .permissions(std::fs::Permissions::from_mode(0o666))

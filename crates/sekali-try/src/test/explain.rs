@@ -11,7 +11,7 @@ use sekali_sources::effect::{Effect, OrderDifference};
 use serde_json::json;
 
 use super::diff::RowDifference;
-use super::rows::{MESSAGES, listing};
+use super::rows::{MESSAGES, TableContents, listing};
 use super::runner::{CapturedMessage, DeliveryOutcome};
 use super::search::{DifferingOrders, LossKind, LossOccurrence, SearchResult};
 use super::subject::TestSubject;
@@ -23,7 +23,8 @@ use crate::trial::{
 
 /// The most lost events that the report explains.
 const MAX_LOSSES: usize = 10;
-const NEEDS_IDS: &str = "the source cannot tell a duplicate from a new event; set map.event_id to the provider's id, or to \"hash:body\"";
+const NEEDS_IDS: &str = "the source cannot tell a duplicate from a new event; set map.event_id \
+                         to the provider's id, or to \"hash:body\"";
 
 /// Adds the cases `events`, `duplicates` and `orders` to the report, together with the notes and the resulting rows.
 pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut TrialReport) {
@@ -32,59 +33,54 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
 
     // Adds the faults of a case, or else the verdict that it has passed.
     let mut add = |name: &str, faults: Vec<TrialCase>, verdict: String| {
-        let passed = faults
-            .is_empty()
-            .then(|| TrialCase::new(name, CaseResult::Ok, verdict));
-        report.cases.extend(faults.into_iter().chain(passed));
+        if faults.is_empty() {
+            report
+                .cases
+                .push(TrialCase::new(name, CaseResult::Ok, verdict));
+        } else {
+            report.cases.extend(faults);
+        }
     };
     let pairs = |has_duplicates: bool| {
-        let meant = found
+        found
             .pairs
             .iter()
-            .filter(|pair| pair.has_duplicates == has_duplicates);
-        meant
+            .filter(|pair| pair.has_duplicates == has_duplicates)
             .map(|pair| explain_pair(subject, found, pair))
             .collect::<Vec<_>>()
     };
 
-    let left = rows
-        .iter()
-        .map(|(table, rows)| format!("{} in {table}", counted(rows.len(), "row")));
-    let sent = Some(found.given.messages.len())
-        .filter(|len| *len > 0)
-        .map(|len| counted(len, "message"));
-    let result =
-        Some(left.chain(sent).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty());
-    let faults = event_faults(subject, found);
+    let result = describe_result(&rows, found.given.messages.len());
     add(
         "events",
-        faults,
-        format!("the result is {}", result.as_deref().unwrap_or("no rows")),
+        event_faults(subject, found),
+        format!("the result is {result}"),
     );
 
     if found.has_effect {
         let mut faults = pairs(true);
-        faults.extend(found.failed_duplicate.iter().map(|delivery| TrialCase {
-            details: Vec::from_iter(cause(delivery)),
-            remedy: Some(NEEDS_IDS.to_owned()),
-            ..TrialCase::new(
-                "duplicates",
-                CaseResult::Fault,
-                format!(
-                    "a duplicate of {} becomes a dead letter",
-                    name(subject, delivery)
-                ),
-            )
-        }));
+        if let Some(delivery) = &found.failed_duplicate {
+            let verdict = format!(
+                "a duplicate of {} becomes a dead letter",
+                name(subject, delivery)
+            );
+            faults.push(TrialCase {
+                details: Vec::from_iter(cause(delivery)),
+                remedy: Some(NEEDS_IDS.to_owned()),
+                ..TrialCase::new("duplicates", CaseResult::Fault, verdict)
+            });
+        }
         add("duplicates", faults, "they change nothing".to_owned());
     }
 
     // Even if the given order changes no row, another order may.
     if found.has_effect || differing > 0 {
-        let verdict = match (ran, differing) {
-            (1, _) => "there is only one event, so there is only one order".to_owned(),
-            (_, 0) => format!("all {ran} end with the same rows"),
-            _ => "they differ only in the ways reported for duplicates".to_owned(),
+        let verdict = if ran == 1 {
+            "there is only one event, so there is only one order".to_owned()
+        } else if differing == 0 {
+            format!("all {ran} end with the same rows")
+        } else {
+            "they differ only in the ways reported for duplicates".to_owned()
         };
         add("orders", pairs(false), verdict);
     }
@@ -96,6 +92,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         counted(subject.events.len(), "event"),
         counted(ran, "order")
     );
+
     let varying = found
         .normalizer
         .varying
@@ -112,6 +109,22 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
             json!(varying.collect::<Vec<_>>()),
         ),
     ]);
+}
+
+/// Counts what the events leave, such as `2 rows in orders, 1 message`.
+fn describe_result(tables: &TableContents, messages: usize) -> String {
+    let mut parts = Vec::new();
+    for (table, rows) in tables {
+        parts.push(format!("{} in {table}", counted(rows.len(), "row")));
+    }
+    if messages > 0 {
+        parts.push(counted(messages, "message"));
+    }
+
+    if parts.is_empty() {
+        return "no rows".to_owned();
+    }
+    parts.join(", ")
 }
 
 fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
@@ -134,20 +147,23 @@ fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
     let mut faults: Vec<TrialCase> = losses
         .map(|((_, loss), seen)| explain_loss(subject, *loss, seen, found.orders.0))
         .collect();
-    if let (more @ 1.., Some(last)) = (found.losses.len() - faults.len(), faults.last_mut()) {
+    let more = found.losses.len() - faults.len();
+    if more > 0
+        && let Some(last) = faults.last_mut()
+    {
         last.details
             .push(format!("{more} more events are lost, and are not listed"));
     }
 
-    faults.extend(found.given.messages.iter().filter_map(|message| {
-        let verdict = format!(
-            "the message of {} to {} becomes a dead letter: {}",
-            message.event,
-            message.to,
-            message.problem.as_ref()?
-        );
-        Some(TrialCase::new("events", CaseResult::Fault, verdict))
-    }));
+    for message in &found.given.messages {
+        if let Some(problem) = &message.problem {
+            let verdict = format!(
+                "the message of {} to {} becomes a dead letter: {problem}",
+                message.event, message.to
+            );
+            faults.push(TrialCase::new("events", CaseResult::Fault, verdict));
+        }
+    }
 
     if faults.is_empty() && !found.has_effect {
         let is_all_compared = !found.normalizer.has_masks() && found.normalizer.ignored.is_empty();
@@ -190,7 +206,8 @@ fn explain_loss(
         (LossKind::WaitsForEver, _) if delivery.has_waited_for_row => (
             "waits for ever for a row",
             Some(
-                "if your application creates that row, create it with --before; if an event does, add that event and an effect for it",
+                "if your application creates that row, create it with --before; if an event does, \
+                 add that event and an effect for it",
             ),
         ),
         (LossKind::WaitsForEver, _) => (
@@ -203,14 +220,15 @@ fn explain_loss(
     };
 
     let name = name(subject, delivery);
-    let when = if *runs < orders {
-        format!(", in {runs} of {orders} orders")
-    } else {
-        String::new()
-    };
-    let example = (*runs < orders).then(|| format!("as in: {}", spell_order(subject, order)));
+    let mut verdict = format!("{name} {what}");
+    let mut details = Vec::from_iter(cause(delivery));
+    if *runs < orders {
+        verdict += &format!(", in {runs} of {orders} orders");
+        details.push(format!("as in: {}", spell_order(subject, order)));
+    }
+
     TrialCase {
-        details: cause(delivery).into_iter().chain(example).collect(),
+        details,
         remedy: remedy.map(str::to_owned),
         facts: [
             ("event".to_owned(), json!(name)),
@@ -218,15 +236,13 @@ fn explain_loss(
         ]
         .into_iter()
         .collect(),
-        ..TrialCase::new("events", CaseResult::Fault, format!("{name} {what}{when}"))
+        ..TrialCase::new("events", CaseResult::Fault, verdict)
     }
 }
 
 pub(super) fn cause(delivery: &DeliveryOutcome) -> Option<String> {
-    let (reason, message) = (
-        reason(delivery)?,
-        delivery.result.as_ref()?.message.as_deref(),
-    );
+    let reason = reason(delivery)?;
+    let message = delivery.result.as_ref()?.message.as_deref();
     Some(format!(
         "{reason}: {}",
         message.unwrap_or(reason.sentence())
@@ -280,22 +296,22 @@ fn explain_pair(subject: &TestSubject, found: &SearchResult, pair: &DifferingOrd
         .map(|(index, _)| subject.effect_name(*index))
         .collect();
 
-    let mut details = Vec::from(["A", "B"].map(str::to_owned));
-    for (line, run) in details.iter_mut().zip(&pair.runs) {
-        *line += &format!(": {}", spell_order(subject, &run.order));
-    }
+    let mut details = vec![
+        format!("A: {}", spell_order(subject, &pair.runs[0].order)),
+        format!("B: {}", spell_order(subject, &pair.runs[1].order)),
+    ];
     details.extend(shortened(
         differences
             .iter()
             .map(|difference| difference.describe(["after A", "after B"]))
             .collect(),
     ));
+    let do_rows_differ = differences
+        .iter()
+        .any(|difference| difference.table != MESSAGES);
     if !names.is_empty() {
         details.push(format!("written by: {}", names.join("; ")));
-    } else if differences
-        .iter()
-        .any(|difference| difference.table != MESSAGES)
-    {
+    } else if do_rows_differ {
         details.push("written by: a trigger, a function or a foreign key".to_owned());
     }
 
@@ -332,13 +348,17 @@ fn writers<'s>(
             .iter()
             .any(|delivery| effect.matches(&event(subject, delivery).event_type))
     });
-    let writes = |effect: &Effect, by_column: bool| {
-        let mut all = differences.iter();
-        all.any(|found| {
-            effect.may_write(&found.table, found.column.as_deref().filter(|_| by_column))
-        })
-    };
 
+    let writes_column = |effect: &Effect| {
+        differences
+            .iter()
+            .any(|difference| effect.may_write(&difference.table, difference.column.as_deref()))
+    };
+    let writes_table = |effect: &Effect| {
+        differences
+            .iter()
+            .any(|difference| effect.may_write(&difference.table, None))
+    };
     let is_view = |name: &str| {
         !found
             .normalizer
@@ -349,18 +369,19 @@ fn writers<'s>(
 
     // Widen the search until it finds an effect: those that write the column, then those that write the table, then a view.
     let criteria: [&dyn Fn(&Effect) -> bool; 3] = [
-        &|effect| writes(effect, true),
+        &writes_column,
         // A row that is deleted and created again loses the columns that no effect writes.
-        &|effect| writes(effect, false),
+        &writes_table,
         &|effect| effect.written_tables().any(is_view),
     ];
-    let candidates = criteria.map(|is_candidate| {
-        Vec::from_iter(matching.clone().filter(|(_, effect)| is_candidate(effect)))
-    });
-    candidates
-        .into_iter()
-        .find(|all| !all.is_empty())
-        .unwrap_or_default()
+    for is_candidate in criteria {
+        let candidates =
+            Vec::from_iter(matching.clone().filter(|(_, effect)| is_candidate(effect)));
+        if !candidates.is_empty() {
+            return candidates;
+        }
+    }
+    Vec::new()
 }
 
 /// Suggests how to make a pair of orders end with the same rows.
@@ -378,11 +399,11 @@ fn remedy(
     // If the orders lose different events, that is the cause to fix first.
     let deliveries = || pair.runs.iter().flat_map(|run| &run.deliveries);
     let is_lost = |delivery: &DeliveryOutcome| {
-        found
+        let is_lost_in_any_order = found
             .losses
             .keys()
-            .any(|(event, _)| *event == delivery.event)
-            && !is_finished(delivery)
+            .any(|(event, _)| *event == delivery.event);
+        is_lost_in_any_order && !is_finished(delivery)
     };
     let lost = pair.runs.each_ref().map(|run| {
         BTreeSet::from_iter(
@@ -392,17 +413,19 @@ fn remedy(
                 .map(|delivery| delivery.event),
         )
     });
-    if let Some(delivery) = deliveries().find(|delivery| is_lost(delivery) && lost[0] != lost[1]) {
+    if lost[0] != lost[1]
+        && let Some(delivery) = deliveries().find(|delivery| is_lost(delivery))
+    {
         let name = name(subject, delivery);
         let message = delivery
             .result
             .as_ref()
             .and_then(|result| result.message.as_deref());
-        return if message.is_some_and(|text| Violation::Unique.is_named_in(text))
-            && !delivery.has_waited_for_row
-        {
+        let violates_unique_key = message.is_some_and(|text| Violation::Unique.is_named_in(text));
+        return if violates_unique_key && !delivery.has_waited_for_row {
             format!(
-                "{name} needs a unique value that another row still has; in edition = 2, an upsert waits for it"
+                "{name} needs a unique value that another row still has; in edition = 2, an upsert \
+                 waits for it"
             )
         } else {
             format!("{name} is lost in one of the orders; fix that first")
@@ -420,7 +443,8 @@ fn remedy(
             && difference.values.iter().all(is_number)
     };
     let key_hint = if differences.iter().all(may_be_key) {
-        "if the column holds a generated key of another table, declare its foreign key, or leave it out with --ignore. Otherwise, "
+        "if the column holds a generated key of another table, declare its foreign key, or leave \
+         it out with --ignore. Otherwise, "
     } else {
         ""
     };
@@ -431,14 +455,15 @@ fn remedy(
         let entities = matching()
             .map(|delivery| event(subject, delivery))
             .map(|event| (&event.entity_type, &event.entity_id));
-        let mut columns = differences.iter().filter_map(|found| {
-            found
+        let written_column = differences.iter().find_map(|difference| {
+            difference
                 .column
                 .as_deref()
-                .filter(|name| effect.may_write(&found.table, Some(name)))
+                .filter(|name| effect.may_write(&difference.table, Some(name)))
         });
+
         let remedy = effect.remedy(OrderDifference {
-            column: columns.next(),
+            column: written_column,
             has_missed_row: matching().any(|delivery| reason(delivery) == Some(Reason::Unchanged)),
             has_several_entities: BTreeSet::from_iter(entities).len() > 1,
         })?;
@@ -464,32 +489,34 @@ fn of_events(subject: &TestSubject, pair: &DifferingOrders, is_indirect: bool) -
         .iter()
         .map(|delivery| event(subject, delivery))
         .collect();
-    let are_tied = |(index, one): (usize, &&NewEvent)| {
-        let key = |event: &NewEvent| {
-            (
-                event.entity_id.clone(),
-                event.position.version,
-                event.position.occurred_at,
-            )
-        };
-        let mut others = events[..index].iter();
-        others.any(|other| {
-            key(other) == key(one)
-                && (one.position.version.is_some() || other.position.rank == one.position.rank)
-        })
-    };
+    let has_tie = events.iter().enumerate().any(|(index, event)| {
+        events[..index]
+            .iter()
+            .any(|earlier| are_tied(event, earlier))
+    });
 
     if is_indirect {
-        "a trigger runs only for the events that are applied, and a late event is skipped; if the table is a log, leave it out with --ignore"
+        "a trigger runs only for the events that are applied, and a late event is skipped; if the \
+         table is a log, leave it out with --ignore"
     } else if events.iter().any(|event| !event.position.is_placed()) {
         "an event has neither a version nor a time, so the order of arrival decides; if the \
          payload has either, set map.version or map.occurred_at"
-    } else if events.iter().enumerate().any(are_tied) {
-        "two events of one entity have the same version or time; order their types with rank, or write tie = \"id\" and equal_version = \"tie_break\""
+    } else if has_tie {
+        "two events of one entity have the same version or time; order their types with rank, or \
+         write tie = \"id\" and equal_version = \"tie_break\""
     } else {
         "give all effects that write this row the same key; docs/understand/guarantees.md lists \
          the other cases in which the order of arrival matters"
     }
+}
+
+/// Returns whether two events are of one entity, and their positions do not say which is newer.
+fn are_tied(one: &NewEvent, other: &NewEvent) -> bool {
+    let has_same_place = one.entity_id == other.entity_id
+        && one.position.version == other.position.version
+        && one.position.occurred_at == other.position.occurred_at;
+    let rank_decides = one.position.version.is_none() && one.position.rank != other.position.rank;
+    has_same_place && !rank_decides
 }
 
 fn reason(delivery: &DeliveryOutcome) -> Option<Reason> {
@@ -502,16 +529,14 @@ fn is_finished(delivery: &DeliveryOutcome) -> bool {
 }
 
 fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
-    let list = |what: &str, names: Vec<String>| {
-        (!names.is_empty()).then(|| format!("{what}: {}", shortened(names).join(", ")))
-    };
-    let with = |is_meant: &dyn Fn(&DeliveryOutcome) -> bool| {
-        let deliveries = found
+    let events_with = |is_meant: &dyn Fn(&DeliveryOutcome) -> bool| {
+        found
             .given
             .deliveries
             .iter()
-            .filter(|delivery| is_meant(delivery));
-        deliveries.map(|delivery| name(subject, delivery)).collect()
+            .filter(|delivery| is_meant(delivery))
+            .map(|delivery| name(subject, delivery))
+            .collect()
     };
     let has_status = |delivery: &DeliveryOutcome, status| {
         delivery
@@ -519,75 +544,84 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
             .as_ref()
             .is_some_and(|result| result.status == Some(status))
     };
-    let has_reason = |wanted| with(&|delivery| reason(delivery) == Some(wanted));
-    let varying = |is_whole: bool| {
-        let all = found.normalizer.varying.iter();
-        let meant = all.filter(|(column, noise)| {
-            (noise.unit == MaskUnit::Values) == is_whole
-                && !found.normalizer.ignored.contains(*column)
-        });
-        meant
-            .map(|((table, column), _)| format!("{table}.{column}"))
-            .collect()
-    };
+    let events_with_reason = |wanted| events_with(&|delivery| reason(delivery) == Some(wanted));
 
-    let lists = [
-        list(
-            "no effect matches",
-            with(&|delivery| {
-                has_status(delivery, Status::IgnoredUnmatched)
-                    && !subject.events[delivery.event].is_kept_out
-            }),
-        ),
-        list("no row was changed by", has_reason(Reason::Unchanged)),
-        list(
-            "the state machine ignores",
-            with(&|delivery| has_status(delivery, Status::IgnoredTransition)),
-        ),
-        list(
-            "applied only after the wait for earlier versions timed out",
-            has_reason(Reason::GapTimedOut),
-        ),
-        list(
-            "given more than once",
-            with(&|delivery| delivery.outcome == Outcome::Duplicate),
-        ),
-        list(
-            "values that differ between two runs of the same order are ignored in",
-            varying(false),
-        ),
-        list(
-            "not compared, because two runs of the same order differ too much",
-            varying(true),
-        ),
-        list(
-            "these tables are too large or unreadable, so the test would not notice if a trigger \
-             changed them",
-            found.unchecked.clone(),
-        ),
-        found.do_messages_differ.then(|| {
+    let mut partly_masked = Vec::new();
+    let mut fully_masked = Vec::new();
+    for (place @ (table, column), noise) in &found.normalizer.varying {
+        if found.normalizer.ignored.contains(place) {
+            continue;
+        }
+        let name = format!("{table}.{column}");
+        if noise.unit == MaskUnit::Values {
+            fully_masked.push(name);
+        } else {
+            partly_masked.push(name);
+        }
+    }
+
+    let mut notes = Vec::new();
+    let mut list = |what: &str, names: Vec<String>| {
+        if !names.is_empty() {
+            notes.push(format!("{what}: {}", shortened(names).join(", ")));
+        }
+    };
+    list(
+        "no effect matches",
+        events_with(&|delivery| {
+            has_status(delivery, Status::IgnoredUnmatched)
+                && !subject.events[delivery.event].is_kept_out
+        }),
+    );
+    list(
+        "no row was changed by",
+        events_with_reason(Reason::Unchanged),
+    );
+    list(
+        "the state machine ignores",
+        events_with(&|delivery| has_status(delivery, Status::IgnoredTransition)),
+    );
+    list(
+        "applied only after the wait for earlier versions timed out",
+        events_with_reason(Reason::GapTimedOut),
+    );
+    list(
+        "given more than once",
+        events_with(&|delivery| delivery.outcome == Outcome::Duplicate),
+    );
+    list(
+        "values that differ between two runs of the same order are ignored in",
+        partly_masked,
+    );
+    list(
+        "not compared, because two runs of the same order differ too much",
+        fully_masked,
+    );
+    list(
+        "these tables are too large or unreadable, so the test would not notice if a trigger \
+         changed them",
+        found.unchecked.clone(),
+    );
+
+    if found.do_messages_differ {
+        notes.push(
             "which messages are sent depends on the order; the messages below are for the order \
              that you gave"
-                .to_owned()
-        }),
-    ];
-    let messages = shortened(found.given.messages.iter().map(describe_message).collect());
-    lists.into_iter().flatten().chain(messages).collect()
+                .to_owned(),
+        );
+    }
+    let messages = found.given.messages.iter().map(describe_message);
+    notes.extend(shortened(messages.collect()));
+    notes
 }
 
-fn describe_message(
-    CapturedMessage {
-        event,
-        to,
-        topic,
-        body,
-        ..
-    }: &CapturedMessage,
-) -> String {
-    let topic = topic.iter().map(|topic| format!(" with the topic {topic}"));
-    let body = body.iter().map(|body| format!(": {body}"));
-    format!(
-        "{event} would be sent to {to}{}",
-        topic.chain(body).collect::<String>()
-    )
+fn describe_message(message: &CapturedMessage) -> String {
+    let mut text = format!("{} would be sent to {}", message.event, message.to);
+    if let Some(topic) = &message.topic {
+        text += &format!(" with the topic {topic}");
+    }
+    if let Some(body) = &message.body {
+        text += &format!(": {body}");
+    }
+    text
 }

@@ -45,17 +45,16 @@ pub(super) fn rename(
 
     let mut renamed = TableContents::new();
     for (index, row) in rows.iter().enumerate() {
-        let text = |cell: &KeyCell<'_>| match *cell {
-            KeyCell::Text(text) => Some(text.to_owned()),
-            KeyCell::OwnKey => numbers
-                .contains_key(&index)
-                .then(|| name(&rows, &numbers, index, 0)),
-            KeyCell::Reference(other) => Some(name(&rows, &numbers, other, 0)),
-        };
-        let cells = row.cells.iter();
-        let cells: TestRow = cells
-            .filter_map(|(column, cell)| Some(((*column).to_owned(), text(cell)?)))
-            .collect();
+        let mut cells = TestRow::new();
+        for (column, cell) in &row.cells {
+            let text = match *cell {
+                KeyCell::Text(text) => text.to_owned(),
+                KeyCell::OwnKey if numbers.contains_key(&index) => name(&rows, &numbers, index, 0),
+                KeyCell::OwnKey => continue,
+                KeyCell::Reference(other) => name(&rows, &numbers, other, 0),
+            };
+            cells.insert((*column).to_owned(), text);
+        }
         renamed.entry(row.table.to_owned()).or_default().push(cells);
     }
     renamed
@@ -84,6 +83,27 @@ fn name(
     }
 }
 
+/// A cell that holds the generated key of a row.
+struct ReferringCell<'t> {
+    /// The index of the cell's own row.
+    row: usize,
+    column: &'t str,
+    /// Whether only the column's name suggests that it is a reference.
+    is_guessed: bool,
+    /// The column that the cell refers to.
+    key: TableAndColumn,
+    value: &'t str,
+}
+
+impl ReferringCell<'_> {
+    /// Returns whether the value is compared as it is, if no renamed row has it as its key.
+    fn keeps_its_value(&self, normalizer: &Normalizer, before: &RawTables) -> bool {
+        self.is_guessed
+            || normalizer.is_given(&self.key, self.value)
+            || values(before, &self.key).contains(self.value)
+    }
+}
+
 /// Lists the rows of all tables, with references in place of the generated keys that they hold.
 fn link<'t>(
     normalizer: &'t Normalizer,
@@ -102,10 +122,10 @@ fn link<'t>(
             .iter()
             .map(|name| (table.clone(), name.clone()))
             .collect();
-        if columns
+        let is_table_ignored = columns
             .iter()
-            .all(|column| normalizer.ignored.contains(column))
-        {
+            .all(|column| normalizer.ignored.contains(column));
+        if is_table_ignored {
             continue;
         }
 
@@ -115,22 +135,29 @@ fn link<'t>(
             let column = (table.clone(), name.clone());
             !is_varying(&column) && !is_own_key(&column) && !normalizer.ignored.contains(&column)
         };
-        let unique = normalizer.unique.get(table).into_iter().flatten();
-        let unique: Vec<_> = unique.filter(|key| key.iter().all(is_stable)).collect();
-        let counted = columns
+        let stable_keys: Vec<_> = normalizer
+            .unique
+            .get(table)
+            .into_iter()
+            .flatten()
+            .filter(|key| key.iter().all(is_stable))
+            .collect();
+        let old_keys: BTreeMap<_, _> = columns
             .iter()
-            .filter(|column| normalizer.counted.contains(*column));
-        let old_keys: BTreeMap<_, _> = counted
+            .filter(|column| normalizer.counted.contains(*column))
             .map(|column| (column, values(before, column)))
             .collect();
 
         for raw in &found.rows {
-            let cells = found.columns.iter().zip(&columns).zip(raw);
-            let cells: Vec<_> = cells
+            let cells: Vec<_> = found
+                .columns
+                .iter()
+                .zip(&columns)
+                .zip(raw)
                 .filter_map(|((name, column), value)| Some((&**name, column, value.as_deref()?)))
                 .collect();
             let has_value = |name: &String| cells.iter().any(|(other, ..)| other == name);
-            let natural_key = unique
+            let natural_key = stable_keys
                 .iter()
                 .find(|key| key.iter().all(has_value))
                 .map(|key| &key[..]);
@@ -143,9 +170,9 @@ fn link<'t>(
             // A generated key stays text if an event gave it, or if `--before` created the row and it has no other unique key.
             for (name, column, value) in cells {
                 let is_old = old_keys.get(column).is_some_and(|old| old.contains(value));
-                let is_given = normalizer.is_given(column, value);
-                let cell = if is_own_key(column) && !is_given && (natural_key.is_some() || !is_old)
-                {
+                let stays_text =
+                    normalizer.is_given(column, value) || (is_old && natural_key.is_none());
+                let cell = if is_own_key(column) && !stays_text {
                     owners.insert((column.clone(), value), rows.len());
                     KeyCell::OwnKey
                 } else {
@@ -154,34 +181,35 @@ fn link<'t>(
                 if normalizer.ignored.contains(column) {
                     continue;
                 }
+
                 row.cells.insert(name, cell);
-                let key = normalizer.key_of(column).filter(|key| *key != column);
-                let is_guessed = normalizer.guessed.contains(column);
-                referring
-                    .extend(key.map(|key| (rows.len(), name, is_guessed, (key.clone(), value))));
+                if let Some(key) = normalizer.key_of(column)
+                    && key != column
+                {
+                    referring.push(ReferringCell {
+                        row: rows.len(),
+                        column: name,
+                        is_guessed: normalizer.guessed.contains(column),
+                        key: key.clone(),
+                        value,
+                    });
+                }
             }
             rows.push(row);
         }
     }
 
     // Second pass: all owners are known, so those cells can become references.
-    for (index, name, is_guessed, key) in referring {
-        // A reference to a deleted row has a value that no other run shares, so it gets a placeholder.
-        let unowned = || {
-            if is_guessed
-                || normalizer.is_given(&key.0, key.1)
-                || values(before, &key.0).contains(key.1)
-            {
-                key.1
-            } else {
-                "<no such row>"
-            }
+    for cell in referring {
+        let linked = if let Some(owner) = owners.get(&(cell.key.clone(), cell.value)) {
+            KeyCell::Reference(*owner)
+        } else if cell.keeps_its_value(normalizer, before) {
+            KeyCell::Text(cell.value)
+        } else {
+            // A reference to a deleted row has a value that no other run shares.
+            KeyCell::Text("<no such row>")
         };
-        let cell = owners.get(&key).map_or_else(
-            || KeyCell::Text(unowned()),
-            |owner| KeyCell::Reference(*owner),
-        );
-        rows[index].cells.insert(name, cell);
+        rows[cell.row].cells.insert(cell.column, linked);
     }
     rows
 }
@@ -214,16 +242,13 @@ fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, us
     }
 
     let mut counts = HashMap::<&str, usize>::new();
-    let number = |index: usize| {
-        (
-            index,
-            *counts
-                .entry(rows[index].table)
-                .and_modify(|count| *count += 1)
-                .or_insert(1),
-        )
-    };
-    sorted.into_iter().map(number).collect()
+    let mut numbers = HashMap::new();
+    for index in sorted {
+        let count = counts.entry(rows[index].table).or_default();
+        *count += 1;
+        numbers.insert(index, *count);
+    }
+    numbers
 }
 
 /// Splits the classes until all rows of a class have the same values, and the same classes at both ends of their references.
@@ -241,6 +266,7 @@ fn refine(rows: &[KeyedRow<'_>], classes: &mut Vec<usize>) {
             }
             contents.push((*class, row.table, cells));
         }
+
         referrers.iter_mut().for_each(|all| all.sort_unstable());
         let finer = ranks(&Vec::from_iter(contents.into_iter().zip(referrers)));
         if finer == *classes {

@@ -32,9 +32,12 @@ pub async fn preview(
         Clock::manual(0),
     )
     .await?;
-    let runner = Runner::start(&subject, &sandbox, &[]).await;
-    // Keep only the root cause. The rest of the error is advice about the test database of `sekali test`, which does not apply here.
-    let runner = runner.map_err(|error| anyhow::anyhow!("{}", error.root_cause()))?;
+
+    // Keep only the root cause. The rest of the error is advice about the test database of
+    // `sekali test`, which does not apply here.
+    let runner = Runner::start(&subject, &sandbox, &[])
+        .await
+        .map_err(|error| anyhow::anyhow!("{}", error.root_cause()))?;
     let run = runner.run(&Vec::from_iter(0..subject.events.len())).await?;
 
     let tables = runner
@@ -46,11 +49,12 @@ pub async fn preview(
             "the trial began with the rows that these events need in {table}"
         ));
     }
-    if let Some(delivery) = run
+
+    let first_lost = run
         .deliveries
         .iter()
-        .find(|delivery| LossKind::of(delivery).is_some())
-    {
+        .find(|delivery| LossKind::of(delivery).is_some());
+    if let Some(delivery) = first_lost {
         let cause = without_filter(explain::cause(delivery).unwrap_or_default(), &subject);
         lines.push(format!(
             "warning: {} was not applied: {cause}",
@@ -68,7 +72,8 @@ pub async fn preview(
 fn without_filter(cause: String, subject: &TestSubject) -> String {
     let rows = subject.source.effects.iter().filter_map(Effect::any_row);
     for (column, value) in rows.flat_map(|row| row.names().zip(row.columns())) {
-        if matches!(value.from.0.first(), Some(filter @ ValuePath::Jq(_)) if cause.contains(&filter.as_in_preset()))
+        if let Some(filter @ ValuePath::Jq(_)) = value.from.0.first()
+            && cause.contains(&filter.as_in_preset())
         {
             return format!("the file has no translation of its value for the column {column}");
         }
@@ -94,16 +99,13 @@ fn rows_of_application(subject: &TestSubject) -> BTreeSet<NeededRow> {
 }
 
 fn insert(row: &NeededRow) -> String {
-    let (columns, values): (Vec<String>, Vec<String>) = row
-        .key
-        .iter()
-        .map(|(column, value)| {
-            (
-                format!("\"{column}\""),
-                format!("'{}'", value.replace('\'', "''")),
-            )
-        })
-        .unzip();
+    let mut columns = Vec::new();
+    let mut values = Vec::new();
+    for (column, value) in &row.key {
+        columns.push(format!("\"{column}\""));
+        values.push(format!("'{}'", value.replace('\'', "''")));
+    }
+
     format!(
         "insert or ignore into \"{}\" ({}) values ({});\n",
         row.table,

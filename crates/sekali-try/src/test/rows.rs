@@ -74,9 +74,13 @@ impl Normalizer {
             let target = resolve(table, column);
             match value {
                 ColumnValue::Event => from_events.extend(target),
-                ColumnValue::LookedUp { table, column } => normalizer
-                    .references
-                    .extend(target.zip(resolve(table, column))),
+                ColumnValue::LookedUp { table, column } => {
+                    if let Some(target) = target
+                        && let Some(looked_up) = resolve(table, column)
+                    {
+                        normalizer.references.insert(target, looked_up);
+                    }
+                }
                 // Two runs will show that it varies.
                 ColumnValue::Random => {}
             }
@@ -85,12 +89,13 @@ impl Normalizer {
         // The tables' definitions show the foreign keys, the unique keys, and the counters that no effect overrides.
         for (name, table) in described {
             for key in &table.foreign_keys {
-                let pairs = key.columns.iter();
-                normalizer
-                    .references
-                    .extend(pairs.filter_map(|(column, parent_column)| {
-                        resolve(name, column).zip(resolve(&key.parent, parent_column))
-                    }));
+                for (column, parent_column) in &key.columns {
+                    if let Some(child) = resolve(name, column)
+                        && let Some(parent) = resolve(&key.parent, parent_column)
+                    {
+                        normalizer.references.insert(child, parent);
+                    }
+                }
             }
 
             let usable = table.unique.iter().filter(|index| index.is_usable);
@@ -99,9 +104,6 @@ impl Normalizer {
             unique.sort_by_key(|columns| (columns.len(), columns.clone()));
             normalizer.unique.insert(name.clone(), unique);
 
-            let counted = table
-                .counted_columns(database)
-                .map(|column| (name.clone(), column.to_owned()));
             let is_left_to_counter = |column: &TableAndColumn| {
                 let position = table
                     .columns
@@ -114,7 +116,11 @@ impl Normalizer {
                     && !normalizer.references.contains_key(column)
                     && !source.effects.iter().any(sets)
             };
-            let counted: Vec<_> = counted.filter(is_left_to_counter).collect();
+            let counted: Vec<_> = table
+                .counted_columns(database)
+                .map(|column| (name.clone(), column.to_owned()))
+                .filter(is_left_to_counter)
+                .collect();
             normalizer.counted.extend(counted);
         }
 
@@ -139,8 +145,11 @@ impl Normalizer {
 
     /// Finds the counted key that a column such as `customer_id` refers to without a foreign key, as Rails and Laravel allow.
     fn key_named_by(&self, column: &TableAndColumn, filled: &[&str]) -> Option<TableAndColumn> {
-        let name =
-            Some(&column.1).filter(|name| names_an_id(name) && !self.counted.contains(column))?;
+        let (_, name) = column;
+        if !names_an_id(name) || self.counted.contains(column) {
+            return None;
+        }
+
         let plain = |text: &str| text.to_ascii_lowercase().replace('_', "");
         let thing = plain(name.get(..name.len() - 2)?);
         let is_named = |table: &str| {
@@ -152,7 +161,10 @@ impl Normalizer {
 
         // The column may instead refer to a table that had rows from the start, whose keys are the same in every run.
         let is_better_match = |table: &&str| is_named(table) && table.len() <= key.0.len();
-        (!filled.iter().any(is_better_match)).then(|| key.clone())
+        if filled.iter().any(is_better_match) {
+            return None;
+        }
+        Some(key.clone())
     }
 
     /// Leaves out a table or a column that `--ignore` names.
@@ -174,9 +186,11 @@ impl Normalizer {
                 .filter(|column| is_meant(&column.name));
             found.extend(columns.map(|column| (table.clone(), column.name.clone())));
         }
+
         if found.is_empty() {
             bail!(
-                "--ignore {name}: none of the empty tables has this name or column; write TABLE or TABLE.COLUMN"
+                "--ignore {name}: none of the empty tables has this name or column; write TABLE or \
+                 TABLE.COLUMN"
             );
         }
         self.ignored.extend(found);
@@ -185,9 +199,10 @@ impl Normalizer {
 
     /// Returns the generated key whose values a column holds. That may be the column itself.
     pub(super) fn key_of<'n>(&'n self, column: &'n TableAndColumn) -> Option<&'n TableAndColumn> {
-        let chain = std::iter::successors(Some(column), |column| self.references.get(*column));
-        let mut chain = chain.take(self.references.len() + 1);
-        chain.find(|column| self.counted.contains(*column) || self.random.contains_key(*column))
+        // The number of steps is limited, because references may form a cycle.
+        std::iter::successors(Some(column), |column| self.references.get(*column))
+            .take(self.references.len() + 1)
+            .find(|column| self.counted.contains(*column) || self.random.contains_key(*column))
     }
 
     /// Returns whether a value in a column of random keys is not random.
@@ -232,15 +247,14 @@ impl Normalizer {
         }
 
         // Any other column that differs refers to a generated key if exactly one key has all its values. Otherwise it just varies.
-        for column in differing
-            .iter()
-            .filter(|column| !self.varying.contains_key(*column))
-            .cloned()
-            .collect::<Vec<_>>()
-        {
+        for column in &differing {
+            if self.varying.contains_key(column) || self.key_of(column).is_some() {
+                continue;
+            }
+
             let holds = |key: &&TableAndColumn| {
                 runs.iter()
-                    .all(|(run, _)| values(run, &column).is_subset(&values(run, key)))
+                    .all(|(run, _)| values(run, column).is_subset(&values(run, key)))
             };
             let mut keys: Vec<_> = self
                 .counted
@@ -252,10 +266,11 @@ impl Normalizer {
             if keys.len() > 1 {
                 keys.retain(|key| key.0 != column.0);
             }
-            match keys[..] {
-                _ if self.key_of(&column).is_some() => {}
-                [key] => drop(self.references.insert(column, key.clone())),
-                _ => drop(self.varying.insert(column, Noise::default())),
+
+            if let [key] = keys[..] {
+                self.references.insert(column.clone(), key.clone());
+            } else {
+                self.varying.insert(column.clone(), Noise::default());
             }
         }
 
@@ -278,16 +293,16 @@ impl Normalizer {
         period: &RunPeriod,
     ) -> TableContents {
         let mut masked = Cow::Borrowed(tables);
-        for (column, noise) in &self.varying {
-            let table = masked.to_mut().get_mut(&column.0);
-            if let Some((index, table)) =
-                table.and_then(|table| Some((position(table, &column.1)?, table)))
+        for ((table, column), noise) in &self.varying {
+            if let Some(table) = masked.to_mut().get_mut(table)
+                && let Some(index) = position(table, column)
             {
                 for value in table.rows.iter_mut().flat_map(|row| &mut row[index]) {
                     *value = noise.mask(value, period);
                 }
             }
         }
+
         let mut tables = keys::rename(self, &masked, before);
         tables.values_mut().for_each(|rows| rows.sort_unstable());
         tables
@@ -303,6 +318,7 @@ pub(super) fn listing(tables: &TableContents) -> Vec<String> {
         };
         format!("  {}", row.iter().map(cell).collect::<Vec<_>>().join(", "))
     };
+
     let mut lines = Vec::new();
     for (table, rows) in tables {
         lines.push(format!("{table}:"));
@@ -317,13 +333,18 @@ fn position(table: &TextRows, column: &str) -> Option<usize> {
 
 /// Lists the values of a column that are not NULL.
 fn sorted_values<'t>(tables: &'t RawTables, (table, column): &TableAndColumn) -> Vec<&'t str> {
-    let found = tables
-        .get(table)
-        .and_then(|table| Some((table, position(table, column)?)));
-    let rows = found
-        .into_iter()
-        .flat_map(|(table, index)| table.rows.iter().map(move |row| &row[index]));
-    let mut values: Vec<&str> = rows.filter_map(Option::as_deref).collect();
+    let Some(table) = tables.get(table) else {
+        return Vec::new();
+    };
+    let Some(index) = position(table, column) else {
+        return Vec::new();
+    };
+
+    let mut values: Vec<&str> = table
+        .rows
+        .iter()
+        .filter_map(|row| row[index].as_deref())
+        .collect();
     values.sort_unstable();
     values
 }

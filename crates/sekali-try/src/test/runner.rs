@@ -137,6 +137,7 @@ impl<'s> Runner<'s> {
         }
         self.arrival_ms += LATER_MS;
         self.begin().await?;
+
         let mut all = Vec::new();
         for first in firsts {
             let again = [self.run(&first.order).await?, self.run(&first.order).await?];
@@ -150,8 +151,8 @@ impl<'s> Runner<'s> {
 
     /// Lists the tables in which a change would not be noticed.
     pub(super) fn unchecked(&self) -> Vec<String> {
-        let names = self.filled.names();
-        names
+        self.filled
+            .names()
             .filter(|name| !self.untouched.contains_key(*name))
             .map(str::to_owned)
             .collect()
@@ -159,20 +160,26 @@ impl<'s> Runner<'s> {
 
     /// Starts a transaction, runs the setup SQL and `--before`, and marks the state to which each order rewinds.
     async fn begin(&mut self) -> anyhow::Result<()> {
-        let (sandbox, subject) = (self.sandbox, self.subject);
+        let sandbox = self.sandbox;
+        let subject = self.subject;
+
         self.began_ms = Clock::System.now_ms();
         let has_set_up = sandbox.begin(subject.setup.as_deref()).await?;
         for check in subject.source.checks() {
-            let checked = sandbox.store().write(check).await;
-            checked
+            sandbox
+                .store()
+                .write(check)
+                .await
                 .map_err(|error| subject.config.placed(error))
                 .with_context(|| explain_mismatch(sandbox.store().database(), has_set_up))?;
         }
 
         self.untouched = self.filled.read(sandbox).await?;
         if let Some((name, sql)) = &subject.before {
-            let ran = sandbox.script(sql).await;
-            ran.map_err(|error| before_failed(name, error))?;
+            sandbox
+                .script(sql)
+                .await
+                .map_err(|error| before_failed(name, error))?;
             self.filled.check(sandbox, &self.untouched, name).await?;
         }
 
@@ -197,6 +204,7 @@ impl<'s> Runner<'s> {
         variant: Sources,
     ) -> anyhow::Result<OrderResult> {
         self.run(order).await?;
+
         let source = variant
             .iter()
             .next()
@@ -231,11 +239,11 @@ impl<'s> Runner<'s> {
         let mut stored = BTreeMap::new();
         for index in order {
             clock.advance(1);
-            for receipt in engine
-                .deliver(vec![self.delivery(*index, source, clock)])
-                .await?
-            {
-                if let (Outcome::Accepted, Some(seq)) = (receipt.outcome, receipt.seq) {
+            let delivery = self.delivery(*index, source, clock);
+            for receipt in engine.deliver(vec![delivery]).await? {
+                if receipt.outcome == Outcome::Accepted
+                    && let Some(seq) = receipt.seq
+                {
                     stored.insert(seq, deliveries.len());
                 }
                 deliveries.push(DeliveryOutcome {
@@ -250,7 +258,9 @@ impl<'s> Runner<'s> {
         self.finish_waits(&engine, &stored, &mut deliveries).await?;
         let mut after = tables::read(self.sandbox, &self.watched).await?;
         let messages = self.messages(&stored, &deliveries).await?;
-        after.extend((!messages.is_empty()).then(|| (MESSAGES.to_owned(), as_table(&messages))));
+        if !messages.is_empty() {
+            after.insert(MESSAGES.to_owned(), as_table(&messages));
+        }
 
         Ok(OrderResult {
             order: order.to_vec(),
@@ -269,6 +279,7 @@ impl<'s> Runner<'s> {
         self.filled
             .check(self.sandbox, &self.untouched, writer)
             .await?;
+
         self.sandbox.rewind().await?;
         for (name, table) in tables::read(self.sandbox, &self.watched).await? {
             let before = self
@@ -277,8 +288,8 @@ impl<'s> Runner<'s> {
                 .map(|table| BTreeSet::from_iter(&table.rows));
             ensure!(
                 before == Some(BTreeSet::from_iter(&table.rows)),
-                "the table {name} has rows after a rollback, and they stay there. Another program writes it, or it has no transactions, as \
-                 with MyISAM"
+                "the table {name} has rows after a rollback, and they stay there. Another program \
+                 writes it, or it has no transactions, as with MyISAM"
             );
         }
         Ok(())
@@ -318,20 +329,16 @@ impl<'s> Runner<'s> {
         let mut was_pending = usize::MAX;
         loop {
             let mut due = Vec::new();
-            for result in self
-                .sandbox
-                .store()
-                .read(ReadEventResults { from_seq })
-                .await?
-            {
-                let index = stored.get(&result.seq);
-                let delivery = &mut deliveries
-                    [*index.context("another program stores events in the test database")?];
-                due.extend(
-                    result
-                        .due_at_ms
-                        .filter(|_| result.status.is_some_and(Status::is_pending)),
-                );
+            let store = self.sandbox.store();
+            for result in store.read(ReadEventResults { from_seq }).await? {
+                let index = stored
+                    .get(&result.seq)
+                    .context("another program stores events in the test database")?;
+                if result.status.is_some_and(Status::is_pending) {
+                    due.extend(result.due_at_ms);
+                }
+
+                let delivery = &mut deliveries[*index];
                 delivery.has_waited_for_row |= result.reason == Some(Reason::WaitingForRow);
                 delivery.result = Some(result);
             }
@@ -341,7 +348,11 @@ impl<'s> Runner<'s> {
                 leaps = LEAPS_SECS.iter();
                 was_pending = due.len();
             }
-            let Some((due_at_ms, leap_secs)) = due.into_iter().min().zip(leaps.next()) else {
+
+            let Some(due_at_ms) = due.into_iter().min() else {
+                return Ok(());
+            };
+            let Some(leap_secs) = leaps.next() else {
                 return Ok(());
             };
             clock.advance((due_at_ms - clock.now_ms()).max(leap_secs * 1000));
@@ -371,33 +382,30 @@ impl<'s> Runner<'s> {
                     .as_ref()
                     .is_some_and(|result| result.status == Some(Status::Processed))
         };
-        let forwarded = deliveries.iter().filter(is_forwarded);
-        let mut messages: Vec<_> = forwarded
+        let mut messages: Vec<_> = deliveries
+            .iter()
+            .filter(is_forwarded)
             .map(|delivery| message(delivery, "the application"))
             .collect();
 
-        if let Some(&from_seq) = stored.keys().next()
-            && source
-                .effects
-                .iter()
-                .any(|effect| effect.destination().is_some())
-        {
-            for queued in self
-                .sandbox
-                .store()
-                .read(ReadQueuedMessages { from_seq })
-                .await?
-            {
-                messages.extend(stored.get(&queued.inbox_seq).map(|index| {
-                    CapturedMessage {
-                        topic: queued.topic,
-                        body: queued
-                            .body
-                            .map(|body| String::from_utf8_lossy(&body).into_owned()),
-                        problem: queued.problem,
-                        ..message(&deliveries[*index], &queued.destination)
-                    }
-                }));
+        let has_destination = source
+            .effects
+            .iter()
+            .any(|effect| effect.destination().is_some());
+        if has_destination && let Some(&from_seq) = stored.keys().next() {
+            let store = self.sandbox.store();
+            for queued in store.read(ReadQueuedMessages { from_seq }).await? {
+                let Some(index) = stored.get(&queued.inbox_seq) else {
+                    continue;
+                };
+                messages.push(CapturedMessage {
+                    topic: queued.topic,
+                    body: queued
+                        .body
+                        .map(|body| String::from_utf8_lossy(&body).into_owned()),
+                    problem: queued.problem,
+                    ..message(&deliveries[*index], &queued.destination)
+                });
             }
         }
 
@@ -439,14 +447,15 @@ fn before_failed(name: &str, error: sekali_db::error::Error) -> anyhow::Error {
 
 /// Explains why the test database may lack what an effect needs.
 fn explain_mismatch(database: &Database, has_set_up: bool) -> String {
-    let advice = match database {
-        _ if !has_set_up => {
-            "store.setup was not run, because MySQL could not undo it; run it on the test database first"
-        }
-        Database::Sqlite(path) if !path.exists() => {
-            "the file does not exist; create your tables in it, or name their SQL in store.setup"
-        }
-        _ => "it needs your application's tables",
+    let advice = if !has_set_up {
+        "store.setup was not run, because MySQL could not undo it; run it on the test database \
+         first"
+    } else if let Database::Sqlite(path) = database
+        && !path.exists()
+    {
+        "the file does not exist; create your tables in it, or name their SQL in store.setup"
+    } else {
+        "it needs your application's tables"
     };
     format!("an effect does not fit the test database {database}: {advice}")
 }

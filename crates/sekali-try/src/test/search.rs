@@ -89,11 +89,11 @@ impl SearchResult {
     /// Returns the rows that the given order left, and with `has_messages` its messages too.
     pub(super) fn rows(&self, has_messages: bool) -> TableContents {
         let mut tables = rows(&self.normalizer, &self.given, has_messages);
-        for value in tables
+        let values = tables
             .values_mut()
             .flatten()
-            .flat_map(|row| row.values_mut())
-        {
+            .flat_map(|row| row.values_mut());
+        for value in values {
             *value = without_offsets(value);
         }
         tables
@@ -153,7 +153,9 @@ impl<'s> OrderSearch<'s> {
         let mut failed_duplicate = None;
         for order in &duplicated {
             let run = search.runner.run(order).await?;
-            failed_duplicate = failed_duplicate.or_else(|| search.failed_duplicate(&run));
+            if failed_duplicate.is_none() {
+                failed_duplicate = search.failed_duplicate(&run);
+            }
             search.compare(&run, true).await?;
         }
 
@@ -172,6 +174,7 @@ impl<'s> OrderSearch<'s> {
             if ran == orders.len() {
                 search.runner.check_last_run().await?;
             }
+
             note_losses(&mut search.losses, &run);
             if search.compare(&run, false).await? {
                 differing += 1;
@@ -197,19 +200,21 @@ impl<'s> OrderSearch<'s> {
                 .repeat(&Vec::from_iter(lasts.values().map(Arc::as_ref)))
                 .await?;
             for run in lasts.values() {
-                differing += usize::from(search.compare(run, false).await?);
+                if search.compare(run, false).await? {
+                    differing += 1;
+                }
             }
         }
 
         // Skip these checks if an event was lost. That is already a fault, and would be the cause of what they find.
         let mut wrong_endings = Vec::new();
         let mut idle_effects = Vec::new();
-        if search
+        let has_lost_event = search
             .given
             .deliveries
             .iter()
-            .all(|delivery| LossKind::of(delivery).is_none())
-        {
+            .any(|delivery| LossKind::of(delivery).is_some());
+        if !has_lost_event {
             wrong_endings = ending::find_wrong(&search.runner, &search.given).await?;
             idle_effects = unused::find_idle(&search.runner, &search.given).await?;
         }
@@ -254,17 +259,18 @@ impl<'s> OrderSearch<'s> {
         }
 
         // Before a difference counts, rule out noise: repeat the given order, and if the difference stays, this run's order too.
-        let new =
+        let unexplained =
             |search: &Self| &search.places(&search.given, run, has_duplicates) - &search.explained;
-        for repeated in [&[][..], &[run]] {
-            if !new(self).is_empty() {
-                self.repeat(repeated).await?;
-            }
+        if !unexplained(self).is_empty() {
+            self.repeat(&[]).await?;
+        }
+        if !unexplained(self).is_empty() {
+            self.repeat(&[run]).await?;
         }
 
-        let new = new(self);
-        if !new.is_empty() {
-            let pair = self.shorten(&run.order, &new, has_duplicates).await?;
+        let places = unexplained(self);
+        if !places.is_empty() {
+            let pair = self.shorten(&run.order, &places, has_duplicates).await?;
             let shown = self.places(&pair.runs[0], &pair.runs[1], has_duplicates);
             self.explained.extend(shown);
             self.pairs.push(pair);
@@ -312,10 +318,10 @@ impl<'s> OrderSearch<'s> {
         has_duplicates: bool,
     ) -> anyhow::Result<DifferingOrders> {
         let mut best = self.pair(order.clone(), has_duplicates).await?;
-        let mut len = best.runs[0].order.len().div_ceil(2);
+        let mut chunk_len = best.runs[0].order.len().div_ceil(2);
         loop {
-            let count = best.runs[0].order.len();
-            for dropped in best.runs[0].order.clone().chunks(len) {
+            let len_before = best.runs[0].order.len();
+            for dropped in best.runs[0].order.clone().chunks(chunk_len) {
                 let rest = best.runs[1]
                     .order
                     .iter()
@@ -325,19 +331,25 @@ impl<'s> OrderSearch<'s> {
                     best = pair;
                 }
             }
-            if len == 1 && best.runs[0].order.len() == count {
+
+            if chunk_len == 1 && best.runs[0].order.len() == len_before {
                 break;
             }
-            len = len.div_ceil(2);
+            chunk_len = chunk_len.div_ceil(2);
+        }
+        if has_duplicates {
+            return Ok(best);
         }
 
-        let all = [&self.given.order, &best.runs[0].order]
-            .into_iter()
-            .find(|all| all.len() <= MAX_EXHAUSTIVE);
-        for events in subsets(
-            all.filter(|_| !has_duplicates).map_or(&[], |all| all),
-            best.runs[0].order.len(),
-        ) {
+        let remaining = &best.runs[0].order;
+        let candidates = if self.given.order.len() <= MAX_EXHAUSTIVE {
+            &self.given.order
+        } else if remaining.len() <= MAX_EXHAUSTIVE {
+            remaining
+        } else {
+            return Ok(best);
+        };
+        for events in subsets(candidates, remaining.len()) {
             let natural = self.runner.run(&events).await?;
             for order in orders::all(&events).into_iter().skip(1) {
                 let run = self.runner.run(&order).await?;
@@ -383,10 +395,11 @@ impl<'s> OrderSearch<'s> {
             rows(normalizer, run, true)
                 != normalizer.normalize(&run.before, &run.before, &run.period)
         };
-        let (order, given) = (&self.given.order, &self.given);
+        let given = &self.given;
         if has_changed(given) {
             return Ok(true);
         }
+
         let is_applied = |delivery: &&DeliveryOutcome| {
             delivery
                 .result
@@ -394,7 +407,8 @@ impl<'s> OrderSearch<'s> {
                 .is_some_and(|result| result.status == Some(Status::Processed))
         };
         for delivery in given.deliveries.iter().filter(is_applied) {
-            if has_changed(&self.runner.run(&order[..=delivery.event]).await?) {
+            let prefix = &given.order[..=delivery.event];
+            if has_changed(&self.runner.run(prefix).await?) {
                 return Ok(true);
             }
         }
@@ -407,17 +421,20 @@ impl<'s> OrderSearch<'s> {
 /// It times an extra run, because the first run also prepares every statement and so takes longer.
 async fn announce(runner: &Runner<'_>, orders: &[DeliveryOrder]) -> anyhow::Result<()> {
     let len = orders.len();
-    if len >= MANY_ORDERS {
-        let began = Instant::now();
-        runner.run(&orders[len / 2]).await?;
-        let took = began
-            .elapsed()
-            .saturating_mul(len.try_into().unwrap_or(u32::MAX));
-        let seconds = took.as_secs() + 1;
-        output::note(&format!(
-            "{len} orders will take about {seconds} s; --shuffles 10 runs fewer"
-        ));
+    if len < MANY_ORDERS {
+        return Ok(());
     }
+
+    let began = Instant::now();
+    runner.run(&orders[len / 2]).await?;
+    let took = began
+        .elapsed()
+        .saturating_mul(len.try_into().unwrap_or(u32::MAX));
+
+    let seconds = took.as_secs() + 1;
+    output::note(&format!(
+        "{len} orders will take about {seconds} s; --shuffles 10 runs fewer"
+    ));
     Ok(())
 }
 
@@ -455,8 +472,12 @@ fn note_losses(losses: &mut BTreeMap<(usize, LossKind), LossOccurrence>, run: &O
 impl LossKind {
     pub(super) fn of(delivery: &DeliveryOutcome) -> Option<Self> {
         let Some(result) = &delivery.result else {
-            return (delivery.outcome != Outcome::Duplicate).then_some(Self::Refused);
+            return match delivery.outcome {
+                Outcome::Duplicate => None,
+                _ => Some(Self::Refused),
+            };
         };
+
         match (result.status?, result.reason) {
             (Status::DeadLetter, Some(Reason::Constraint | Reason::RowMissing))
                 if delivery.has_waited_for_row =>

@@ -67,18 +67,19 @@ struct AcceptingForwarder;
 impl Forwarder for AcceptingForwarder {
     fn call(&self, call: Call) -> Calling<'_> {
         // A request for handlers expects an answer that repeats the key of its receipt.
-        let line = call
-            .body
-            .split(|byte| *byte == b'\n')
-            .next()
-            .filter(|_| call.headers.contains_key("sekali-signature"));
-        let head = line.and_then(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
-        let done = head
-            .map(|head| serde_json::json!({ "sekali": 1, "key": head["key"], "result": "done" }));
+        let mut body = Vec::new();
+        if call.headers.contains_key("sekali-signature")
+            && let Some(first_line) = call.body.split(|byte| *byte == b'\n').next()
+            && let Ok(head) = serde_json::from_slice::<serde_json::Value>(first_line)
+        {
+            let done = serde_json::json!({ "sekali": 1, "key": head["key"], "result": "done" });
+            body = done.to_string().into();
+        }
+
         Box::pin(std::future::ready(Ok(StoredAnswer {
             status: 200,
             headers: Vec::new(),
-            body: done.map_or_else(Vec::new, |done| done.to_string().into()),
+            body,
         })))
     }
 }
@@ -90,6 +91,7 @@ impl TestSubject {
         if test.samples.scenario.is_some() {
             config.ignore_environments();
         }
+
         let has_query = config
             .source_or_only(test.source.as_deref())?
             .secrets_query
@@ -118,13 +120,19 @@ impl TestSubject {
     ) -> anyhow::Result<Self> {
         let id = &config.source_or_only(id)?.id;
         let sources = config.sources_without_secrets()?;
-        let source = sources.get(id).cloned();
-        let source = source.ok_or_else(|| anyhow::anyhow!("there is no source {id}"))?;
+        let source = sources
+            .get(id)
+            .cloned()
+            .ok_or_else(|| anyhow::anyhow!("there is no source {id}"))?;
 
-        let ids = config.destination.iter().map(|destination| &destination.id);
-        let destinations: Vec<_> = ids.map(|id| Destination::fetched(id)).collect();
-        let checked = sources.check_destinations(&destinations);
-        checked.map_err(|error| config.placed(error))?;
+        let destinations: Vec<_> = config
+            .destination
+            .iter()
+            .map(|destination| Destination::fetched(&destination.id))
+            .collect();
+        sources
+            .check_destinations(&destinations)
+            .map_err(|error| config.placed(error))?;
 
         // Each sample is read a second time. An id that differs between the two readings is a generated one.
         let mut events = Vec::new();
@@ -132,21 +140,22 @@ impl TestSubject {
         for (sample, parts) in load(&source)? {
             samples.push(sample.clone());
             let is_batch = parts.len() > 1;
-            for (index, (event, again)) in
-                parts.into_iter().zip(sample.events(&source)?).enumerate()
-            {
+            let parts_again = sample.events(&source)?;
+            for (index, (event, again)) in parts.into_iter().zip(parts_again).enumerate() {
                 let mut sample = sample.clone();
                 if is_batch {
                     sample.place += &format!("[{index}]");
                 }
+
                 let stored = ClaimedEvent::new(&event, &source.id, 0, None, 0);
-                let environments = source
-                    .environment_of(&stored)
-                    .zip(source.only_environment());
+                let environment = source.environment_of(&stored);
+                let is_kept_out = source
+                    .only_environment()
+                    .is_some_and(|wanted| environment.is_some_and(|actual| actual != wanted));
                 events.push(TestEvent {
                     ending: sample.ending,
                     readings: source.readings(&stored),
-                    is_kept_out: environments.is_some_and(|(actual, wanted)| actual != wanted),
+                    is_kept_out,
                     name: describe(&sample, std::slice::from_ref(&event), &source),
                     has_random_id: event.event_id != again.event_id,
                     event,
@@ -166,15 +175,22 @@ impl TestSubject {
     }
 
     /// Builds a copy of the source with other effects. It has another id, so no event is a duplicate or late for it.
+    ///
+    /// The copy has the effects whose indexes `keep` accepts, each as `edit` returns it.
     pub(super) fn variant(
         &self,
-        edit: impl Fn(usize, &EffectDefinition) -> Option<EffectDefinition>,
+        keep: impl Fn(usize) -> bool,
+        edit: impl Fn(&EffectDefinition) -> EffectDefinition,
     ) -> anyhow::Result<Sources> {
         let mut config = self.config.clone();
         let mut source = config.source_or_only(Some(&self.source.id))?.clone();
         "sekali-test".clone_into(&mut source.id);
-        source.effect = (source.effect.iter().enumerate())
-            .filter_map(|(index, effect)| edit(index, effect))
+        source.effect = source
+            .effect
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| keep(*index))
+            .map(|(_, effect)| edit(effect))
             .collect();
         config.source = vec![source];
         config.sources_without_secrets()
@@ -198,10 +214,8 @@ impl TestSubject {
     /// Names an effect with its line, such as `upsert orders (sekali.toml:12)`.
     pub(super) fn effect_name(&self, index: usize) -> String {
         let name = self.source.effects[index].name();
-        match self
-            .config
-            .place_of(&format!("source.{}.effect[{index}]", self.source.id))
-        {
+        let key = format!("source.{}.effect[{index}]", self.source.id);
+        match self.config.place_of(&key) {
             Some(place) => format!("{name} ({place})"),
             None => name.to_owned(),
         }
@@ -225,10 +239,12 @@ impl TestSubject {
     ///
     /// It is not in the same second as any event, so a time of arrival in a column cannot be mistaken for an event's time.
     pub(super) fn arrival_ms(&self) -> i64 {
-        let events = self.events.iter();
-        let times =
-            events.filter_map(|tested| Some(tested.event.position.occurred_at? / 1_000_000));
-        times.fold(Clock::System.now_ms(), i64::max) + 2000
+        let latest_ms = self
+            .events
+            .iter()
+            .filter_map(|tested| Some(tested.event.position.occurred_at? / 1_000_000))
+            .fold(Clock::System.now_ms(), i64::max);
+        latest_ms + 2000
     }
 
     /// Lists the events of an order by name.

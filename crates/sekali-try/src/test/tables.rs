@@ -35,8 +35,12 @@ impl FilledTables {
     /// Finds the filled tables. Fails if the test would write one of them.
     pub(super) async fn find(sandbox: &Sandbox, subject: &TestSubject) -> anyhow::Result<Self> {
         let all = sandbox.tables().await?;
-        let filled = sandbox.filled(&all).await?.into_iter();
-        let filled: Vec<TableName> = filled.map(|index| all[index].clone()).collect();
+        let filled: Vec<TableName> = sandbox
+            .filled(&all)
+            .await?
+            .into_iter()
+            .map(|index| all[index].clone())
+            .collect();
         let written = written(sandbox, subject, &all).await?;
 
         let names = |is_meant: &dyn Fn(&TableName) -> bool| {
@@ -49,13 +53,14 @@ impl FilledTables {
         let user_tables = names(&|table| written.contains(&table));
         ensure!(
             user_tables.is_empty(),
-            "these tables are not empty, and the test would write them: {user_tables}. Use a test database, and create the rows that the events \
-             need with --before"
+            "these tables are not empty, and the test would write them: {user_tables}. Use a test \
+             database, and create the rows that the events need with --before"
         );
         let sekali_tables = names(&|table| OWN_WRITTEN.contains(&&*table.name));
         ensure!(
             sekali_tables.is_empty(),
-            "Sekali has received events in this database, so these tables are not empty: {sekali_tables}. Use a test database"
+            "Sekali has received events in this database, so these tables are not empty: \
+             {sekali_tables}. Use a test database"
         );
 
         let unreadable = all.iter().filter(|table| !table.is_readable).cloned();
@@ -95,16 +100,14 @@ impl FilledTables {
         writer: &str,
     ) -> anyhow::Result<()> {
         let now = self.read(sandbox).await?;
-        match read
-            .iter()
-            .find(|(name, rows)| now.get(*name) != Some(rows))
-        {
-            None => Ok(()),
-            Some((name, _)) => bail!(
-                "the table {name} is not empty, and {writer} would write it. Use a test database, and create the rows that the events \
-                 need with --before"
-            ),
+        for (name, rows) in read {
+            ensure!(
+                now.get(name) == Some(rows),
+                "the table {name} is not empty, and {writer} would write it. Use a test database, \
+                 and create the rows that the events need with --before"
+            );
         }
+        Ok(())
     }
 }
 
@@ -121,18 +124,16 @@ async fn written<'t>(
     let database = sandbox.name().await?;
 
     let mut written = Vec::new();
-    for name in subject
-        .source
-        .effects
-        .iter()
-        .flat_map(Effect::written_tables)
-    {
+    let effects = &subject.source.effects;
+    for name in effects.iter().flat_map(Effect::written_tables) {
+        let is_in_other_database = is_mysql
+            && name
+                .split_once('.')
+                .is_some_and(|(other, _)| other != database);
         ensure!(
-            !is_mysql
-                || name
-                    .split_once('.')
-                    .is_none_or(|(other, _)| other == database),
-            "an effect writes {name}, which is not in the test database {database}; name the table without its database"
+            !is_in_other_database,
+            "an effect writes {name}, which is not in the test database {database}; name the table \
+             without its database"
         );
         written.extend(find(all, name));
     }
@@ -142,21 +143,25 @@ async fn written<'t>(
     let words = || other_sql.split(|c: char| !c.is_alphanumeric() && c != '_');
     for table in all {
         let name = &table.name;
-        let is_meant = written.contains(&table) || words().any(|word| word == name);
         ensure!(
             table.is_readable || !written.contains(&table),
             "the role may not read {name}, so its rows cannot be compared"
         );
-        if is_meant && !table.can_be_restored && is_mysql {
+
+        let may_be_written = written.contains(&table) || words().any(|word| word == name);
+        if !may_be_written || table.can_be_restored {
+            continue;
+        }
+        if is_mysql {
             bail!(
-                "the table {name} has no transactions, so nothing can be applied once or undone; run: alter table {name} engine = InnoDB"
-            );
-        } else if is_meant && !table.can_be_restored {
-            bail!(
-                "the role does not own the sequence of {name}, so it could not restore the \
-                 sequence after the test; connect as the table's owner"
+                "the table {name} has no transactions, so nothing can be applied once or undone; \
+                 run: alter table {name} engine = InnoDB"
             );
         }
+        bail!(
+            "the role does not own the sequence of {name}, so it could not restore the sequence \
+             after the test; connect as the table's owner"
+        );
     }
     Ok(written)
 }
@@ -164,12 +169,8 @@ async fn written<'t>(
 /// Reads the watched tables that have rows.
 pub(super) async fn read(sandbox: &Sandbox, watched: &[TableName]) -> anyhow::Result<RawTables> {
     let mut tables = RawTables::new();
-    for table in sandbox
-        .filled(watched)
-        .await?
-        .into_iter()
-        .map(|index| &watched[index])
-    {
+    for index in sandbox.filled(watched).await? {
+        let table = &watched[index];
         let found = sandbox.rows(table, MAX_ROWS + 1).await?;
         ensure!(
             found.rows.len() <= MAX_ROWS,

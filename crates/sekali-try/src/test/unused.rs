@@ -21,8 +21,6 @@ pub(super) async fn find_idle(
     let subject = runner.subject;
     let mut idle = Vec::new();
     for (index, effect) in subject.source.effects.iter().enumerate() {
-        let may_miss = effect.statements().is_some()
-            || effect.row().is_some_and(|row| !row.write.kind().inserts());
         let Some(last) = subject
             .events
             .iter()
@@ -31,25 +29,29 @@ pub(super) async fn find_idle(
             continue;
         };
 
-        let is_compared = !runner
+        let may_miss = effect.statements().is_some()
+            || effect.row().is_some_and(|row| !row.write.kind().inserts());
+        let writes_ignored_column = runner
             .normalizer
             .ignored
             .iter()
             .any(|(table, column)| effect.may_write(table, Some(column)));
+        if !may_miss || writes_ignored_column {
+            continue;
+        }
 
-        // The variant without this effect may be invalid, if other effects depend on it. Nothing is reported then.
-        if may_miss
-            && is_compared
-            && let Ok(variant) =
-                subject.variant(|other, effect| (other != index).then(|| effect.clone()))
-        {
-            // Stop after the effect's last event, because later events may overwrite what it did.
-            let order = &given.order[..=last];
-            let with = runner.run(order).await?;
-            let without = runner.run_with(&[], order, variant).await?;
-            if differences(&runner.normalizer, &with, &without, false).is_empty() {
-                idle.push(index);
-            }
+        // The variant without this effect may be invalid, if other effects depend on it. Nothing is
+        // reported then.
+        let Ok(variant) = subject.variant(|other| other != index, Clone::clone) else {
+            continue;
+        };
+
+        // Stop after the effect's last event, because later events may overwrite what it did.
+        let order = &given.order[..=last];
+        let with = runner.run(order).await?;
+        let without = runner.run_with(&[], order, variant).await?;
+        if differences(&runner.normalizer, &with, &without, false).is_empty() {
+            idle.push(index);
         }
     }
     Ok(idle)
@@ -124,17 +126,17 @@ fn report_unlisted_types(subject: &TestSubject, listed: &[String], report: &mut 
                 .iter()
                 .any(|known| matches_pattern(known, event_type))
     };
-    let mut unlisted = BTreeSet::from_iter(
-        subject
-            .events
-            .iter()
-            .map(|tested| tested.event.event_type.clone()),
-    );
-    unlisted.retain(|event_type| !is_listed(event_type));
+    let unlisted: BTreeSet<String> = subject
+        .events
+        .iter()
+        .map(|tested| tested.event.event_type.clone())
+        .filter(|event_type| !is_listed(event_type))
+        .collect();
 
     if !listed.is_empty() && !unlisted.is_empty() {
         report.prominent_notes.push(format!(
-            "your events have types that the preset does not know, which the provider may have added since this release: {}",
+            "your events have types that the preset does not know, which the provider may have \
+             added since this release: {}",
             shortened(Vec::from_iter(unlisted)).join(", ")
         ));
     }
@@ -190,5 +192,8 @@ fn never(seen: &BTreeMap<&str, bool>) -> Option<String> {
         .filter(|(_, is_seen)| !**is_seen)
         .map(|(name, _)| *name)
         .collect();
-    (!names.is_empty()).then(|| names.join(", "))
+    if names.is_empty() {
+        return None;
+    }
+    Some(names.join(", "))
 }
