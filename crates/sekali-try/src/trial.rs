@@ -137,7 +137,9 @@ impl TrialReport {
     }
 
     fn print(&self, is_complete: bool, took: Duration) {
-        self.result.iter().for_each(|line| output::line(line));
+        for line in &self.result {
+            output::line(line);
+        }
         for case in &self.cases {
             output::line(&format!(
                 "{:6}{:12}{}",
@@ -145,19 +147,22 @@ impl TrialReport {
                 format!("{} ", case.name),
                 case.verdict
             ));
-            case.explanation()
-                .for_each(|text| output::line(&format!("      {text}")));
+            for text in case.explanation() {
+                output::line(&format!("      {text}"));
+            }
         }
 
-        self.notes
-            .iter()
-            .for_each(|note| output::line(&format!("note: {note}")));
+        for note in &self.notes {
+            output::line(&format!("note: {note}"));
+        }
         for note in &self.prominent_notes {
             output::line(&format!("NOTE  {note}"));
         }
 
+        if !is_complete {
+            return;
+        }
         let result = match self.count(CaseResult::Fault) {
-            _ if !is_complete => return,
             0 => "passed".to_owned(),
             faults => format!("failed with {}", counted(faults, "fault")),
         };
@@ -175,8 +180,9 @@ impl TrialReport {
 
     /// Returns the end of the last line, which names what the run did not check.
     fn skipped(&self) -> String {
-        let cases = self.cases.iter();
-        let mut names: Vec<&str> = cases
+        let mut names: Vec<&str> = self
+            .cases
+            .iter()
             .filter(|case| case.result == CaseResult::Skipped)
             .map(|case| &*case.name)
             .collect();
@@ -212,10 +218,13 @@ impl ReportArgs {
             report.print(ended.is_ok(), took);
         }
 
-        let written = self.junit.iter().try_for_each(|path| {
-            std::fs::write(path, junit::write(command, report, error.as_deref(), took))
-                .with_context(|| format!("could not write {}", path.display()))
-        });
+        let written = match &self.junit {
+            Some(path) => {
+                std::fs::write(path, junit::write(command, report, error.as_deref(), took))
+                    .with_context(|| format!("could not write {}", path.display()))
+            }
+            None => Ok(()),
+        };
         ended.and(written)?;
         Ok(if has_passed { DONE } else { FAILED })
     }
@@ -255,7 +264,8 @@ impl TrialProgress {
         self.bar.set_message(name.to_owned());
         self.bar.inc(1);
         if self.bar.is_hidden() && self.shown_at.elapsed() >= INTERVAL {
-            let (done, len) = (self.bar.position(), self.bar.length().unwrap_or_default());
+            let done = self.bar.position();
+            let len = self.bar.length().unwrap_or_default();
             output::note(&format!("{done} of {len}: {name}"));
             self.shown_at = Instant::now();
         }
@@ -280,30 +290,28 @@ pub(crate) fn spelled(value: Option<&str>) -> String {
 /// Formats two values that differ. Long ones are cut to the part around their first difference.
 pub(crate) fn spelled_apart(values: [Option<&str>; 2]) -> [String; 2] {
     const SHOWN: usize = 80;
+
     let [one, other] = values.map(Option::unwrap_or_default);
-    let same = one
+    let common_len = one
         .chars()
         .zip(other.chars())
         .take_while(|(a, b)| a == b)
         .count();
     let is_long = one.len().max(other.len()) > SHOWN;
     let start = if is_long {
-        same.saturating_sub(SHOWN / 3)
+        common_len.saturating_sub(SHOWN / 3)
     } else {
         0
     };
-    values.map(|value| {
-        let cut = value.map(|text| {
-            let part: String = text.chars().skip(start).take(SHOWN).collect();
-            let mark = |is_cut: bool| if is_cut { "…" } else { "" };
-            format!(
-                "{}{part}{}",
-                mark(start > 0),
-                mark(text.chars().count() > start + SHOWN)
-            )
-        });
-        spelled(cut.as_deref())
-    })
+
+    let cut = |text: &str| {
+        let part: String = text.chars().skip(start).take(SHOWN).collect();
+        let is_end_cut = text.chars().count() > start + SHOWN;
+        let before = if start > 0 { "…" } else { "" };
+        let after = if is_end_cut { "…" } else { "" };
+        format!("{before}{part}{after}")
+    };
+    values.map(|value| spelled(value.map(cut).as_deref()))
 }
 
 /// Keeps the first lines of a list, and says how many more there are.

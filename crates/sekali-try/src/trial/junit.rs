@@ -23,7 +23,8 @@ pub(super) fn write(
         took.as_secs_f64()
     );
     let mut xml = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite name=\"sekali {command}\" {counts}>\n"
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+         <testsuites {counts}>\n  <testsuite name=\"sekali {command}\" {counts}>\n"
     );
 
     let mut add = |name: &str, inner: String| {

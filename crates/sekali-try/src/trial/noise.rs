@@ -161,14 +161,17 @@ impl Noise {
         }
 
         replace_words(value, |word| {
+            if self.is_stable(word) || self.is_written(word) {
+                return None;
+            }
+
             let time = second(word);
-            let known = time.and_then(|second| {
+            let known_offset = time.and_then(|second| {
                 period
                     .offsets(second)
                     .find(|offset| self.offsets.contains(offset))
             });
-            let needed = match known {
-                _ if self.is_stable(word) || self.is_written(word) => return None,
+            let needed = match known_offset {
                 Some((_, 0)) => MaskUnit::Present,
                 Some((_, minutes)) if self.unit < MaskUnit::Times => {
                     return Some(format!("<varies {minutes:+} min>"));
@@ -177,7 +180,11 @@ impl Noise {
                 _ if word.len() >= SHORTEST_TOKEN => MaskUnit::Tokens,
                 _ => MaskUnit::Words,
             };
-            (self.unit >= needed).then(|| VARIES.to_owned())
+
+            if self.unit < needed {
+                return None;
+            }
+            Some(VARIES.to_owned())
         })
     }
 }
@@ -194,8 +201,11 @@ fn common<T: Ord + Clone>(
 /// Parses a word that is a date with its time, or a Unix time in seconds or milliseconds. Returns Unix seconds.
 fn second(word: &str) -> Option<i64> {
     let digits = word.bytes().take_while(u8::is_ascii_digit).count();
-    let time = Some(word).filter(|word| [10, 13].contains(&digits) || time_len(word).is_some());
-    Some(parse_any(time?, NumberUnit::Auto, Some("Z"))? / 1_000_000_000)
+    let is_unix_time = [10, 13].contains(&digits);
+    if !is_unix_time && time_len(word).is_none() {
+        return None;
+    }
+    Some(parse_any(word, NumberUnit::Auto, Some("Z"))? / 1_000_000_000)
 }
 
 /// Replaces masks such as `<varies +1440 min>` with [`VARIES`]. The minutes depend on the time zone, and on the length of this month.
@@ -212,17 +222,19 @@ pub(crate) fn without_offsets(text: &str) -> String {
 pub(crate) fn replace_words(text: &str, new: impl Fn(&str) -> Option<String>) -> String {
     let mut replaced = String::new();
     for (piece, is_word) in pieces(text) {
-        replaced += is_word
-            .then(|| new(piece))
-            .flatten()
-            .as_deref()
-            .unwrap_or(piece);
+        if is_word && let Some(new_word) = new(piece) {
+            replaced += &new_word;
+        } else {
+            replaced += piece;
+        }
     }
     replaced
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    pieces(text).filter_map(|(piece, is_word)| is_word.then_some(piece))
+    pieces(text)
+        .filter(|(_, is_word)| *is_word)
+        .map(|(word, _)| word)
 }
 
 /// Splits a text into words and the gaps between them. Each piece comes with whether it is a word.
@@ -234,8 +246,8 @@ fn pieces(mut text: &str) -> impl Iterator<Item = (&str, bool)> {
             _ => c.is_ascii_alphanumeric() != is_word,
         };
         let len = time_len(text).or_else(|| text.find(ends));
-        let piece;
-        (piece, text) = text.split_at(len.unwrap_or(text.len()));
+        let (piece, rest) = text.split_at(len.unwrap_or(text.len()));
+        text = rest;
         Some((piece, is_word))
     })
 }
@@ -248,15 +260,16 @@ fn time_len(text: &str) -> Option<usize> {
         b'T' => b"T ".contains(byte),
         _ => byte == form,
     };
+
     let (start, rest) = text.as_bytes().split_at_checked(FORM.len())?;
-    let more = rest
+    if !start.iter().zip(FORM).all(matches_form) {
+        return None;
+    }
+
+    let fraction_and_zone = rest
         .iter()
         .take_while(|byte| byte.is_ascii_digit() || b".:+-Z".contains(byte));
-    start
-        .iter()
-        .zip(FORM)
-        .all(matches_form)
-        .then(|| FORM.len() + more.count())
+    Some(FORM.len() + fraction_and_zone.count())
 }
 
 #[cfg(test)]
@@ -314,8 +327,10 @@ mod tests {
             learnt(&["q8+Zk/1"], &["Pw3x"]),
             learnt(&["cancel_at_period_end"], &["canceled"]),
         ];
-        let plain = "cancel_at_period_end canceled requiresPaymentMethod PARTIALLY_REFUNDED awaiting-fulfillment internationalization \
-            customer.subscription.deleted PendingCancellation requires_3ds_challenge pending_kyc is_on_hold menunggupembayaran new ACTIVE";
+        let plain = "cancel_at_period_end canceled requiresPaymentMethod PARTIALLY_REFUNDED \
+             awaiting-fulfillment internationalization customer.subscription.deleted \
+             PendingCancellation requires_3ds_challenge pending_kyc is_on_hold menunggupembayaran \
+             new ACTIVE";
         for mask in masks {
             for word in plain.split(' ').chain(["payment is overdue"]) {
                 assert_eq!(mask(word), word);

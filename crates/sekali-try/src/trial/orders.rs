@@ -10,11 +10,14 @@ pub(crate) type DeliveryOrder = Vec<usize>;
 pub(crate) fn all(events: &[usize]) -> Vec<DeliveryOrder> {
     let mut orders = vec![DeliveryOrder::new()];
     for event in events {
-        let insert = |order: &DeliveryOrder, at| [&order[..at], &[*event], &order[at..]].concat();
-        let longer = orders
-            .iter()
-            .flat_map(|order| (0..=order.len()).map(move |at| insert(order, at)));
-        orders = longer.collect();
+        // Insert the event at every place of every order of the events before it.
+        let mut longer = Vec::new();
+        for order in &orders {
+            for at in 0..=order.len() {
+                longer.push([&order[..at], &[*event], &order[at..]].concat());
+            }
+        }
+        orders = longer;
     }
     orders.sort_by_cached_key(|order| (inversions(order), order.clone()));
     orders
@@ -55,8 +58,10 @@ pub(crate) fn sample(len: usize, seed: u64, count: usize) -> Vec<DeliveryOrder> 
     let given = std::iter::once(DeliveryOrder::from_iter(0..len));
     let reversed = DeliveryOrder::from_iter((0..len).rev());
     let mut seen = std::collections::HashSet::new();
-    let all = given.chain(swaps(len)).chain([reversed]);
-    all.chain(shuffles(len, seed).take(count))
+    given
+        .chain(swaps(len))
+        .chain([reversed])
+        .chain(shuffles(len, seed).take(count))
         .filter(|order| seen.insert(order.clone()))
         .collect()
 }

@@ -36,19 +36,23 @@ pub(super) fn is_plain(word: &str) -> bool {
         .filter(|part| !part.is_empty())
         .collect();
     let letters: usize = parts.iter().map(|part| part.len()).sum();
-    let spoken = parts.iter().filter(|part| is_pronounceable(part));
+    let spoken_letters: usize = parts
+        .iter()
+        .filter(|part| is_pronounceable(part))
+        .map(|part| part.len())
+        .sum();
+    let separated_parts = word.split(is_separator).count();
 
     // Random letters of both cases fall into many short parts.
-    let is_choppy = parts.len() > word.split(is_separator).count() + 1 && letters < parts.len() * 3;
+    let is_choppy = parts.len() > separated_parts + 1 && letters < parts.len() * 3;
     // A name is in snake_case or in camelCase. A word with both is a random token with a prefix.
-    let is_mixed = word.contains('_') && parts.len() > word.split(is_separator).count();
+    let is_mixed = word.contains('_') && parts.len() > separated_parts;
+    let is_mostly_spoken = spoken_letters * 2 > letters;
+    let are_parts_readable = parts
+        .iter()
+        .all(|part| is_pronounceable(part) || is_abbreviation(part));
 
-    !is_choppy
-        && !is_mixed
-        && spoken.map(|part| part.len()).sum::<usize>() * 2 > letters
-        && parts
-            .iter()
-            .all(|part| is_pronounceable(part) || is_abbreviation(part))
+    !is_choppy && !is_mixed && is_mostly_spoken && are_parts_readable
 }
 
 fn is_abbreviation(part: &str) -> bool {
