@@ -63,8 +63,9 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
         .trim()
         .parse()
         .map_err(|_| format!("{name} is not a valid header name"))?;
-    let value = HeaderValue::from_str(value.trim());
-    Ok((name, value.map_err(|_| "invalid header value".to_owned())?))
+    let value =
+        HeaderValue::from_str(value.trim()).map_err(|_| "invalid header value".to_owned())?;
+    Ok((name, value))
 }
 
 impl SampleArgs {
@@ -94,8 +95,9 @@ impl SampleArgs {
                 .extend(HeaderMap::from_iter(self.headers.clone()));
         }
         for assignment in &self.set {
-            let applied = assignment.apply(&mut samples);
-            applied.with_context(|| format!("could not apply --set {assignment}"))?;
+            assignment
+                .apply(&mut samples)
+                .with_context(|| format!("could not apply --set {assignment}"))?;
         }
         for sample in &mut samples {
             sample.complete(ids)?;
@@ -112,9 +114,9 @@ impl SampleArgs {
         let ids = IdLocation::from_sources(source.mapping.all_id_places());
         let mut loaded = with_events(self.load(files, source.preset, &ids)?, source)?;
         if !self.is_whole_story(&loaded, source) {
-            loaded
-                .iter_mut()
-                .for_each(|(sample, _)| sample.ending = None);
+            for (sample, _) in &mut loaded {
+                sample.ending = None;
+            }
         }
         Ok(loaded)
     }
@@ -135,9 +137,13 @@ impl SampleArgs {
     ///
     /// If the user has added events or edited those fields, the story may end differently, so its endings no longer apply.
     fn is_whole_story(&self, loaded: &[(Sample, Vec<NewEvent>)], source: &Source) -> bool {
+        let Some(name) = self.scenario.as_deref() else {
+            return false;
+        };
+
         let outline = |all: &[(Sample, Vec<NewEvent>)]| -> Vec<_> {
-            let events = all.iter().flat_map(|(_, events)| events);
-            events
+            all.iter()
+                .flat_map(|(_, events)| events)
                 .map(|event| {
                     (
                         event.event_type.clone(),
@@ -147,10 +153,10 @@ impl SampleArgs {
                 })
                 .collect()
         };
-        let unedited = |name| with_events(scenarios::find(source.preset, name)?.samples()?, source);
-        (self.scenario.as_deref()).is_some_and(|name| {
-            unedited(name).is_ok_and(|story| outline(&story) == outline(loaded))
-        })
+        let unedited = scenarios::find(source.preset, name)
+            .and_then(scenarios::Scenario::samples)
+            .and_then(|samples| with_events(samples, source));
+        unedited.is_ok_and(|story| outline(&story) == outline(loaded))
     }
 }
 
@@ -171,13 +177,14 @@ impl Sample {
     /// Adds the content type and the id header, unless the sample has them.
     fn complete(&mut self, ids: &IdLocation) -> anyhow::Result<()> {
         let kind = media_type(&mut self.body);
-        let entry = self.headers.entry(header::CONTENT_TYPE);
-        entry.or_insert(kind);
+        self.headers.entry(header::CONTENT_TYPE).or_insert(kind);
+
         if let Some(name) = &ids.header
             && !self.headers.contains_key(name)
         {
-            let id = ids.id_for(&self.body);
-            let id = id.unwrap_or_else(|_| ids::id_from_hash(&self.body));
+            let id = ids
+                .id_for(&self.body)
+                .unwrap_or_else(|_| ids::id_from_hash(&self.body));
             let id = HeaderValue::from_str(&id)
                 .with_context(|| format!("the id of {} does not fit into a header", self.place))?;
             self.headers.insert(name, id);
@@ -192,7 +199,26 @@ impl Sample {
             url: None,
             now_ms: DISTANT_MS,
         };
-        let events = identify_sample(source, &Verified::unsigned(self.body.clone()), arrival);
+        let identified = identify_sample(source, &Verified::unsigned(self.body.clone()), arrival);
+        let json = Json::parse(&self.body);
+        let place = &self.place;
+
+        let events = match identified {
+            Ok(events) => events,
+            Err(refusal) => {
+                if refusal.reason == Reason::BodyNotJson
+                    && let Err(problem) = json
+                {
+                    bail!("could not read {place}: {problem}");
+                }
+                bail!(
+                    "the source {} refuses {place} as {}: {}",
+                    source.id,
+                    refusal.reason,
+                    refusal.reason.sentence()
+                );
+            }
+        };
 
         let is_unreadable = |event: &NewEvent| {
             matches!(
@@ -200,32 +226,22 @@ impl Sample {
                 InitialState::Settled(_, Reason::BodyNotJson)
             )
         };
+        if let Err(problem) = &json
+            && events.iter().any(is_unreadable)
+        {
+            bail!("could not read {place}: {problem}");
+        }
+
         let is_untyped =
             |event: &NewEvent| event.event_type == "unknown" && event.entity_id.is_empty();
-        let place = &self.place;
-        match (events, Json::parse(&self.body)) {
-            (Ok(events), Err(problem)) if events.iter().any(is_unreadable) => {
-                bail!("could not read {place}: {problem}")
-            }
-            (Ok(events), Ok(Json::Array(_)))
-                if events.len() == 1
-                    && events.iter().all(is_untyped)
-                    && source.preset.is_some() =>
-            {
-                bail!("{place} is a list; write one event per line")
-            }
-            (Ok(events), _) if events.is_empty() => bail!("{place} is a batch without events"),
-            (Ok(events), _) => Ok(events),
-            (Err(refusal), Err(problem)) if refusal.reason == Reason::BodyNotJson => {
-                bail!("could not read {place}: {problem}")
-            }
-            (Err(refusal), _) => bail!(
-                "the source {} refuses {place} as {}: {}",
-                source.id,
-                refusal.reason,
-                refusal.reason.sentence()
-            ),
+        let is_list = matches!(json, Ok(Json::Array(_)));
+        let is_one_untyped_event = events.len() == 1 && is_untyped(&events[0]);
+        if is_list && is_one_untyped_event && source.preset.is_some() {
+            bail!("{place} is a list; write one event per line");
         }
+
+        ensure!(!events.is_empty(), "{place} is a batch without events");
+        Ok(events)
     }
 }
 
@@ -241,6 +257,7 @@ pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) ->
     let Some(first) = events.first() else {
         return sample.place.clone();
     };
+
     // A generated id or a hash would tell the reader nothing.
     let has_id = !source.mapping.id_places().is_empty() && first.event_id.len() < 64;
     let name = if has_id {
@@ -249,6 +266,7 @@ pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) ->
         &sample.place
     };
     let name = name.split('@').next().unwrap_or(name);
+
     match (events.len(), &*first.event_type) {
         (1, "unknown") => name.to_owned(),
         (1, event_type) => format!("{name} ({event_type})"),
@@ -269,11 +287,10 @@ pub fn read_each(path: &Path, mut take: impl FnMut(Sample)) -> anyhow::Result<()
         };
 
         // Detect one event per line by the content, because a pipe has no extension such as `.jsonl`.
-        if lines().count() > 1
-            && lines()
-                .take(2)
-                .all(|(_, line)| is_form(line) || Json::parse(line).is_ok())
-        {
+        let is_event = |line: &[u8]| is_form(line) || Json::parse(line).is_ok();
+        let has_event_per_line =
+            lines().count() > 1 && lines().take(2).all(|(_, line)| is_event(line));
+        if has_event_per_line {
             for (number, line) in lines() {
                 take(unwrap(format!("{place}:{number}"), body.slice_ref(line))?);
             }
@@ -307,10 +324,10 @@ pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     };
 
     // An event's own body may have a field `headers` too, so that alone does not make it an envelope.
-    let envelope = serde_json::from_slice::<SampleEnvelope>(&text).ok();
-    let Some(envelope) =
-        envelope.filter(|found| found.payload_hash.is_some() || has_only_known_keys())
-    else {
+    let envelope = serde_json::from_slice::<SampleEnvelope>(&text)
+        .ok()
+        .filter(|found| found.payload_hash.is_some() || has_only_known_keys());
+    let Some(envelope) = envelope else {
         return Ok(Sample {
             place,
             headers: HeaderMap::new(),
@@ -354,12 +371,13 @@ pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
 ///
 /// Also trims the end of a form. An editor adds a newline there, which would become part of the last value.
 pub(crate) fn media_type(body: &mut Bytes) -> HeaderValue {
-    HeaderValue::from_static(if is_form(body.trim_ascii_end()) {
+    let name = if is_form(body.trim_ascii_end()) {
         *body = body.slice_ref(body.trim_ascii_end());
         "application/x-www-form-urlencoded"
     } else if body.trim_ascii_start().starts_with(b"<") {
         "application/xml"
     } else {
         "application/json"
-    })
+    };
+    HeaderValue::from_static(name)
 }

@@ -40,12 +40,12 @@ impl FromStr for Assignment {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (target, value) = text.split_once('=').ok_or("expected PATH=VALUE")?;
-        let (target, is_json) = target
-            .strip_suffix(':')
-            .map_or((target, false), |path| (path, true));
+        let is_json = target.ends_with(':');
+        let target = target.strip_suffix(':').unwrap_or(target);
         if is_json {
             Json::parse(value.as_bytes()).map_err(|_| format!("{value} is not JSON"))?;
         }
+
         let target = if let Some(name) = target.strip_prefix("header:") {
             AssignedField::Header(
                 name.parse()
@@ -102,6 +102,7 @@ impl Assignment {
             let value = at(&json, path).filter(|value| **value != Json::Null);
             has_value |= value.is_some();
             old.extend(value.and_then(edit::text).map(str::to_owned));
+
             let scalars = edit::scalars(&json).into_iter();
             let named = scalars.filter(|(path, _)| edit::names_an_id(path));
             ids.extend(named.filter_map(|(_, id)| edit::text(id).map(str::to_owned)));
@@ -147,6 +148,7 @@ impl Assignment {
         if let Some(null) = at(document, path) {
             return edit::replace(document, null, &new);
         }
+
         let (parent, _) = path.as_str().rsplit_once('/')?;
         let parent = at(document, &parent.parse().ok()?)?;
         let member = format!("{}:{new}", edit::quoted(path.tokens().last()?));
@@ -163,13 +165,17 @@ impl Assignment {
     fn replace_everywhere(&self, samples: &mut [Sample], old: &str) -> bool {
         let mut has_changed = edit_all(samples, |json| {
             edit::rewrite(json, |value| {
-                (edit::text(value) == Some(old)).then(|| self.spelled_like(value))
+                if edit::text(value) != Some(old) {
+                    return None;
+                }
+                Some(self.spelled_like(value))
             })
         });
-        for value in samples
+
+        let header_values = samples
             .iter_mut()
-            .flat_map(|sample| sample.headers.values_mut())
-        {
+            .flat_map(|sample| sample.headers.values_mut());
+        for value in header_values {
             if *value == old
                 && let Ok(new) = self.value.parse()
             {

@@ -9,17 +9,22 @@ pub(crate) fn rewrite(
     document: &Json<'_>,
     mut replace: impl FnMut(&Json<'_>) -> Option<String>,
 ) -> Option<String> {
-    let (mut text, mut has_changed) = (String::new(), false);
+    let mut text = String::new();
+    let mut has_changed = false;
     write(document, &mut text, &mut |value| {
         replace(value).inspect(|_| has_changed = true)
     });
-    has_changed.then_some(text)
+    if has_changed { Some(text) } else { None }
 }
 
 /// Serializes a document with `new` in place of `old`, which must be a reference into that document.
 pub(crate) fn replace(document: &Json<'_>, old: &Json<'_>, new: &str) -> Option<String> {
     rewrite(document, |value| {
-        is_same(value, old).then(|| new.to_owned())
+        if is_same(value, old) {
+            Some(new.to_owned())
+        } else {
+            None
+        }
     })
 }
 
@@ -33,10 +38,14 @@ fn write(
     text: &mut String,
     replace: &mut dyn FnMut(&Json<'_>) -> Option<String>,
 ) {
+    if let Some(new) = replace(value) {
+        text.push_str(&new);
+        return;
+    }
+
     let comma = |index: usize| if index == 0 { "" } else { "," };
-    match (replace(value), value) {
-        (Some(new), _) => text.push_str(&new),
-        (None, Json::Array(items)) => {
+    match value {
+        Json::Array(items) => {
             text.push('[');
             for (index, item) in items.iter().enumerate() {
                 text.push_str(comma(index));
@@ -44,7 +53,7 @@ fn write(
             }
             text.push(']');
         }
-        (None, Json::Object(members)) => {
+        Json::Object(members) => {
             text.push('{');
             for (index, (key, member)) in members.iter().enumerate() {
                 let _ = write!(text, "{}{}:", comma(index), Json::String(key.clone()));
@@ -52,26 +61,30 @@ fn write(
             }
             text.push('}');
         }
-        (None, scalar) => drop(write!(text, "{scalar}")),
+        scalar => {
+            let _ = write!(text, "{scalar}");
+        }
     }
 }
 
 /// Lists the strings and numbers of a document, each with its JSON pointer.
 pub(crate) fn scalars<'j, 'a>(document: &'j Json<'a>) -> Vec<(String, &'j Json<'a>)> {
-    let (mut found, mut next) = (Vec::new(), vec![(String::new(), document)]);
-    while let Some((path, value)) = next.pop() {
+    let mut found = Vec::new();
+    let mut stack = vec![(String::new(), document)];
+    while let Some((path, value)) = stack.pop() {
         match value {
             Json::Array(items) => {
-                let items = items.iter().enumerate().rev();
-                next.extend(items.map(|(index, item)| (format!("{path}/{index}"), item)));
+                for (index, item) in items.iter().enumerate().rev() {
+                    stack.push((format!("{path}/{index}"), item));
+                }
             }
-            Json::Object(members) => next.extend(members.iter().rev().map(|(key, member)| {
-                let key = key.as_str().unwrap_or_default();
-                (
-                    format!("{path}/{}", key.replace('~', "~0").replace('/', "~1")),
-                    member,
-                )
-            })),
+            Json::Object(members) => {
+                for (key, member) in members.iter().rev() {
+                    let key = key.as_str().unwrap_or_default();
+                    let token = key.replace('~', "~0").replace('/', "~1");
+                    stack.push((format!("{path}/{token}"), member));
+                }
+            }
             Json::String(_) | Json::Number(_) => found.push((path, value)),
             Json::Null | Json::Bool(_) => {}
         }
@@ -89,11 +102,11 @@ pub(crate) fn text<'j>(value: &'j Json<'_>) -> Option<&'j str> {
 
 /// Formats a text as JSON of the same type as `old`. A text that is not valid for that type becomes a string.
 pub(crate) fn like(old: &Json<'_>, text: &str) -> String {
-    match (old, Json::parse(text.as_bytes())) {
-        (Json::String(_) | Json::Null, _) | (_, Err(_)) => quoted(text),
-        (_, Ok(new)) if std::mem::discriminant(&new) == std::mem::discriminant(old) => {
-            new.to_string()
-        }
+    if matches!(old, Json::String(_) | Json::Null) {
+        return quoted(text);
+    }
+    match Json::parse(text.as_bytes()) {
+        Ok(new) if std::mem::discriminant(&new) == std::mem::discriminant(old) => new.to_string(),
         _ => quoted(text),
     }
 }

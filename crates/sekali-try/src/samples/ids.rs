@@ -14,11 +14,12 @@ pub(crate) struct IdLocation {
 impl IdLocation {
     /// Picks the first header and the first JSON pointer from a receiver's value sources.
     pub(crate) fn from_sources<'p>(sources: impl Iterator<Item = &'p ValueSource>) -> Self {
-        let (mut header, mut body) = (None, None);
+        let mut header = None;
+        let mut body = None;
         for source in sources {
             match source {
-                ValueSource::Header(name) => header = header.or_else(|| Some(name.clone())),
-                ValueSource::Body(path) => body = body.or_else(|| path.pointer().cloned()),
+                ValueSource::Header(name) if header.is_none() => header = Some(name.clone()),
+                ValueSource::Body(path) if body.is_none() => body = path.pointer().cloned(),
                 _ => {}
             }
         }

@@ -36,6 +36,7 @@ impl EventInput {
             (path.display().to_string(), File::open(path))
         };
         let file = file.with_context(|| format!("could not read {name}"))?;
+
         let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
         let mut input = Self {
             is_file: file.metadata()?.is_file(),
@@ -45,6 +46,7 @@ impl EventInput {
             line: 0,
             has_events: false,
         };
+
         if let Ok([0xff, 0xfe, ..] | [0xfe, 0xff, ..]) = input.reader.fill_buf() {
             output::note(
                 "warning: the input is UTF-16, which no receiver reads as JSON; save it as UTF-8",
@@ -94,11 +96,13 @@ impl EventInput {
         if !self.is_file {
             return Ok(None);
         }
+
         let start = self.reader.stream_position()?;
         let mut count = 0;
         while self.next(&prepare)?.is_some() {
             count += 1;
         }
+
         self.reader.seek(SeekFrom::Start(start))?;
         self.line = 0;
         Ok(Some(count))
@@ -116,7 +120,8 @@ impl EventInput {
         // A container may have no temporary folder. The bodies then stay in memory.
         let _ = spool.roll();
 
-        let (mut spans, mut offset) = (Vec::new(), 0);
+        let mut spans = Vec::new();
+        let mut offset = 0;
         while let Some(body) = self.next(|body| prepare(body.clone()).map(|_| body))? {
             spool.write_all(&body).context(FAILED)?;
             spans.extend(std::iter::repeat_n((offset, body.len()), copies));
@@ -206,7 +211,8 @@ struct BracketCounter {
 
 impl BracketCounter {
     fn is_open_after(&mut self, line: &[u8]) -> bool {
-        let (mut bytes, mut is_in_string) = (line.iter(), false);
+        let mut bytes = line.iter();
+        let mut is_in_string = false;
         while let Some(byte) = bytes.next() {
             match byte {
                 b'"' => is_in_string = !is_in_string,

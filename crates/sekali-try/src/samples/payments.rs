@@ -32,9 +32,11 @@ const OPTIONAL: [&str; 2] = ["$MORE", "$FIRST"];
 
 impl PaymentScenario {
     pub(super) fn scenarios(&self) -> Vec<Scenario> {
-        let [pending, failed, refunded] =
-            [&self.pending, &self.failed, &self.refunded].map(Option::as_ref);
+        let pending = self.pending.as_ref();
         let paid = Some(&self.paid);
+        let failed = self.failed.as_ref();
+        let refunded = self.refunded.as_ref();
+
         let last = Some(FinalState::Final);
         let (two_payments, second) = if refunded.is_some() {
             (
@@ -65,8 +67,8 @@ impl PaymentScenario {
             ),
         ];
 
-        all.extend(refunded.map(|_| {
-            self.scenario(
+        if refunded.is_some() {
+            all.push(self.scenario(
                 "refund",
                 "an order is paid, and then refunded",
                 "the order is refunded",
@@ -75,8 +77,8 @@ impl PaymentScenario {
                     (1, paid, Some(FinalState::Refunded)),
                     (1, refunded, last),
                 ],
-            )
-        }));
+            ));
+        }
         all
     }
 
@@ -101,16 +103,7 @@ impl PaymentScenario {
         let events = (1_u8..)
             .zip(steps)
             .map(|(number, (attempt, state, ending))| {
-                let fill = |text: &String| {
-                    let filled = state.iter().fold(text.clone(), |text, (name, value)| {
-                        text.replace(&format!("${name}"), value)
-                    });
-                    let rest = OPTIONAL
-                        .iter()
-                        .fold(filled, |text, name| text.replace(name, ""));
-                    rest.replace("$EVENT", &number.to_string())
-                        .replace("$ATTEMPT", &attempt.to_string())
-                };
+                let fill = |template: &str| fill_in(template, state, number, *attempt);
                 ScenarioEvent {
                     like: None,
                     ending,
@@ -133,4 +126,17 @@ impl PaymentScenario {
             event: events.collect(),
         }
     }
+}
+
+/// Replaces the variables of a template, for the event and the payment attempt with these numbers.
+fn fill_in(template: &str, state: &Variables, event: u8, attempt: u8) -> String {
+    let mut text = template.to_owned();
+    for (name, value) in state {
+        text = text.replace(&format!("${name}"), value);
+    }
+    for name in OPTIONAL {
+        text = text.replace(name, "");
+    }
+    text.replace("$EVENT", &event.to_string())
+        .replace("$ATTEMPT", &attempt.to_string())
 }

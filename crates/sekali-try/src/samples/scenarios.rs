@@ -149,16 +149,15 @@ pub(crate) fn of(preset: &Preset) -> &'static [Scenario] {
 fn parse(name: &str, text: &str) -> Vec<Scenario> {
     let mut file: ScenarioFile = toml::from_str(text)
         .unwrap_or_else(|problem| panic!("the scenarios of {name} cannot be read: {problem}"));
-    file.scenario.extend(
-        file.payments
-            .iter()
-            .flat_map(super::payments::PaymentScenario::scenarios),
-    );
-    for event in file
+    if let Some(payments) = &file.payments {
+        file.scenario.extend(payments.scenarios());
+    }
+
+    let events = file
         .scenario
         .iter_mut()
-        .flat_map(|scenario| &mut scenario.event)
-    {
+        .flat_map(|scenario| &mut scenario.event);
+    for event in events {
         event.like = event.like.as_ref().map(|name| file.objects[name].clone());
         event.headers.extend(file.headers.clone());
     }
@@ -187,16 +186,15 @@ pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<&'stat
 
 /// Returns a sentence that lists the preset's scenarios, or else the presets that have some.
 pub(super) fn offer(preset: Option<&Preset>) -> String {
-    match preset.map(|preset| (preset, of(preset))) {
-        Some((preset, all)) if !all.is_empty() => {
-            let names: Vec<&str> = all.iter().map(|scenario| &*scenario.name).collect();
-            format!("The preset {} has these: {}", preset.name, names.join(", "))
-        }
-        _ => {
-            let names: Vec<&str> = FILES.iter().map(|(name, _)| *name).collect();
-            format!("Only these presets have scenarios: {}", names.join(", "))
-        }
+    if let Some(preset) = preset
+        && !of(preset).is_empty()
+    {
+        let names: Vec<&str> = of(preset).iter().map(|scenario| &*scenario.name).collect();
+        return format!("The preset {} has these: {}", preset.name, names.join(", "));
     }
+
+    let names: Vec<&str> = FILES.iter().map(|(name, _)| *name).collect();
+    format!("Only these presets have scenarios: {}", names.join(", "))
 }
 
 impl Scenario {
