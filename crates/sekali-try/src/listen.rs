@@ -194,8 +194,11 @@ impl ListenSession {
             event_id,
             ..
         } = message;
-        let (status, took) = (answer.status, took.as_millis());
-        output::line(&format!("{event_type}  {event_id}  {status} in {took} ms"));
+        let status = answer.status;
+        let took_ms = took.as_millis();
+        output::line(&format!(
+            "{event_type}  {event_id}  {status} in {took_ms} ms"
+        ));
         if status >= 400 {
             output::line(&format!("  {}", body_excerpt(&answer)));
         }
@@ -204,12 +207,16 @@ impl ListenSession {
 
     fn matches_filters(&self, message: &FetchedMessage, body: &[u8]) -> bool {
         let ListenArgs { source, types, .. } = &self.options;
-        let mut patterns = types.iter();
-        source
+        let is_of_source = source
             .as_ref()
-            .is_none_or(|source| *source == message.source)
-            && (types.is_empty()
-                || patterns.any(|pattern| matches_pattern(pattern, &message.event_type)))
+            .is_none_or(|source| *source == message.source);
+        let is_of_type = types.is_empty()
+            || types
+                .iter()
+                .any(|pattern| matches_pattern(pattern, &message.event_type));
+
+        is_of_source
+            && is_of_type
             && super::where_filter::matches_where(
                 self.filter.as_ref(),
                 &message.event_id,
@@ -253,16 +260,17 @@ impl ListenSession {
         .map(|(name, value)| (name.to_owned(), value.clone()));
         for (name, value) in message.headers.clone().into_iter().chain(metadata) {
             // Skip an id that is not a valid header value. It is also in the body.
-            if let (Ok(name), Ok(value)) = (name.parse::<http::HeaderName>(), value.parse()) {
+            if let Ok(name) = name.parse::<http::HeaderName>()
+                && let Ok(value) = value.parse()
+            {
                 headers.insert(name, value);
             }
         }
 
-        let request = Outgoing::post(&self.options.to, headers, body.clone());
-        let request = match &self.signer {
-            Some(signer) => signer.sign_request(request, Clock::System.now_ms())?,
-            None => request,
-        };
+        let mut request = Outgoing::post(&self.options.to, headers, body.clone());
+        if let Some(signer) = &self.signer {
+            request = signer.sign_request(request, Clock::System.now_ms())?;
+        }
         Ok(Call {
             url: request.url,
             headers: request.headers,

@@ -194,14 +194,12 @@ fn tie_breakers(preset: &Preset) -> String {
         None => {}
     }
 
-    rules.push(
-        if preset.clock.is_coarse() {
-            "arrival"
-        } else {
-            "event id"
-        }
-        .to_owned(),
-    );
+    let last_rule = if preset.clock.is_coarse() {
+        "arrival"
+    } else {
+        "event id"
+    };
+    rules.push(last_rule.to_owned());
     rules.join(", then ")
 }
 
@@ -213,7 +211,8 @@ fn customer(preset: &Preset) -> String {
         parts.push(code(&list_of(&customers.id.0)));
     }
     if !customers.own_types.is_empty() {
-        let (id, types) = (list_of(&customers.own_id.0), customers.own_types.join(", "));
+        let id = list_of(&customers.own_id.0);
+        let types = customers.own_types.join(", ");
         parts.push(format!("{} in {}", code(&id), code(&types)));
     }
     if !customers.prefix.is_empty() {
@@ -235,7 +234,8 @@ fn environment_mark(preset: &Preset) -> Option<String> {
 fn objects_with_states(preset: &Preset) -> Vec<String> {
     let objects = preset.payloads().objects.into_iter();
     objects
-        .filter_map(|(name, object)| object.states.map(|_| name))
+        .filter(|(_, object)| object.states.is_some())
+        .map(|(name, _)| name)
         .collect()
 }
 
@@ -253,24 +253,39 @@ fn list_of(list: &[ValueSource]) -> String {
 fn index() -> String {
     let mut text = String::from(concat!(
         "# Providers\n\n",
-        "A *preset* tells Sekali how a provider signs its webhooks, and where an event's id, type and time are. To use one, name it in a source:\n\n",
-        "```toml\n[[source]]\nid = \"stripe\"\npreset = \"stripe\"\nsecrets = [\"env:STRIPE_WEBHOOK_SECRET\"]\n```\n\n",
-        "Each preset has a page with the settings that it applies, which `sekali providers NAME` prints too. A key that you set in the source overrides the preset's value.\n",
-        "[Describe a provider](own-provider.md) explains those keys. Some event types read their entity and time from other fields than the page lists.\n",
-        "The `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name those types.\n\n",
-        "The pages are generated from the preset files, and a test keeps them current. An item marked *unconfirmed* comes from general knowledge, and was not\n",
-        "checked against a reference. Check such an item before you rely on it. A value marked *not signed* can be changed by anyone who has seen a request,\n",
-        "at least in some of the provider's requests. A *fallback* is a later field in a list, which Sekali reads only if the earlier ones are missing.\n\n",
+        "A *preset* tells Sekali how a provider signs its webhooks, and where an event's id, type \
+         and time are. To use one, name it in a source:\n\n",
+        "```toml\n[[source]]\nid = \"stripe\"\npreset = \"stripe\"\n\
+         secrets = [\"env:STRIPE_WEBHOOK_SECRET\"]\n```\n\n",
+        "Each preset has a page with the settings that it applies, which `sekali providers NAME` \
+         prints too. A key that you set in the source overrides the preset's value.\n",
+        "[Describe a provider](own-provider.md) explains those keys. Some event types read their \
+         entity and time from other fields than the page lists.\n",
+        "The `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name \
+         those types.\n\n",
+        "The pages are generated from the preset files, and a test keeps them current. An item \
+         marked *unconfirmed* comes from general knowledge, and was not\n",
+        "checked against a reference. Check such an item before you rely on it. A value marked \
+         *not signed* can be changed by anyone who has seen a request,\n",
+        "at least in some of the provider's requests. A *fallback* is a later field in a list, \
+         which Sekali reads only if the earlier ones are missing.\n\n",
         "| column | means |\n| --- | --- |\n",
-        "| checked: envelope | Sample requests test the signature, the event id and the event type. The table mapping that `sekali init` proposes is not tested, and `init` says so. |\n",
-        "| checked: tables | The table mappings are tested too. For each kind of object on the provider's page, a sequence of sample events must leave the expected rows. ",
-        "A language model wrote those events, based on a public sample or SDK type. No live account was used. |\n",
+        "| checked: envelope | Sample requests test the signature, the event id and the event \
+         type. The table mapping that `sekali init` proposes is not tested, and `init` says so. \
+         |\n",
+        "| checked: tables | The table mappings are tested too. For each kind of object on the \
+         provider's page, a sequence of sample events must leave the expected rows. ",
+        "A language model wrote those events, based on a public sample or SDK type. No live \
+         account was used. |\n",
         "| signed | Which part of a request the signature covers. |\n",
-        "| replay guard | If it is on, a body that arrives again under a new event id is [not applied](monitoring.md#repeated-bodies), because it may be a captured request. |\n",
+        "| replay guard | If it is on, a body that arrives again under a new event id is \
+         [not applied](monitoring.md#repeated-bodies), because it may be a captured request. |\n",
         "| success | The HTTP status with which Sekali answers a new event. |\n",
         "| retries | How long the provider keeps retrying a failed delivery. |\n\n",
-        "| preset | provider | checked | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- | --- |\n",
+        "| preset | provider | checked | signed | replay guard | success | retries |\n",
+        "| --- | --- | --- | --- | --- | --- | --- |\n",
     ));
+
     for preset in Preset::all() {
         let _ = writeln!(
             text,
@@ -293,13 +308,11 @@ fn page(preset: &Preset) -> String {
 }
 
 fn tables(preset: &Preset) -> Vec<ProviderLine> {
-    let checked = match Vec::from_iter(scenarios::checked_objects(preset)).join(", ") {
-        objects if objects.is_empty() => {
-            "the signature, event id and event type, but no table mapping".to_owned()
-        }
-        objects => {
-            format!("the signature, event id and event type, and the table mappings for {objects}")
-        }
+    let objects = Vec::from_iter(scenarios::checked_objects(preset)).join(", ");
+    let checked = if objects.is_empty() {
+        "the signature, event id and event type, but no table mapping".to_owned()
+    } else {
+        format!("the signature, event id and event type, and the table mappings for {objects}")
     };
 
     let payloads = preset.payloads();
@@ -324,14 +337,11 @@ fn tables(preset: &Preset) -> Vec<ProviderLine> {
         lines.push((format!("limits of `{name}`"), sublist(&object.limits)));
     }
     for scenario in scenarios::of(preset) {
-        let origin = scenario
-            .shaped_after
-            .as_ref()
-            .map(|origin| format!(" (modelled on {origin})"));
-        lines.push((
-            format!("scenario `{}`", scenario.name),
-            scenario.about.clone() + &origin.unwrap_or_default(),
-        ));
+        let mut about = scenario.about.clone();
+        if let Some(origin) = &scenario.shaped_after {
+            about += &format!(" (modelled on {origin})");
+        }
+        lines.push((format!("scenario `{}`", scenario.name), about));
     }
     lines
 }
@@ -356,6 +366,7 @@ fn description(preset: &Preset) -> String {
         ("Tables and sample events", tables(preset)),
         ("Where these facts come from", evidence(preset).to_vec()),
     ];
+
     for (heading, mut lines) in sections {
         lines.retain(|(_, value)| !value.is_empty() && value != "`-`");
         if !lines.is_empty() {
@@ -380,13 +391,18 @@ type ProviderLine = (String, String);
 fn verification(preset: &Preset) -> Vec<ProviderLine> {
     let mut lines = vec![("secret".to_owned(), preset.secret.clone())];
     for (name, rule) in &preset.settings {
-        let kind = match (&rule.default, rule.optional) {
-            (Some(default), _) if !default.is_empty() => format!(" (`{default}` by default)"),
-            (Some(_), _) | (None, true) => " (optional)".to_owned(),
-            (None, false) => String::new(),
+        let kind = if let Some(default) = &rule.default
+            && !default.is_empty()
+        {
+            format!(" (`{default}` by default)")
+        } else if rule.optional || rule.default.is_some() {
+            " (optional)".to_owned()
+        } else {
+            String::new()
         };
         lines.push((format!("setting `{name}`"), format!("{}{kind}", rule.about)));
     }
+
     let handshakes = preset
         .handshakes
         .iter()
@@ -426,6 +442,7 @@ fn signed_places<'p>(
     let Some(places) = places.filter(|places| !places.0.is_empty()) else {
         return String::new();
     };
+
     let decode = preset.map.decode();
     let is_signed = |places: &[ValueSource]| signs_values(&preset.schemes, &decode, places);
     let lists = Vec::from_iter(
@@ -464,6 +481,12 @@ fn mapping(preset: &Preset) -> [ProviderLine; 16] {
         .iter()
         .map(|pattern| format!("`{}`", pattern.as_str()));
     let volatile = preset.volatile.iter().map(|path| format!("`{path}`"));
+    let id_parts = preset
+        .rules()
+        .rules
+        .iter()
+        .flat_map(|rule| rule.event_id_suffix.iter().chain(&rule.delivery_id))
+        .map(|places| code(&list_of(&places.0)));
 
     [
         (
@@ -497,14 +520,7 @@ fn mapping(preset: &Preset) -> [ProviderLine; 16] {
         ),
         (
             "also part of the event id, for some or all event types".to_owned(),
-            preset
-                .rules()
-                .rules
-                .iter()
-                .flat_map(|rule| rule.event_id_suffix.iter().chain(&rule.delivery_id))
-                .map(|places| code(&list_of(&places.0)))
-                .collect::<Vec<_>>()
-                .join(", "),
+            id_parts.collect::<Vec<_>>().join(", "),
         ),
         (
             "with `revision = 2`".to_owned(),
@@ -598,6 +614,7 @@ fn reconciling(api: &Api) -> Vec<ProviderLine> {
         ""
     };
     let days = api.keeps.0.as_secs() / 86_400;
+
     let mut lines = vec![
         (
             "`sekali reconcile` reads".to_owned(),
@@ -611,11 +628,9 @@ fn reconciling(api: &Api) -> Vec<ProviderLine> {
             api.permission.clone(),
         ),
     ];
-    lines.extend(
-        api.settings
-            .iter()
-            .map(|(name, about)| (format!("`api.settings.{name}`"), about.clone())),
-    );
+    for (name, about) in &api.settings {
+        lines.push((format!("`api.settings.{name}`"), about.clone()));
+    }
     lines.push(("limits of `reconcile`".to_owned(), sublist(&api.limits)));
     lines
 }
@@ -626,10 +641,10 @@ fn objects_of(preset: &Preset) -> ObjectApi {
 
 fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
     let names = |are_listed: bool| {
-        let objects = api
-            .objects
-            .iter()
-            .filter(|object| object.list.is_empty() != are_listed);
+        let objects = api.objects.iter().filter(|object| {
+            let is_listed = !object.list.is_empty();
+            is_listed == are_listed
+        });
         Vec::from_iter(objects.map(|object| format!("`{}`", object.name))).join(", ")
     };
     let fetch = match api.fetch {
@@ -639,6 +654,13 @@ fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
         }
         Some(FetchRules::Confirm(_)) => "holds each notification until the API confirms it",
         None => "",
+    };
+    let endpoint = match &api.endpoint {
+        Some(endpoint) => format!(
+            "`sekali doctor` checks them, and you change them in {}",
+            endpoint.place
+        ),
+        None => String::new(),
     };
 
     let lines = [
@@ -651,18 +673,7 @@ fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
             names(false),
         ),
         ("`fetch = true`", fetch.to_owned()),
-        (
-            "the webhook endpoint's settings",
-            api.endpoint
-                .iter()
-                .map(|endpoint| {
-                    format!(
-                        "`sekali doctor` checks them, and you change them in {}",
-                        endpoint.place
-                    )
-                })
-                .collect(),
-        ),
+        ("the webhook endpoint's settings", endpoint),
         ("`api.key` for `import` and `fetch`", api.permission.clone()),
         ("limits of `import` and `fetch`", sublist(&api.limits)),
     ];

@@ -178,55 +178,59 @@ impl SendArgs {
 
     /// Returns where to send and how to sign: as the source in `--source` says, or else as `--url` and the related options say.
     async fn signer(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
-        let Some(id) = &self.source else {
-            let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
-            let secret = self.secret.as_deref().unwrap_or_default();
-            let (ids, verifier) = match &self.preset {
-                Some(name) => {
-                    let (preset, verifier) = preset_verifier(name, &self.settings, secret)?;
-                    let ids = preset
-                        .map
-                        .event_id
-                        .as_ref()
-                        .map_or(&[][..], |ids| ids.places());
-                    (IdLocation::from_sources(ids.iter()), verifier)
-                }
-                None => {
-                    let schemes: Vec<Scheme> =
-                        Scheme::generic(&self.scheme).cloned().into_iter().collect();
-                    let secret = read_secret(secret)?;
-                    let verifier = Verifier::new(&schemes, &[secret], Settings::default(), WINDOW)?;
-                    (IdLocation::generic()?, verifier)
-                }
-            };
+        match &self.source {
+            Some(id) => self.signer_for_source(id).await,
+            None => self.signer_for_url(),
+        }
+    }
 
-            let roots = self.ca_file.as_deref().map(|path| {
-                files::read(path).with_context(|| format!("could not read {}", path.display()))
-            });
-            let target = SendTarget::with_roots(&url, roots.transpose()?.as_deref())?;
-            let url = self
-                .public_url
-                .as_deref()
-                .map_or(Ok(url), |url| resolve_url("--public-url", url))?;
-            let preset = self.preset.as_deref().and_then(Preset::find);
-            return Ok((
-                target,
-                RequestSigner {
-                    verifier,
-                    ids,
-                    preset,
-                    source: None,
-                    url,
-                },
-            ));
+    fn signer_for_url(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
+        let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
+        let secret = self.secret.as_deref().unwrap_or_default();
+        let (ids, verifier) = match &self.preset {
+            Some(name) => {
+                let (preset, verifier) = preset_verifier(name, &self.settings, secret)?;
+                let ids = preset
+                    .map
+                    .event_id
+                    .as_ref()
+                    .map_or(&[][..], |ids| ids.places());
+                (IdLocation::from_sources(ids.iter()), verifier)
+            }
+            None => {
+                let schemes: Vec<Scheme> =
+                    Scheme::generic(&self.scheme).cloned().into_iter().collect();
+                let secret = read_secret(secret)?;
+                let verifier = Verifier::new(&schemes, &[secret], Settings::default(), WINDOW)?;
+                (IdLocation::generic()?, verifier)
+            }
         };
 
+        let roots = self.ca_file.as_deref().map(|path| {
+            files::read(path).with_context(|| format!("could not read {}", path.display()))
+        });
+        let target = SendTarget::with_roots(&url, roots.transpose()?.as_deref())?;
+
+        let public_url = match &self.public_url {
+            Some(public_url) => resolve_url("--public-url", public_url)?,
+            None => url,
+        };
+        let signer = RequestSigner {
+            verifier,
+            ids,
+            preset: self.preset.as_deref().and_then(Preset::find),
+            source: None,
+            url: public_url,
+        };
+        Ok((target, signer))
+    }
+
+    async fn signer_for_source(&self, id: &str) -> anyhow::Result<(SendTarget, RequestSigner)> {
         let config = self.config.load()?;
         let sources = config.sources()?;
-        let name = id.clone();
         let source = sources.get(id).ok_or(Error::NotFound {
             what: "source",
-            name,
+            name: id.to_owned(),
         })?;
         let identity = SigningIdentity::read(&config, source, self.tenant.as_deref()).await?;
         let verifier = identity
@@ -265,13 +269,15 @@ impl SendArgs {
             return self.edited_requests(signer, &ids, copies);
         }
 
-        let (url, extra_headers) = (signer.url.clone(), self.samples.headers.clone());
+        let url = signer.url.clone();
+        let extra_headers = self.samples.headers.clone();
         let prepare = move |text: Bytes| {
             let Sample {
                 mut headers,
                 mut body,
                 ..
             } = samples::unwrap("the event".to_owned(), text)?;
+
             let media_type = samples::media_type(&mut body);
             headers.entry(header::CONTENT_TYPE).or_insert(media_type);
             if let Some(name) = &ids.header
@@ -317,11 +323,16 @@ impl SendArgs {
         ids: &IdLocation,
         copies: usize,
     ) -> anyhow::Result<(UnsignedRequests, Option<usize>)> {
-        let files = Vec::from_iter(self.samples.scenario.is_none().then(|| self.file.clone()));
-        let samples = self.samples.load(&files, signer.preset, ids)?.into_iter();
-        let requests =
-            samples.map(|sample| Request::post(&signer.url, sample.headers, sample.body));
-        let mut requests: Vec<_> = requests
+        let files = if self.samples.scenario.is_some() {
+            Vec::new()
+        } else {
+            vec![self.file.clone()]
+        };
+        let samples = self.samples.load(&files, signer.preset, ids)?;
+
+        let mut requests: Vec<_> = samples
+            .into_iter()
+            .map(|sample| Request::post(&signer.url, sample.headers, sample.body))
             .flat_map(|request| iter::repeat_n(request, copies))
             .collect();
         if let Some(seed) = self.shuffle {
@@ -359,14 +370,15 @@ impl SendArgs {
         });
         output::table(&["status", "outcome", "count"], rows.collect());
         output::line(&format!(
-            "\n{count} sent, {per_second:.0} per second; latency {median:.1} ms (median), {p99:.1} ms (p99), {longest:.1} ms (max)"
+            "\n{count} sent, {per_second:.0} per second; latency {median:.1} ms (median), {p99:.1} \
+             ms (p99), {longest:.1} ms (max)"
         ));
 
-        if stats
+        let has_rejected_signature = stats
             .answers
-            .iter()
-            .any(|((_, outcome), _)| outcome == "rejected_signature")
-        {
+            .keys()
+            .any(|(_, outcome)| outcome == "rejected_signature");
+        if has_rejected_signature {
             output::line("Run `sekali verify --rejected` to see why a signature was rejected.");
         }
         Ok(())
@@ -414,10 +426,16 @@ fn sign_now(signer: &RequestSigner, path: &str, request: &Request) -> SignedRequ
         .verifier
         .sign_request(request.clone(), Clock::System.now_ms())
         .unwrap_or_else(|_| request.clone());
+
     // Some schemes append a token to the URL's path or query.
     let added = signed.url.strip_prefix(&signer.url).unwrap_or_default();
+    let longer_path = if added.is_empty() {
+        None
+    } else {
+        Some(format!("{path}{added}"))
+    };
     SignedRequest {
-        path: (!added.is_empty()).then(|| format!("{path}{added}")),
+        path: longer_path,
         headers: signed.headers,
         body: signed.body,
     }
@@ -428,20 +446,17 @@ fn print_requests(signer: &RequestSigner, requests: UnsignedRequests) -> anyhow:
         let signed = signer
             .verifier
             .sign_request(request?, Clock::System.now_ms())?;
-        let headers: serde_json::Map<String, serde_json::Value> = signed
-            .headers
-            .iter()
-            .map(|(name, value)| {
-                (
-                    name.to_string(),
-                    String::from_utf8_lossy(value.as_bytes()).into(),
-                )
-            })
-            .collect();
+
+        let mut headers = serde_json::Map::new();
+        for (name, value) in &signed.headers {
+            let value = String::from_utf8_lossy(value.as_bytes());
+            headers.insert(name.to_string(), value.into());
+        }
         let line = serde_json::json!({
             "method": signed.method.as_str(), "url": signed.url, "headers": headers,
             "body": String::from_utf8_lossy(&signed.body),
         });
+
         output::json_line(&line)?;
         if output::is_closed() {
             break;
@@ -453,8 +468,8 @@ fn print_requests(signer: &RequestSigner, requests: UnsignedRequests) -> anyhow:
 pub(crate) fn read_secret(reference: &str) -> anyhow::Result<Secret> {
     anyhow::ensure!(
         reference.starts_with("env:") || reference.starts_with("file:"),
-        "a secret on the command line would stay in the shell's history; put it into a variable (export NAME=…) and write \
-         env:NAME, or write file:PATH"
+        "a secret on the command line would stay in the shell's history; put it into a variable \
+         (export NAME=…) and write env:NAME, or write file:PATH"
     );
     let bytes = resolve_secret(reference).map_err(|problem| anyhow::anyhow!(problem))?;
     Secret::new(bytes).map_err(|problem| anyhow::anyhow!("{reference} {problem}"))

@@ -32,7 +32,8 @@ impl SendWarnings {
         {
             self.has_other_encoding = true;
             output::note(&format!(
-                "warning: a body is not UTF-8 (at byte {}), and is sent as it is; save the file as UTF-8, not as UTF-16 or ANSI",
+                "warning: a body is not UTF-8 (at byte {}), and is sent as it is; save the file as \
+                 UTF-8, not as UTF-16 or ANSI",
                 offset + 1
             ));
         }
@@ -47,7 +48,8 @@ impl SendWarnings {
         {
             self.has_unreadable = true;
             output::note(&format!(
-                "warning: a body is neither JSON nor a form ({error}), and is sent as it is; a file with one event in each line must end in .jsonl"
+                "warning: a body is neither JSON nor a form ({error}), and is sent as it is; a \
+                 file with one event in each line must end in .jsonl"
             ));
         }
 
