@@ -22,79 +22,57 @@ use sekali_verify::{Payloads, Preset, ValueSource, View};
 use crate::handler::ErasedHandler;
 use crate::mapping::{ActiveRules, FieldReader, Mapping};
 
-mod column;
-mod computed;
-pub(crate) mod context;
+mod check;
 mod definition;
-mod field;
-mod filter;
 mod follow;
 mod footprint;
 mod imports;
 mod key;
-mod list;
-mod message;
+mod kind;
 mod mismatch;
-pub(crate) mod money;
-mod needs;
-mod object_risks;
-mod parameter;
-mod path;
 mod plan;
-mod privacy;
-mod readable;
 mod reading;
-mod remedy;
-mod risks;
-mod row;
-mod samples;
-mod shape;
-mod source_risks;
-mod spelling;
 mod state_column;
-mod statements;
 mod states;
 mod stored_rows;
 mod tables;
-mod tenant;
-mod transition;
-mod value;
+pub(crate) mod value;
 
-pub(crate) use column::ParameterDefinition;
-pub use column::{ColumnDefinition, ValueDefinition};
-pub(crate) use context::ContextPaths;
+pub(crate) use check::needs::{SourceEffects, check_row_dependencies};
+pub use check::remedy::OrderDifference;
+pub(crate) use check::risks::between as risk_between;
+pub use check::spelling::UnknownName;
 use definition::ActionSettings;
 pub use definition::EffectDefinition;
 pub(crate) use definition::EffectKindName;
-pub use field::{EventField, FieldRef, FieldRefs};
-pub use filter::{Filter, FilterSandbox};
 pub use footprint::{ColumnValue, GivenColumn};
 pub use imports::{ImportWriteMask, ObjectForm};
 pub use key::{ColumnLookup, RowKey};
 pub use key::{ColumnLookups, column_signature};
-pub use list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
-pub use message::{MessageEffect, PlannedMessage};
+pub use kind::list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
+pub use kind::message::{MessageEffect, PlannedMessage};
+pub use kind::row::{NoRow, PlannedRow, RowEffect};
+pub use kind::statements::{PlannedStatements, Statements};
+pub use kind::transition::{PlannedTransition, Transition};
 pub use mismatch::{clearly_matches, payment_fields, row_mismatch};
-pub(crate) use needs::{SourceEffects, check_row_dependencies};
-pub use path::{ValuePath, ValuePaths};
 pub use plan::EffectPlan;
 pub use reading::{EffectValues, NeededRow};
-pub use remedy::OrderDifference;
-pub(crate) use risks::between as risk_between;
-pub use row::{NoRow, PlannedRow, RowEffect};
 pub use sekali_db::ParameterKind;
 pub use sekali_model::pattern::matches_pattern;
 pub use sekali_order::{KeyShape, OrderedTable, RowId, TableWrite, table_identity};
 pub use sekali_verify::Missing;
-pub use shape::ValueShape;
-pub use spelling::UnknownName;
-pub use statements::{PlannedStatements, Statements};
 pub use states::StateRule;
 pub use stored_rows::{ListReader, StoredChild};
 pub(crate) use tables::ordered_tables;
 pub use tables::{WrittenTable, WrittenTables};
-pub use transition::{PlannedTransition, Transition};
 use value::ValueReader;
+pub(crate) use value::column::ParameterDefinition;
+pub use value::column::{ColumnDefinition, ValueDefinition};
+pub(crate) use value::context::ContextPaths;
+pub use value::field::{EventField, FieldRef, FieldRefs};
+pub use value::filter::{Filter, FilterSandbox};
+pub use value::path::{ValuePath, ValuePaths};
+pub use value::shape::ValueShape;
 
 /// A validated effect with its SQL statements.
 #[derive(Clone, Debug)]
@@ -226,10 +204,13 @@ impl Effect {
 
         let mut problems = Vec::new();
         if !self.has_written_order {
-            problems.push(format!("order is missing; {}", risks::ORDER_ADVICE));
+            problems.push(format!("order is missing; {}", check::risks::ORDER_ADVICE));
         }
         if statements.lacks_no_row() {
-            problems.push(format!("no_row is missing; {}", risks::NO_ROW_ADVICE));
+            problems.push(format!(
+                "no_row is missing; {}",
+                check::risks::NO_ROW_ADVICE
+            ));
         }
 
         if problems.is_empty() {

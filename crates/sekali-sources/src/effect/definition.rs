@@ -12,15 +12,15 @@ use sekali_model::order::EffectOrder;
 use sekali_verify::Span;
 use serde::Deserialize;
 
-use super::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
+use super::value::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
 
 use super::follow::FollowDefinition;
-use super::list::ListSettings;
-use super::message::MessageSettings;
-use super::row::{NoRow, RowSettings};
-use super::statements::SqlSettings;
+use super::kind::list::ListSettings;
+use super::kind::message::MessageSettings;
+use super::kind::row::{NoRow, RowSettings};
+use super::kind::statements::SqlSettings;
+use super::kind::transition::TransitionSettings;
 use super::states::StatesDefinition;
-use super::transition::TransitionSettings;
 
 /// The value of `kind`.
 #[derive(Clone, Copy, Debug, Deserialize)]

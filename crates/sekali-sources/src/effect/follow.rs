@@ -15,9 +15,9 @@ use sekali_order::{HandlerStateUpdate, States};
 use sekali_verify::{PayloadForm, PayloadObject, PayloadStates, Payloads};
 use serde::Deserialize;
 
-use super::computed::ComputedValue;
 use super::states::{attempt_digest, planned_state};
 use super::value::ValueReader;
+use super::value::computed::ComputedValue;
 use super::{EventField, FieldRef, ValueDefinition, ValuePath, ValuePaths};
 use crate::mapping::Mapping;
 
@@ -37,7 +37,7 @@ pub(crate) enum FollowDefinition {
 
 /// An object of the preset that has states, with the paths at which its events have them.
 #[derive(Clone, Debug)]
-pub(super) struct FollowedObject {
+pub(crate) struct FollowedObject {
     name: String,
     /// The patterns of the event types that carry the object. Empty if all do.
     changed: Vec<String>,

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use sekali_db::Cell;
 use sekali_order::KeyShape;
 
-use super::column::ValueDefinition;
 use super::key::RowKey;
-use super::list::PlannedList;
-use super::message::PlannedMessage;
-use super::row::{PlannedRow, RowEffect};
-use super::statements::PlannedStatements;
-use super::transition::PlannedTransition;
+use super::kind::list::PlannedList;
+use super::kind::message::PlannedMessage;
+use super::kind::row::{PlannedRow, RowEffect};
+use super::kind::statements::PlannedStatements;
+use super::kind::transition::PlannedTransition;
+use super::value::column::ValueDefinition;
 use crate::handler::ErasedHandler;
 
 /// An effect with its values, ready to run. Each plan holds its own action, so the values cannot be used with another effect.

@@ -7,7 +7,7 @@ use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
 use sekali_verify::Json;
 
-use super::spelling::paths_in_filter;
+use super::check::spelling::paths_in_filter;
 use super::value::{AsJson, FoundValue, ValueReader, in_document};
 use super::{
     Effect, EffectDefinition, EffectPlan, EventField, FieldRef, ValueDefinition, ValuePath,

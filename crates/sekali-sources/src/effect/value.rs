@@ -11,15 +11,26 @@ use sekali_model::reason::Reason;
 use sekali_verify::{Json, Path, ValueSource};
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::computed::ComputedValue;
-use super::filter::FilterError;
-use super::path::{ValuePath, ValuePaths};
-use super::{EventField, FieldRef, ValueDefinition, context, money};
+use self::computed::ComputedValue;
+use self::filter::FilterError;
+use self::path::{ValuePath, ValuePaths};
+use super::{EventField, FieldRef, ValueDefinition};
 use crate::mapping::FieldReader;
+
+pub(crate) mod column;
+pub(crate) mod computed;
+pub(crate) mod context;
+pub(crate) mod field;
+pub(crate) mod filter;
+pub(crate) mod money;
+pub(crate) mod parameter;
+pub(crate) mod path;
+pub(crate) mod samples;
+pub(crate) mod shape;
 
 /// Reads the values of one event.
 #[derive(Clone, Copy)]
-pub(super) struct ValueReader<'r, 'a> {
+pub(crate) struct ValueReader<'r, 'a> {
     pub(super) event: &'r ClaimedEvent,
     pub(super) lookup: &'r FieldReader<'a>,
     /// The element of a list whose row is being read.

@@ -13,7 +13,7 @@ use sekali_verify::{Environment, Json, Preset, ValueSource};
 use serde::Deserialize;
 
 use super::{Source, SourceDefinition};
-use crate::effect::context;
+use crate::effect::value::context;
 use crate::mapping::FieldReader;
 
 /// The value of a source's `environment`.

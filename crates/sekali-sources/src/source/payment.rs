@@ -11,7 +11,7 @@ use sekali_model::private::HIDDEN;
 use sekali_verify::{PayloadObject, Payloads, Preset};
 
 use super::Source;
-use crate::effect::{Filter, money};
+use crate::effect::{Filter, value::money};
 use crate::mapping::FieldReader;
 
 /// What an event says about money and its object's state.

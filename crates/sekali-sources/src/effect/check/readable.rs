@@ -3,7 +3,8 @@
 use sekali_model::headers::KeptHeaders;
 use sekali_verify::ValueSource;
 
-use super::{Effect, EventField, FieldRef, ValuePath, context, money};
+use crate::effect::value::{context, money};
+use crate::effect::{Effect, EventField, FieldRef, ValuePath};
 use crate::mapping::Mapping;
 
 impl Effect {

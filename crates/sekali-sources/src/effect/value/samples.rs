@@ -3,13 +3,13 @@
 use sekali_db::{Cell, ExpectedValue};
 use sekali_verify::{FieldKind, Payloads, ValueSource};
 
-use super::{EventField, FieldRef, ValueDefinition, ValuePath};
+use crate::effect::{EventField, FieldRef, ValueDefinition, ValuePath};
 
 const TIME: &str = "2026-01-02T03:04:05Z";
 const UUID: &str = "0000000a-0000-4000-8000-00000000000b";
 
 /// Returns a sample of each kind of value that the column may get, or none if any of its sources has an unknown type.
-pub(super) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
+pub(crate) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
     if column.lookup.is_some() {
         return Vec::new();
     }

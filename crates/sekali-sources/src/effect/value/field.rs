@@ -112,7 +112,7 @@ impl<'de> Deserialize<'de> for FieldRefs {
 }
 
 /// Parses the source of a column or parameter. The empty JSON pointer selects the whole document.
-pub(super) fn parse_value_source(text: &str) -> std::result::Result<FieldRef, String> {
+pub(crate) fn parse_value_source(text: &str) -> std::result::Result<FieldRef, String> {
     match text {
         "" => text
             .parse()

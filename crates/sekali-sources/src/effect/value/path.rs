@@ -52,7 +52,7 @@ impl ValuePath {
     }
 
     /// Returns whether the path reads an element of a list.
-    pub(super) fn reads_item(&self) -> bool {
+    pub(crate) fn reads_item(&self) -> bool {
         match self {
             Self::Item(_) | Self::ItemIndex => true,
             Self::Jq(computed) => computed.reads_item(),
@@ -61,7 +61,7 @@ impl ValuePath {
     }
 
     /// Returns whether the path gives a different value each time it is read.
-    pub(super) fn is_random(&self) -> bool {
+    pub(crate) fn is_random(&self) -> bool {
         matches!(self, Self::RandomUuid | Self::TimeUuid)
     }
 }
@@ -107,7 +107,7 @@ impl fmt::Display for ValuePath {
 pub struct ValuePaths(pub Vec<ValuePath>);
 
 impl ValuePaths {
-    pub(super) fn parse(texts: &[String]) -> Result<Self, String> {
+    pub(crate) fn parse(texts: &[String]) -> Result<Self, String> {
         let paths = texts.iter().map(|text| text.parse());
         paths.collect::<Result<_, _>>().map(Self)
     }

@@ -8,26 +8,26 @@ use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_order::{RowChange, TableWrite};
 
-use super::key::{ColumnLookup, RowKey, lookup_checks};
 use super::row::NoRow;
-use super::value::{ValueReader, read_all};
-use super::{Cell, ParameterDefinition, ParameterKind, ValueDefinition};
+use crate::effect::key::{ColumnLookup, RowKey, lookup_checks};
+use crate::effect::value::{ValueReader, read_all};
+use crate::effect::{Cell, ParameterDefinition, ParameterKind, ValueDefinition};
 
 /// The settings of `kind = "sql"`.
 #[derive(Default)]
-pub(super) struct SqlSettings {
+pub(crate) struct SqlSettings {
     /// The statements to run in the apply transaction.
-    pub(super) statements: Vec<String>,
+    pub(crate) statements: Vec<String>,
     /// The values of the `:name` placeholders in the statements.
-    pub(super) parameters: BTreeMap<String, ParameterDefinition>,
+    pub(crate) parameters: BTreeMap<String, ParameterDefinition>,
     /// Whether the remaining statements run only if the first one changed a row.
-    pub(super) only_if_changed: bool,
+    pub(crate) only_if_changed: bool,
     /// What it means if the first statement changes no row.
-    pub(super) no_row: Option<NoRow>,
+    pub(crate) no_row: Option<NoRow>,
     /// The table of the row that the statements write.
-    pub(super) table: Option<String>,
+    pub(crate) table: Option<String>,
     /// The key of that row.
-    pub(super) key: BTreeMap<String, ValueDefinition>,
+    pub(crate) key: BTreeMap<String, ValueDefinition>,
 }
 
 /// Statements that are run one after the other.
@@ -62,7 +62,7 @@ pub struct PlannedStatements {
 
 impl PlannedStatements {
     /// Lists the text and integer parameters by which the statements choose rows, each with its name and value.
-    pub(super) fn compared(&self) -> impl Iterator<Item = (&str, &ValueDefinition, &Cell)> {
+    pub(crate) fn compared(&self) -> impl Iterator<Item = (&str, &ValueDefinition, &Cell)> {
         let Statements {
             parameters,
             statement_batch,
@@ -89,7 +89,7 @@ impl PlannedStatements {
 
 impl Statements {
     /// Validates an `sql` effect.
-    pub(super) fn build(config: &SqlSettings, edition: Edition) -> Result<Self, String> {
+    pub(crate) fn build(config: &SqlSettings, edition: Edition) -> Result<Self, String> {
         if config.statements.is_empty() {
             return Err("statements are missing".into());
         }
@@ -109,7 +109,7 @@ impl Statements {
     }
 
     /// Parses the statements at `path` in the configuration, with the effect's parameters.
-    pub(super) fn parse(path: &str, config: &SqlSettings) -> Result<Self, String> {
+    pub(crate) fn parse(path: &str, config: &SqlSettings) -> Result<Self, String> {
         let parameters = Vec::from_iter(config.parameters.clone());
         let lookups = parameters
             .iter()
@@ -180,7 +180,7 @@ impl Statements {
     }
 
     /// Returns whether one of the statements is a merge that adds to a column.
-    pub(super) fn has_adding_merge(&self) -> bool {
+    pub(crate) fn has_adding_merge(&self) -> bool {
         self.all().iter().any(Sql::has_adding_merge)
     }
 
@@ -250,7 +250,7 @@ impl Statements {
         self.all().iter().any(|sql| sql.uses(index))
     }
 
-    pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
+    pub(crate) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         let key = self.row.iter().flat_map(|(key, _)| key.values());
         self.parameters
             .iter()
@@ -258,7 +258,7 @@ impl Statements {
             .chain(key)
     }
 
-    pub(super) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
+    pub(crate) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
         let statements = self.paths.iter().zip(self.all());
         let names = self
             .parameters
@@ -281,7 +281,7 @@ impl Statements {
     }
 
     /// Reads the parameter values from an event.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedStatements, Failure> {
@@ -320,7 +320,7 @@ impl Statements {
 }
 
 /// Refuses a parameter that none of an effect's statements uses.
-pub(super) fn check_used(
+pub(crate) fn check_used(
     parameters: &BTreeMap<String, ParameterDefinition>,
     all: &[&Statements],
 ) -> Result<(), String> {

@@ -3,7 +3,7 @@
 use sekali_db::ChangeKind;
 use sekali_model::order::EffectOrder;
 
-use super::{Effect, NoRow, Statements};
+use crate::effect::{Effect, NoRow, Statements};
 
 /// What a test saw when two orders of the same events ended differently.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use sekali_model::pattern::patterns_overlap;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{PayloadObject, Payloads, ValueSource, ValueSources};
 
-use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
+use crate::effect::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
 use crate::mapping::Mapping;
 
 impl Effect {
@@ -207,7 +207,7 @@ impl Effect {
     }
 
     /// Lists the patterns of the event types that carry an object and that the effect applies to.
-    pub(super) fn types_of<'t>(&'t self, object: &'t PayloadObject) -> Vec<&'t str> {
+    pub(crate) fn types_of<'t>(&'t self, object: &'t PayloadObject) -> Vec<&'t str> {
         let or_all = |patterns: &'t [String]| {
             let any = patterns.is_empty().then_some("*");
             patterns.iter().map(String::as_str).chain(any)

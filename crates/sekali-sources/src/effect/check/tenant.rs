@@ -4,7 +4,7 @@
 
 use sekali_db::Sql;
 
-use super::{
+use crate::effect::{
     Effect, EffectAction, EventField, FieldRef, RowKey, Statements, ValueDefinition, ValuePath,
 };
 

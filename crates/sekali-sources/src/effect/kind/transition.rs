@@ -15,10 +15,10 @@ use sekali_model::error::Failure;
 use sekali_model::machine::Machine;
 use sekali_verify::Span;
 
-use super::key::RowKey;
 use super::statements::{SqlSettings, check_used};
-use super::value::ValueReader;
-use super::{
+use crate::effect::key::RowKey;
+use crate::effect::value::ValueReader;
+use crate::effect::{
     Cell, ParameterDefinition, PlannedStatements, Statements, ValueDefinition, check_name,
 };
 
@@ -26,27 +26,27 @@ use super::{
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// The settings of `kind = "transition"`.
-pub(super) struct TransitionSettings {
+pub(crate) struct TransitionSettings {
     /// The field that contains the target state.
-    pub(super) state: Option<ValueDefinition>,
+    pub(crate) state: Option<ValueDefinition>,
     /// Maps values of `state` to states. If set, an unlisted value causes no transition.
-    pub(super) values: BTreeMap<String, String>,
+    pub(crate) values: BTreeMap<String, String>,
     /// The state of a new entity.
-    pub(super) initial: Option<String>,
+    pub(crate) initial: Option<String>,
     /// The states that may follow each state.
-    pub(super) transitions: BTreeMap<String, Vec<String>>,
+    pub(crate) transitions: BTreeMap<String, Vec<String>>,
     /// How long an event that arrived early waits for its transition to become possible.
-    pub(super) wait: Option<Span>,
+    pub(crate) wait: Option<Span>,
     /// The statements to run on entering each state, in the same transaction.
-    pub(super) on: BTreeMap<String, Vec<String>>,
+    pub(crate) on: BTreeMap<String, Vec<String>>,
     /// The values of the `:name` placeholders in those statements.
-    pub(super) parameters: BTreeMap<String, ParameterDefinition>,
+    pub(crate) parameters: BTreeMap<String, ParameterDefinition>,
     /// The user's table that stores the state.
-    pub(super) table: Option<String>,
+    pub(crate) table: Option<String>,
     /// The columns that identify its row.
-    pub(super) key: BTreeMap<String, ValueDefinition>,
+    pub(crate) key: BTreeMap<String, ValueDefinition>,
     /// The column that holds the state.
-    pub(super) column: Option<String>,
+    pub(crate) column: Option<String>,
 }
 
 /// A validated transition effect.
@@ -82,7 +82,7 @@ pub struct PlannedTransition {
 }
 
 impl Transition {
-    pub(super) fn build(config: &TransitionSettings) -> Result<Self, String> {
+    pub(crate) fn build(config: &TransitionSettings) -> Result<Self, String> {
         let configured_state = config
             .state
             .clone()
@@ -141,14 +141,14 @@ impl Transition {
     }
 
     /// Lists the values that the key and the `on` statements read.
-    pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
+    pub(crate) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.key
             .iter()
             .flat_map(RowKey::values)
             .chain(self.on.values().flat_map(|statements| statements.columns()))
     }
 
-    pub(super) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
+    pub(crate) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
         let mut checks: Vec<_> = self
             .on
             .values()
@@ -165,12 +165,12 @@ impl Transition {
     }
 
     /// Returns the `on` statements of all states.
-    pub(super) fn statements(&self) -> impl Iterator<Item = &Statements> {
+    pub(crate) fn statements(&self) -> impl Iterator<Item = &Statements> {
         self.on.values().map(Arc::as_ref)
     }
 
     /// Reads the target state from an event, and the values that entering this state needs.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedTransition, Failure> {

@@ -6,7 +6,7 @@ use sekali_db::ChangeKind;
 use sekali_order::RowChange;
 use sekali_verify::{FieldKind, PayloadObject, Payloads, singular};
 
-use super::{Effect, EventField, FieldRef, RowEffect, ValueDefinition, ValuePath};
+use crate::effect::{Effect, EventField, FieldRef, RowEffect, ValueDefinition, ValuePath};
 use crate::mapping::Mapping;
 
 impl Effect {
@@ -22,7 +22,7 @@ impl Effect {
     }
 
     /// Describes an amount that is divided although the provider sends it in whole units.
-    pub(super) fn divided_amount(&self, payloads: &Payloads) -> Option<String> {
+    pub(crate) fn divided_amount(&self, payloads: &Payloads) -> Option<String> {
         let is_whole = |path: &str| {
             let is_minor = payloads
                 .minor_units
@@ -53,7 +53,7 @@ impl Effect {
     }
 
     /// Describes an upsert that gives objects of different kinds a row each, with nothing to tell them apart.
-    pub(super) fn mixed_objects(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
+    pub(crate) fn mixed_objects(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
         let row = self.upsert()?;
         let names_kind = |path: &&ValuePath| {
             path.place()
@@ -83,7 +83,7 @@ impl Effect {
             let stray = types.find(|types| {
                 !meant
                     .types()
-                    .any(|pattern| super::matches_pattern(pattern, types))
+                    .any(|pattern| crate::effect::matches_pattern(pattern, types))
             })?;
             (object.at == meant.at).then_some((other, stray))
         })?;
@@ -97,7 +97,7 @@ impl Effect {
     }
 
     /// Describes an upsert into a table of objects that adds a row for each event.
-    pub(super) fn event_id_as_key(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
+    pub(crate) fn event_id_as_key(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
         let row = self.upsert()?;
         let key = row.key.values().find(|key| is_event_id(key, mapping))?;
 
@@ -129,7 +129,7 @@ impl Effect {
     ///
     /// Example: a customer cancels for the end of the month, and subscribes to another plan. When the old subscription ends, its
     /// event is the newest, and the user's row says `canceled` although she pays.
-    pub(super) fn several_subscriptions(
+    pub(crate) fn several_subscriptions(
         &self,
         mapping: &Mapping,
         payloads: &Payloads,
@@ -171,7 +171,7 @@ impl Effect {
     }
 
     /// Describes an effect that writes a payment's status in the order of time alone.
-    pub(super) fn missing_states(
+    pub(crate) fn missing_states(
         &self,
         mapping: &Mapping,
         name: &str,
@@ -223,7 +223,7 @@ impl Effect {
     }
 
     /// Describes a `states.paid` that has only some of the provider's words for a payment.
-    pub(super) fn unlisted_payment(&self, object: &PayloadObject) -> Option<String> {
+    pub(crate) fn unlisted_payment(&self, object: &PayloadObject) -> Option<String> {
         // `settlement*` and `capture:accept` begin with their event's type.
         let type_of = |state: &str| {
             state
@@ -237,9 +237,9 @@ impl Effect {
             .map(|state| type_of(state))
             .filter(|paid| object.changed.contains(paid) && self.matches(paid))
             .partition(|paid| {
-                configured
-                    .iter()
-                    .any(|state| type_of(state) == *paid || super::matches_pattern(state, paid))
+                configured.iter().any(|state| {
+                    type_of(state) == *paid || crate::effect::matches_pattern(state, paid)
+                })
             });
         Some(format!(
             "has {} in states.paid, but not {}, which also means paid, so another payment attempt \
@@ -250,7 +250,7 @@ impl Effect {
     }
 
     /// Describes statements that add to a column for two types which report one payment. `earlier` has the effects before this one.
-    pub(super) fn counted_twice<'p>(
+    pub(crate) fn counted_twice<'p>(
         &self,
         earlier: &[Self],
         payloads: &'p Payloads,

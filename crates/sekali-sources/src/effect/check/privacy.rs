@@ -6,7 +6,7 @@ use sekali_model::private::holds_former_values;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{MapRule, Pointer, ValueSource, ValueSources};
 
-use super::{ValueDefinition, ValuePath};
+use crate::effect::{ValueDefinition, ValuePath};
 use crate::source::Source;
 
 impl ValueDefinition {

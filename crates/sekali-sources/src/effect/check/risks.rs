@@ -5,22 +5,22 @@ use sekali_model::order::EffectOrder;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::RowChange;
 
-use super::row::NoRow;
-use super::{Effect, Statements};
+use crate::effect::kind::row::NoRow;
+use crate::effect::{Effect, Statements};
 
 /// The advice on how to choose `order`. It ends an error or a warning about a missing `order`.
-pub(super) const ORDER_ADVICE: &str = "write order = \"none\" if it must run for every event, as \
+pub(crate) const ORDER_ADVICE: &str = "write order = \"none\" if it must run for every event, as \
     with `set credits = credits + :amount`, or order = \"latest_wins\" if a late event must not \
     undo a newer one, as with `set status = :status`";
 
 /// The advice on how to choose `no_row`.
-pub(super) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may be created later, \
+pub(crate) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may be created later, \
     as when a purchase arrives before its customer, or no_row = \"skip\" if there may be nothing \
     to change, as with `delete from items where order_id = :order`";
 
 impl Effect {
     /// Creates a warning about this effect. The message is the effect's name, followed by `problem`.
-    pub(super) fn warning(&self, code: WarningCode, problem: &str) -> Warning {
+    pub(crate) fn warning(&self, code: WarningCode, problem: &str) -> Warning {
         Warning::new(code, format!("{} {problem}", self.name)).about(&self.name)
     }
 
@@ -119,7 +119,7 @@ impl Effect {
 
 impl Statements {
     /// Returns whether it matters what a missing row means, and the configuration does not say.
-    pub(super) fn lacks_no_row(&self) -> bool {
+    pub(crate) fn lacks_no_row(&self) -> bool {
         self.no_row.is_none() && self.starts_with_existing_row()
     }
 }

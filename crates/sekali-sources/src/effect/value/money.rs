@@ -15,7 +15,7 @@ pub(crate) fn exponent(currency: &str, exceptions: &BTreeMap<String, u8>) -> Opt
 }
 
 /// Converts an amount exactly. The error says which of the two values is unusable.
-pub(super) fn to_main_units(
+pub(crate) fn to_main_units(
     amount: &Cell,
     currency: &Cell,
     exceptions: &BTreeMap<String, u8>,

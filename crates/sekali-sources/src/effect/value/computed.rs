@@ -26,7 +26,7 @@ impl PartialEq for ComputedValue {
 }
 
 impl ComputedValue {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         // The line feed ends a trailing comment in the user's filter, which would otherwise swallow the closing brackets.
         let first = format!("[first({text}\n)]");
         let (reads_item, collector_text) = match Filter::parse(text) {
@@ -49,18 +49,18 @@ impl ComputedValue {
         })
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    pub(super) fn reads_item(&self) -> bool {
+    pub(crate) fn reads_item(&self) -> bool {
         self.reads_item
     }
 
     /// Runs the filter on a document, and returns each output as JSON.
     ///
     /// If the filter reads `$item` or `$index`, there is an output for each element of `list`. Otherwise there is one.
-    pub(super) fn run(
+    pub(crate) fn run(
         &self,
         document: &[u8],
         list: Option<&Json<'_>>,

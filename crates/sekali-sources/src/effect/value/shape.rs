@@ -7,8 +7,8 @@ use sekali_model::event::ClaimedEvent;
 use sekali_verify::Json;
 use serde::{Deserialize, Serialize};
 
-use super::ValueDefinition;
-use super::value::{FoundValue, ValueConverter, ValueProblem, ValueReader};
+use crate::effect::ValueDefinition;
+use crate::effect::value::{FoundValue, ValueConverter, ValueProblem, ValueReader};
 use crate::mapping::FieldReader;
 
 /// The form of a value. The serialized names are stored.

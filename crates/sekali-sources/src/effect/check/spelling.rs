@@ -7,7 +7,7 @@ use sekali_model::text::spelling::{looks_like_typo, nearest, typos};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{PayloadObject, Payloads};
 
-use super::{Effect, ValueDefinition, ValuePath};
+use crate::effect::{Effect, ValueDefinition, ValuePath};
 use crate::mapping::Mapping;
 
 /// A name that differs from a known one by more edits than this is no typo of it.
@@ -120,7 +120,7 @@ impl Effect {
     }
 
     /// Lists the values that the user has configured. It is empty for a message, whose `follow_states` values come from the preset.
-    pub(super) fn configured_values(&self) -> Vec<&ValueDefinition> {
+    pub(crate) fn configured_values(&self) -> Vec<&ValueDefinition> {
         if self.message().is_some() {
             Vec::new()
         } else {
@@ -176,7 +176,7 @@ impl Effect {
     }
 
     /// Describes a filter that compares a status with a word that is nearly one of the provider's, as in `.status == "cancelled"`.
-    pub(super) fn misspelled_comparison(
+    pub(crate) fn misspelled_comparison(
         &self,
         mapping: &Mapping,
         payloads: &Payloads,
@@ -219,7 +219,7 @@ impl Effect {
     }
 
     /// Describes a state that is nearly one of the provider's, in a list that lacks the provider's spelling.
-    pub(super) fn misspelled_state(&self, object: &PayloadObject) -> Option<String> {
+    pub(crate) fn misspelled_state(&self, object: &PayloadObject) -> Option<String> {
         let (rule, known) = self.states().zip(object.states.as_ref())?;
         let is_providers = |path: &ValuePath| known.state.contains(&path.as_in_preset());
         if self.types_of(object).is_empty() || !rule.state.from.0.iter().any(is_providers) {
@@ -369,7 +369,7 @@ fn compared_states(filter: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Lists the plain paths in a jq filter as JSON pointers: `/a/b` for `.a.b == "c"`.
-pub(super) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
+pub(crate) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
     let outside_strings = filter.split('"').step_by(2);
     outside_strings
         .flat_map(|code| code.split([' ', '\n', '(']))

@@ -17,25 +17,25 @@ use sekali_model::reason::Reason;
 use sekali_order::{KeyShape, ListRules, RowId, digest, table_identity};
 use sekali_verify::{Json, Payloads, ValueSource};
 
-use super::key::{RowKey, column_signature};
 use super::row::{RowEffect, RowSettings};
-use super::stored_rows::ListReader;
-use super::value::{FoundValue, ListElement, ValueConverter, ValueProblem, ValueReader};
-use super::{Filter, ValueDefinition, ValuePath};
+use crate::effect::key::{RowKey, column_signature};
+use crate::effect::stored_rows::ListReader;
+use crate::effect::value::{FoundValue, ListElement, ValueConverter, ValueProblem, ValueReader};
+use crate::effect::{Filter, ValueDefinition, ValuePath};
 
 /// The most elements that a list may have.
 pub const MAX_LIST_LEN: usize = 50_000;
 
 /// The settings of an upsert with `each`.
-pub(super) struct ListSettings {
+pub(crate) struct ListSettings {
     /// The path of the list.
-    pub(super) each: ValueDefinition,
+    pub(crate) each: ValueDefinition,
     /// A jq filter on the payload. If it is true, the list is not complete, and deletes no row.
-    pub(super) incomplete_if: Option<String>,
+    pub(crate) incomplete_if: Option<String>,
     /// Whether a complete list also deletes those rows of the parent that no list ever had, such as rows from before Sekali.
-    pub(super) delete_unknown: bool,
+    pub(crate) delete_unknown: bool,
     /// The row of each element.
-    pub(super) row: RowSettings,
+    pub(crate) row: RowSettings,
 }
 
 /// A validated upsert with `each`.
@@ -48,7 +48,7 @@ pub struct ListEffect {
     /// Whether another list of the table differs from this one only in its path. See [`Self::name`].
     has_twin: OnceLock<bool>,
     from: ValueDefinition,
-    pub(super) incomplete_if: Option<Filter>,
+    pub(crate) incomplete_if: Option<Filter>,
     deletes_unknown: bool,
     /// The statements for a key without the parent's columns, and for a key with them. Only the table's unique index shows which
     /// form is needed, and it is not known yet when the effect is built. See [`Self::rows`].
@@ -167,7 +167,7 @@ impl ListRows {
 }
 
 impl ListEffect {
-    pub(super) fn build(list: &ListSettings, edition: Edition) -> Result<Self, String> {
+    pub(crate) fn build(list: &ListSettings, edition: Edition) -> Result<Self, String> {
         list.validate()?;
         let ListSettings {
             each,
@@ -239,7 +239,7 @@ impl ListEffect {
     }
 
     /// Returns whether two lists differ only in their paths. The same row may then be in both.
-    pub(super) fn is_twin_of(&self, other: &Self) -> bool {
+    pub(crate) fn is_twin_of(&self, other: &Self) -> bool {
         self.parent.shape.table == other.parent.shape.table
             && self.short_name == other.short_name
             && self.full_name != other.full_name
@@ -258,7 +258,7 @@ impl ListEffect {
         &self.forms[0].upsert
     }
 
-    pub(super) fn forms(&self) -> &[ListRows; 2] {
+    pub(crate) fn forms(&self) -> &[ListRows; 2] {
         &self.forms
     }
 
@@ -273,7 +273,7 @@ impl ListEffect {
     ///
     /// Example: the key is `(shop, sku)`, the parent is `order_id`, and two shops both have an order 7. The list of one shop would
     /// delete the rows of the other.
-    pub(super) fn unscoped_key_column(&self) -> Option<&str> {
+    pub(crate) fn unscoped_key_column(&self) -> Option<&str> {
         // A lookup searches a unique column, so it already distinguishes all parents.
         let parent_is_looked_up = self.parent.lookups.iter().any(Option::is_some);
         if parent_is_looked_up {
@@ -400,7 +400,7 @@ impl ListEffect {
     }
 
     /// Returns the list in the form that `sekali_order` takes. [`Self::name_all`] must have run.
-    pub(super) fn for_order(&self) -> ListRules {
+    pub(crate) fn for_order(&self) -> ListRules {
         let parent = self
             .parent_columns()
             .map(|(name, signature)| (name.to_owned(), signature.to_owned()));
@@ -415,7 +415,7 @@ impl ListEffect {
         }
     }
 
-    pub(super) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+    pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
         let writes = self.forms.each_ref().map(|form| form.upsert.write.clone());
         let rows = SchemaCheckTarget::List(
             Box::new(writes),
@@ -442,7 +442,7 @@ impl ListEffect {
     }
 
     /// Reads the list from an event.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedList, Failure> {

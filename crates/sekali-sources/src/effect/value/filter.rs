@@ -17,7 +17,7 @@ mod sandbox;
 pub use sandbox::FilterSandbox;
 
 /// The size limit of a filter's output, in bytes.
-pub(super) const MAX_OUTPUT_BYTES: usize = 4 << 20;
+pub(crate) const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
 type CompiledFilter = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 
@@ -109,12 +109,12 @@ impl Filter {
         })
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
     /// Returns whether the filter usually needs a helper process. See [`Self::test_parsed`].
-    pub(super) fn needs_helper(&self) -> bool {
+    pub(crate) fn needs_helper(&self) -> bool {
         self.null_member.is_none()
     }
 
@@ -122,7 +122,7 @@ impl Filter {
     ///
     /// Every effect of Stripe's mirror has such a condition. The round trip to a helper, which parses the body again, would cost
     /// more than the rest of the effect.
-    pub(super) fn test_parsed(&self, document: &Json<'_>) -> Option<bool> {
+    pub(crate) fn test_parsed(&self, document: &Json<'_>) -> Option<bool> {
         let (Some(member), Json::Object(_)) = (&self.null_member, document) else {
             return None;
         };

@@ -3,12 +3,12 @@
 use sekali_db::{Cell, ParameterKind};
 use sekali_model::error::Failure;
 
-use super::ParameterDefinition;
-use super::value::{AsCell, AsJson, ValueProblem, ValueReader};
+use crate::effect::ParameterDefinition;
+use crate::effect::value::{AsCell, AsJson, ValueProblem, ValueReader};
 
 impl ParameterDefinition {
     /// Reads the value. If it is looked up, the type applies to the result, so the caller converts that with [`Self::convert`].
-    pub(super) fn read(&self, reader: &ValueReader<'_, '_>, name: &str) -> Result<Cell, Failure> {
+    pub(crate) fn read(&self, reader: &ValueReader<'_, '_>, name: &str) -> Result<Cell, Failure> {
         let is_looked_up = self.value.lookup.is_some();
         let found = if self.kind() == ParameterKind::Json && !is_looked_up {
             reader.value(&self.value, AsJson, false)
@@ -22,7 +22,7 @@ impl ParameterDefinition {
     }
 
     /// Converts a value to the parameter's type.
-    pub(super) fn convert(
+    pub(crate) fn convert(
         &self,
         cell: Cell,
         name: &str,

@@ -8,12 +8,12 @@ use std::fmt::Write as _;
 use sekali_model::headers::{KeptHeaders, is_credential};
 use sekali_verify::{Json, ValueSource};
 
-use super::Effect;
 use super::path::ValuePath;
+use crate::effect::Effect;
 use crate::mapping::FieldReader;
 
 /// Every element of a batch stores its own copy, so a value may not be longer than this.
-pub(super) const MAX_VALUE_BYTES: usize = 64 << 10;
+pub(crate) const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// The paths whose values are stored with each event of a source.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ pub(crate) fn find<'j, 'a>(
 }
 
 /// Returns why the value at a path is never stored with an event, or `None` if it can be.
-pub(super) fn never_stored(path: &ValuePath, kept: &KeptHeaders) -> Option<&'static str> {
+pub(crate) fn never_stored(path: &ValuePath, kept: &KeptHeaders) -> Option<&'static str> {
     path.places().iter().find_map(|place| match place {
         ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Count(..) => {
             Some("the URL and counts are not stored with an event")

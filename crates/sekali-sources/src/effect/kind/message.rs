@@ -6,34 +6,34 @@ use sekali_model::error::{Failure, storable};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_order::HandlerStateUpdate;
 
-use super::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
-use super::follow::{FollowDefinition, FollowedObject};
-use super::value::ValueReader;
-use super::{ValueDefinition, ValuePath, ValuePaths};
+use crate::effect::follow::{FollowDefinition, FollowedObject};
+use crate::effect::value::ValueReader;
+use crate::effect::value::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
+use crate::effect::{ValueDefinition, ValuePath, ValuePaths};
 
 /// The settings of `kind = "message"`.
-pub(super) struct MessageSettings {
+pub(crate) struct MessageSettings {
     /// The destination to deliver the event to.
-    pub(super) to: Option<String>,
+    pub(crate) to: Option<String>,
     /// A jq filter whose output is sent instead of the payload.
-    pub(super) transform: Option<String>,
+    pub(crate) transform: Option<String>,
     /// The topic that brokers route by. `{…}` inserts a value of the event.
-    pub(super) topic: Option<String>,
+    pub(crate) topic: Option<String>,
     /// Whether an application's `latest` handlers follow the states of the source's preset.
-    pub(super) follow_states: Option<FollowDefinition>,
+    pub(crate) follow_states: Option<FollowDefinition>,
 }
 
 /// A validated message effect.
 #[derive(Clone, Debug)]
 pub struct MessageEffect {
     pub(crate) to: Arc<str>,
-    pub(super) transform: Option<Filter>,
+    pub(crate) transform: Option<Filter>,
     topic: Option<Topic>,
     /// Whether the destination has `kind = "app"`.
-    pub(super) is_for_app: bool,
-    pub(super) follow_states: Option<FollowDefinition>,
+    pub(crate) is_for_app: bool,
+    pub(crate) follow_states: Option<FollowDefinition>,
     /// The preset's objects that `follow_states` applies to.
-    pub(super) followed: Vec<FollowedObject>,
+    pub(crate) followed: Vec<FollowedObject>,
 }
 
 /// The parts of a message that are computed from its event.
@@ -62,7 +62,7 @@ enum TopicPart {
 }
 
 impl MessageEffect {
-    pub(super) fn build(config: &MessageSettings) -> Result<Self, String> {
+    pub(crate) fn build(config: &MessageSettings) -> Result<Self, String> {
         let to = config
             .to
             .as_deref()
@@ -90,25 +90,25 @@ impl MessageEffect {
     }
 
     /// Returns whether payload values are copied into the topic or a transformed body.
-    pub(super) fn copies_payload(&self) -> bool {
+    pub(crate) fn copies_payload(&self) -> bool {
         let mut paths = self.topic_values().flat_map(ValueDefinition::paths);
         self.transform.is_some() || paths.any(|path| path.place().is_some())
     }
 
     /// Returns the name of a key that is set, but does not apply to a destination with `kind = "app"`.
-    pub(super) fn key_unsupported_by_app(&self) -> Option<&'static str> {
+    pub(crate) fn key_unsupported_by_app(&self) -> Option<&'static str> {
         let transform = self.transform.as_ref().map(|_| "transform");
         transform.or(self.topic.as_ref().map(|_| "topic"))
     }
 
     /// Lists the values that the effect reads.
-    pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
         let of_states = self.followed.iter().flat_map(FollowedObject::values);
         self.topic_values().chain(of_states)
     }
 
     /// Reads an event's payment update, for the first followed object that the event carries.
-    pub(super) fn payment_update(
+    pub(crate) fn payment_update(
         &self,
         reader: &ValueReader<'_, '_>,
     ) -> Result<Option<HandlerStateUpdate>, Failure> {
@@ -129,7 +129,7 @@ impl MessageEffect {
     }
 
     /// Plans the message. Fails only if the transform did not finish. Other errors go into [`PlannedMessage::problem`].
-    pub(super) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedMessage, FilterError> {
+    pub(crate) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedMessage, FilterError> {
         let topic = self.topic.as_ref().map(|topic| topic.fill(reader));
         let body = self
             .transform

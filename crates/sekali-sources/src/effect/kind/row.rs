@@ -17,12 +17,13 @@ use sekali_order::{self as order, PlannedState, RowChange};
 use sekali_verify::Payloads;
 use serde::Deserialize;
 
-use super::column::UnixTime;
-use super::key::{ColumnLookup, RowKey, lookup_checks};
-use super::states::{StateRule, StatesDefinition};
-use super::value::{ValueReader, read_all};
-use super::{
-    ColumnDefinition, ImportWriteMask, Missing, ValueDefinition, ValuePath, check_name, samples,
+use crate::effect::key::{ColumnLookup, RowKey, lookup_checks};
+use crate::effect::states::{StateRule, StatesDefinition};
+use crate::effect::value::column::UnixTime;
+use crate::effect::value::samples;
+use crate::effect::value::{ValueReader, read_all};
+use crate::effect::{
+    ColumnDefinition, ImportWriteMask, Missing, ValueDefinition, ValuePath, check_name,
 };
 
 /// What it means if an update or a statement finds no row.
@@ -37,27 +38,27 @@ pub enum NoRow {
 
 /// The settings of `kind = "upsert"`, `"update"` and `"delete"`.
 #[derive(Clone)]
-pub(super) struct RowSettings {
-    pub(super) kind: WriteKind,
-    pub(super) table: Option<String>,
+pub(crate) struct RowSettings {
+    pub(crate) kind: WriteKind,
+    pub(crate) table: Option<String>,
     /// The columns that identify the row.
-    pub(super) key: BTreeMap<String, ValueDefinition>,
+    pub(crate) key: BTreeMap<String, ValueDefinition>,
     /// The columns that name the parent of a list's row.
-    pub(super) parent: BTreeMap<String, ValueDefinition>,
+    pub(crate) parent: BTreeMap<String, ValueDefinition>,
     /// The columns to write besides the key and the parent.
-    pub(super) columns: BTreeMap<String, ColumnDefinition>,
+    pub(crate) columns: BTreeMap<String, ColumnDefinition>,
     /// The column that stores the entity's version and guards against stale writes.
-    pub(super) version_column: Option<String>,
+    pub(crate) version_column: Option<String>,
     /// What an update does if the row does not exist. By default it waits.
-    pub(super) no_row: Option<NoRow>,
-    pub(super) states: Option<StatesDefinition>,
+    pub(crate) no_row: Option<NoRow>,
+    pub(crate) states: Option<StatesDefinition>,
 }
 
 /// A row of a user's table, and where its values come from.
 #[derive(Clone, Debug)]
 pub struct RowEffect {
     /// All columns, in the order in which the statement binds them: the key, the parent, then the others sorted by name.
-    pub(super) columns: Vec<(String, ColumnDefinition)>,
+    pub(crate) columns: Vec<(String, ColumnDefinition)>,
     /// For each column, its lookup if it has one.
     pub lookups: Vec<Option<Arc<ColumnLookup>>>,
     /// The key that identifies the row.
@@ -229,7 +230,7 @@ impl RowSettings {
 
 impl RowEffect {
     /// Validates the settings. `parent_is_key` says whether the parent's columns are part of the key.
-    pub(super) fn build(
+    pub(crate) fn build(
         settings: &RowSettings,
         parent_is_key: bool,
         edition: Edition,
@@ -287,7 +288,7 @@ impl RowEffect {
     }
 
     /// Reads the row's values from an event, and its payment attempt and state if the effect has `states`.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedRow, Failure> {
@@ -310,7 +311,7 @@ impl RowEffect {
     }
 
     /// Reads one cell for each column, followed by the event's version if the effect has a `version_column`.
-    pub(super) fn read(&self, reader: &ValueReader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+    pub(crate) fn read(&self, reader: &ValueReader<'_, '_>) -> Result<Vec<Cell>, Failure> {
         let is_import = reader.event.position.is_import();
         let write_mask = ImportWriteMask::of(reader.event);
         let import_only_creates_rows = write_mask.new_tables.contains(self.write.table());
@@ -346,13 +347,13 @@ impl RowEffect {
     }
 
     /// Returns the values that each column may get, as far as that is known before any event arrives.
-    pub(super) fn samples(&self, payloads: Option<&Payloads>) -> Vec<Vec<ExpectedValue>> {
+    pub(crate) fn samples(&self, payloads: Option<&Payloads>) -> Vec<Vec<ExpectedValue>> {
         self.columns()
             .map(|column| samples::samples(column, payloads))
             .collect()
     }
 
-    pub(super) fn lookup_checks(&self) -> impl Iterator<Item = (String, SchemaCheckTarget)> {
+    pub(crate) fn lookup_checks(&self) -> impl Iterator<Item = (String, SchemaCheckTarget)> {
         let setting = |(index, name): (usize, &str)| {
             let part = if index < self.write.key_len() {
                 "key"
@@ -424,7 +425,7 @@ impl RowEffect {
     }
 
     /// Returns whether any column has `missing = "keep"`, so that an event may leave it unwritten.
-    pub(super) fn may_omit(&self) -> bool {
+    pub(crate) fn may_omit(&self) -> bool {
         self.columns
             .iter()
             .any(|(_, column)| column.missing == Some(Missing::Keep))

@@ -6,8 +6,8 @@ use sekali_db::error::{Error, Result};
 use sekali_db::{ChangeKind, is_same_table};
 use sekali_verify::ValueSource;
 
-use super::row::NoRow;
-use super::{Effect, EffectAction, ValueDefinition};
+use crate::effect::kind::row::NoRow;
+use crate::effect::{Effect, EffectAction, ValueDefinition};
 
 /// The effects of one source.
 pub(crate) struct SourceEffects<'s> {
