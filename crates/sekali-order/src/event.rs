@@ -140,10 +140,11 @@ pub enum PlanAction<'s> {
     Statements(StatementsPlan<'s>),
     /// Advances a state machine.
     Transition(TransitionPlan<'s>),
-    /// Queues a message.
-    Message,
-    /// Runs a Rust handler, which may write anything.
-    Handler,
+    /// Does something that names no row, such as queueing a message or running a Rust handler.
+    Run {
+        /// Whether it may write any of the user's tables, as a handler may.
+        may_write: bool,
+    },
 }
 
 impl<'s> Plan<'s> {
@@ -154,7 +155,7 @@ impl<'s> Plan<'s> {
             PlanAction::List(list) => Some(&list.effect.key),
             PlanAction::Statements(statements) => Some(&statements.row.as_ref()?.key),
             PlanAction::Transition(transition) => Some(&transition.row.as_ref()?.key),
-            PlanAction::Message | PlanAction::Handler => None,
+            PlanAction::Run { .. } => None,
         }
     }
 
@@ -164,7 +165,7 @@ impl<'s> Plan<'s> {
             PlanAction::Row(row) => row.values.id.as_ref(),
             PlanAction::Statements(plan) => plan.row.as_ref().and_then(|row| row.id.as_ref()),
             PlanAction::Transition(plan) => plan.row.as_ref().and_then(|row| row.id.as_ref()),
-            PlanAction::List(_) | PlanAction::Message | PlanAction::Handler => None,
+            PlanAction::List(_) | PlanAction::Run { .. } => None,
         };
 
         let list = match &self.action {

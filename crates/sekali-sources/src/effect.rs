@@ -3,8 +3,11 @@
 //! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
 //! from the payload and needs no database. The worker runs the plan in the apply transaction.
 //!
-//! To add a kind, add it to `definition::EffectKindName` and fix the compiler's errors. No `match` that decides by kind has a
-//! wildcard, so the compiler finds every place that has to handle the new kind.
+//! | folder | holds |
+//! | --- | --- |
+//! | [`kind`] | one file for each kind of effect, and how to add one |
+//! | [`value`] | where a value comes from, and how it is read from an event |
+//! | [`check`] | the searches for effects that are valid but risky |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,20 +45,20 @@ pub(crate) use check::needs::{SourceEffects, check_row_dependencies};
 pub use check::remedy::OrderDifference;
 pub(crate) use check::risks::between as risk_between;
 pub use check::spelling::UnknownName;
-use definition::ActionSettings;
 pub use definition::EffectDefinition;
-pub(crate) use definition::EffectKindName;
 pub use footprint::{ColumnValue, GivenColumn};
 pub use imports::{ImportWriteMask, ObjectForm};
 pub use key::{ColumnLookup, RowKey};
 pub use key::{ColumnLookups, column_signature};
+pub(crate) use kind::EffectKindName;
+use kind::KindFacts;
 pub use kind::list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
 pub use kind::message::{MessageEffect, PlannedMessage};
 pub use kind::row::{NoRow, PlannedRow, RowEffect};
 pub use kind::statements::{PlannedStatements, Statements};
 pub use kind::transition::{PlannedTransition, Transition};
+pub use kind::{EffectAction, EffectPlan};
 pub use mismatch::{clearly_matches, payment_fields, row_mismatch};
-pub use plan::EffectPlan;
 pub use reading::{EffectValues, NeededRow};
 pub use sekali_db::ParameterKind;
 pub use sekali_model::pattern::matches_pattern;
@@ -90,72 +93,17 @@ pub struct Effect {
     act: EffectAction,
 }
 
-/// The part of an effect that depends on its kind.
-#[derive(Clone, Debug)]
-pub enum EffectAction {
-    /// Upserts, updates or deletes a row.
-    Row(Arc<RowEffect>),
-    /// Keeps the rows of a list.
-    List(Arc<ListEffect>),
-    /// Runs the user's SQL.
-    Statements(Arc<Statements>),
-    /// Advances a state machine.
-    Transition(Arc<Transition>),
-    /// Queues a message for a destination.
-    Message(Box<MessageEffect>),
-    /// Runs a Rust handler.
-    Handler(Arc<dyn ErasedHandler>),
-}
-
 impl Effect {
-    /// Returns whether the effect may run SQL or Rust code that a user wrote.
-    #[doc(hidden)]
-    pub fn runs_user_code(&self) -> bool {
-        match self.action() {
-            EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Message(_) => false,
-            EffectAction::Statements(_)
-            | EffectAction::Transition(_)
-            | EffectAction::Handler(_) => true,
-        }
-    }
-
     /// Validates a definition and creates the effect. The caller prefixes the error with the effect's configuration
     /// path.
     pub(crate) fn from_definition(
         config: &EffectDefinition,
         edition: Edition,
     ) -> Result<Self, String> {
-        let settings = config.action()?;
-        if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
-            return Err("timeout must be greater than 0".into());
-        }
+        let act = EffectAction::build(config.clone(), edition)?;
 
-        let act = match settings {
-            ActionSettings::Row(settings) => {
-                EffectAction::Row(RowEffect::build(&settings, false, edition)?.into())
-            }
-            ActionSettings::List(settings) => {
-                EffectAction::List(ListEffect::build(&settings, edition)?.into())
-            }
-            ActionSettings::Sql(settings) => {
-                EffectAction::Statements(Statements::build(&settings, edition)?.into())
-            }
-            ActionSettings::Transition(settings) => {
-                EffectAction::Transition(Transition::build(&settings)?.into())
-            }
-            ActionSettings::Message(settings) => {
-                EffectAction::Message(MessageEffect::build(&settings)?.into())
-            }
-        };
-
-        // By default, only row effects skip what a newer event has written. All other kinds run for every event.
-        let order = config.order.unwrap_or(match act {
-            EffectAction::Row(_) | EffectAction::List(_) => EffectOrder::LatestWins,
-            EffectAction::Statements(_)
-            | EffectAction::Transition(_)
-            | EffectAction::Message(_)
-            | EffectAction::Handler(_) => EffectOrder::None,
-        });
+        let default_order = act.description().facts().default_order;
+        let order = config.order.unwrap_or(default_order);
         if order == EffectOrder::None && config.version_column.is_some() {
             return Err(
                 "version_column cannot be used with order = \"none\"; remove one of them".into(),
@@ -422,6 +370,28 @@ impl Effect {
         &self.act
     }
 
+    fn facts(&self) -> KindFacts {
+        self.act.description().facts()
+    }
+
+    /// Returns whether the effect may run SQL or Rust code that a user wrote.
+    #[doc(hidden)]
+    pub fn runs_user_code(&self) -> bool {
+        self.facts().runs_user_code
+    }
+
+    /// Returns whether running the effect twice is harmless.
+    #[doc(hidden)]
+    pub fn is_safe_to_repeat(&self) -> bool {
+        self.facts().is_safe_to_repeat
+    }
+
+    /// Returns whether the effect may change a row of `other` without naming it by the same key.
+    #[doc(hidden)]
+    pub fn may_reach_unnamed(&self, other: &RowKey) -> bool {
+        self.act.description().may_reach_unnamed(other)
+    }
+
     /// Returns the row that the effect upserts, updates or deletes. Returns `None` for a list.
     #[doc(hidden)]
     pub fn row(&self) -> Option<&RowEffect> {
@@ -434,13 +404,10 @@ impl Effect {
     /// Like [`Self::row`], but for a list, returns the upsert of each element.
     #[doc(hidden)]
     pub fn any_row(&self) -> Option<&Arc<RowEffect>> {
-        match &self.act {
-            EffectAction::Row(row) => Some(row),
-            EffectAction::List(list) => Some(list.row()),
-            EffectAction::Statements(_)
-            | EffectAction::Transition(_)
-            | EffectAction::Message(_)
-            | EffectAction::Handler(_) => None,
+        if let EffectAction::Row(row) = &self.act {
+            Some(row)
+        } else {
+            Some(self.list()?.row())
         }
     }
 
@@ -491,13 +458,7 @@ impl Effect {
     /// Returns the key by which the effect identifies rows.
     #[doc(hidden)]
     pub fn key(&self) -> Option<&RowKey> {
-        match &self.act {
-            EffectAction::Row(row) => Some(&row.key),
-            EffectAction::List(list) => Some(&list.row().key),
-            EffectAction::Statements(statements) => statements.row.as_ref().map(|(key, _)| key),
-            EffectAction::Transition(transition) => transition.key.as_ref(),
-            EffectAction::Message(_) | EffectAction::Handler(_) => None,
-        }
+        self.act.description().row_key()
     }
 
     /// Lists the user-written SQL that the effect may run.
@@ -518,19 +479,7 @@ impl Effect {
 
     /// Lists every value that the effect reads.
     fn values(&self) -> Vec<&ValueDefinition> {
-        match &self.act {
-            EffectAction::Row(row) => row
-                .columns()
-                .chain(row.states.iter().flat_map(StateRule::values))
-                .collect(),
-            EffectAction::List(list) => list.row().columns().chain([list.from()]).collect(),
-            EffectAction::Statements(statements) => statements.columns().collect(),
-            EffectAction::Transition(transition) => {
-                transition.columns().chain([&transition.state]).collect()
-            }
-            EffectAction::Message(message) => message.values().collect(),
-            EffectAction::Handler(_) => Vec::new(),
-        }
+        self.act.description().values()
     }
 
     fn paths(&self) -> Vec<&ValuePath> {
@@ -542,20 +491,7 @@ impl Effect {
 
     /// Returns the checks to run against the schema, each with the path of its setting.
     pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
-        match &self.act {
-            EffectAction::Row(row) => {
-                let write =
-                    SchemaCheckTarget::Write(Box::new(row.write.clone()), row.samples(payloads));
-                [(String::new(), write)]
-                    .into_iter()
-                    .chain(row.lookup_checks())
-                    .collect()
-            }
-            EffectAction::List(list) => list.checks(payloads),
-            EffectAction::Statements(statements) => statements.checks(),
-            EffectAction::Transition(transition) => transition.checks(),
-            EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
-        }
+        self.act.description().checks(payloads)
     }
 
     /// Returns the patterns of `when`. If there are none, the effect applies to all event types.
@@ -633,32 +569,22 @@ impl Effect {
             });
         }
 
-        let reader = &ValueReader::new(event, lookup);
-        let planned = match &self.act {
-            EffectAction::Row(row) => row.plan(reader).map(EffectPlan::Row),
-            EffectAction::List(list) => list.plan(reader).map(EffectPlan::List),
-            EffectAction::Statements(statements) => {
-                statements.plan(reader).map(EffectPlan::Statements)
-            }
-            EffectAction::Transition(transition) => {
-                transition.plan(reader).map(EffectPlan::Transition)
-            }
-            EffectAction::Message(message) => {
-                let planned = message.plan(reader).map_err(|error| error.of(&self.name))?;
-                message.payment_update(reader).map(|followed| {
-                    EffectPlan::Message(PlannedMessage {
-                        followed,
-                        ..planned
-                    })
-                })
-            }
-            EffectAction::Handler(handler) => Ok(EffectPlan::Handler(handler.clone())),
-        };
-
+        let planned = self.act.plan(&ValueReader::new(event, lookup));
         planned.map_err(|failure| Failure {
             message: format!("{}: {}", self.name, failure.message),
             ..failure
         })
+    }
+
+    /// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
+    fn why_unorderable(&self, event: &ClaimedEvent) -> Option<Reason> {
+        if self.is_ordered() && event.entity_id.is_empty() {
+            Some(Reason::EntityMissing)
+        } else if self.needs_position() && !event.position.is_placed() {
+            Some(Reason::PositionMissing)
+        } else {
+            None
+        }
     }
 }
 
@@ -690,19 +616,6 @@ pub fn check_name(name: &str) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-impl Effect {
-    /// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
-    fn why_unorderable(&self, event: &ClaimedEvent) -> Option<Reason> {
-        if self.is_ordered() && event.entity_id.is_empty() {
-            Some(Reason::EntityMissing)
-        } else if self.needs_position() && !event.position.is_placed() {
-            Some(Reason::PositionMissing)
-        } else {
-            None
-        }
-    }
 }
 
 #[cfg(test)]

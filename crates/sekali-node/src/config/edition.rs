@@ -3,7 +3,7 @@
 use sekali_model::edition::Edition;
 use sekali_model::order::EffectOrder;
 use sekali_model::warning::WarningCode;
-use sekali_sources::effect::{Effect, EffectAction};
+use sekali_sources::effect::Effect;
 use sekali_sources::source::{Source, SourceDefinition, Sources};
 use sekali_verify::Preset;
 
@@ -141,7 +141,7 @@ fn effect_changes(source: &Source) -> Vec<String> {
         .iter()
         .filter(|effect| effect.order() == EffectOrder::LatestWins)
     {
-        if matches!(effect.action(), EffectAction::Statements(_)) && effect.key().is_none() {
+        if effect.statements().is_some() && effect.key().is_none() {
             changes.push(format!(
                 "{} is skipped only if a newer event of its entity wrote one of its columns, and \
                  no longer for any newer event; there is no setting to keep the current \

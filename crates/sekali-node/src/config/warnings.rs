@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sekali_model::machine::Machine;
-use sekali_sources::effect::{Effect, EffectAction};
+use sekali_sources::effect::Effect;
 use sekali_sources::forward::IdempotencyKey;
 use sekali_sources::source::{Source, Sources};
 use sekali_status::health::ALERTS;
@@ -344,20 +344,12 @@ impl Config {
     }
 }
 
-/// Returns whether running the effect twice is harmless, as writing a row or reaching a state is.
-fn is_safe_to_repeat(effect: &Effect) -> bool {
-    match effect.action() {
-        EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Transition(_) => true,
-        EffectAction::Statements(_) | EffectAction::Message(_) | EffectAction::Handler(_) => false,
-    }
-}
-
 /// Warns of effects that a replayed delivery would repeat.
 fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
     source
         .effects
         .iter()
-        .filter(|effect| !is_safe_to_repeat(effect))
+        .filter(|effect| !effect.is_safe_to_repeat())
         .map(Some)
         .chain(source.forward().map(|_| None))
         .filter_map(|effect| {

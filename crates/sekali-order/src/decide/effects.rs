@@ -181,11 +181,10 @@ impl<'a, 's> EffectDecider<'a, 's> {
             PlanAction::Statements(statements) => self.decide_statements(statements, decision)?,
 
             // For the other kinds, the gate's decision to skip them is final.
-            PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler
-                if !decision.runs() => {}
+            PlanAction::Transition(_) | PlanAction::Run { .. } if !decision.runs() => {}
             PlanAction::Transition(transition) => self.add_transition(transition, decision)?,
-            PlanAction::Message => self.push_write(PlannedWrite::Run),
-            PlanAction::Handler => {
+            PlanAction::Run { may_write: false } => self.push_write(PlannedWrite::Run),
+            PlanAction::Run { may_write: true } => {
                 // A handler may write anything, so it counts as writing the entity's whole row in each ordered table.
                 //
                 // Example: `e2` runs a handler. An upsert of the older `e1` then writes nothing.
@@ -206,7 +205,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
             PlanAction::Row(row) => (&row.effect, &row.values.columns),
             PlanAction::List(list) => (&list.effect, &list.columns),
             PlanAction::Statements(statements) => return self.could_have_run(statements),
-            PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler => {
+            PlanAction::Transition(_) | PlanAction::Run { .. } => {
                 return Ok(false);
             }
         };

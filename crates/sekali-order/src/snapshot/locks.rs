@@ -93,10 +93,7 @@ impl Snapshot<'_> {
                     locks.lists.extend(self.lists_under(id)?);
                 }
             }
-            PlanAction::Statements(_)
-            | PlanAction::Transition(_)
-            | PlanAction::Message
-            | PlanAction::Handler => {}
+            PlanAction::Statements(_) | PlanAction::Transition(_) | PlanAction::Run { .. } => {}
         }
         Ok(())
     }

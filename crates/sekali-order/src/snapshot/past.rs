@@ -102,7 +102,7 @@ impl<'s> From<OrderEvent<'s>> for PastEvent<'s> {
                     past.add_writes(plan.name, index, RowChange::Upsert, list.rows);
                 }
                 PlanAction::Statements(statements) => past.statements.push((statements, plan.name)),
-                PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler => {}
+                PlanAction::Transition(_) | PlanAction::Run { .. } => {}
             }
         }
         past

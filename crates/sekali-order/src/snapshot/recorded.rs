@@ -66,10 +66,9 @@ impl<'s> Snapshot<'s> {
                 Some(values) if !values.is_cut_short => UnrecordedPart::all(&list.columns),
                 _ => UnrecordedPart::Nothing,
             },
-            PlanAction::Statements(_)
-            | PlanAction::Transition(_)
-            | PlanAction::Message
-            | PlanAction::Handler => UnrecordedPart::Nothing,
+            PlanAction::Statements(_) | PlanAction::Transition(_) | PlanAction::Run { .. } => {
+                UnrecordedPart::Nothing
+            }
         })
     }
 
@@ -104,10 +103,9 @@ impl<'s> Snapshot<'s> {
                     position: origin.position.clone(),
                 })))
             }
-            PlanAction::Statements(_)
-            | PlanAction::Transition(_)
-            | PlanAction::Message
-            | PlanAction::Handler => Ok(Vec::new()),
+            PlanAction::Statements(_) | PlanAction::Transition(_) | PlanAction::Run { .. } => {
+                Ok(Vec::new())
+            }
         }
     }
 

@@ -229,7 +229,7 @@ fn delivered_at_least_once() {
     let mut world = World::after(&[e(2).upsert(NAME)]);
     world.receive(
         e(1).upsert(NAME)
-            .does(EffectOrder::None, PlanAction::Message),
+            .does(EffectOrder::None, PlanAction::Run { may_write: false }),
     );
     assert_eq!(world.ran, ["e1"]);
 }
@@ -290,7 +290,8 @@ fn a_statement_counts_as_writing_the_columns_that_it_sets() {
 
 #[test]
 fn a_handler_counts_as_writing_the_whole_row() {
-    let mut world = World::after(&[e(2).does(EffectOrder::None, PlanAction::Handler)]);
+    let mut world =
+        World::after(&[e(2).does(EffectOrder::None, PlanAction::Run { may_write: true })]);
     assert_eq!(world.receive(e(1).upsert(BOTH)), late(Reason::OlderTime));
 }
 
@@ -329,7 +330,10 @@ fn the_order_survives_a_switch_of_revision() {
     let former = old.event.entity.clone();
     let mut world = World::after(&[old]);
     world.erase_body("e2");
-    let renamed = e(1).does(EffectOrder::LatestWins, PlanAction::Message);
+    let renamed = e(1).does(
+        EffectOrder::LatestWins,
+        PlanAction::Run { may_write: false },
+    );
     assert_eq!(
         world.receive(renamed.with(|event| event.remapped.former_entities = vec![former])),
         late(Reason::OlderTime)

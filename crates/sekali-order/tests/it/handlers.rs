@@ -64,7 +64,7 @@ fn an_older_attempt_without_its_body_is_reported_once() {
     let mut events = story(&["a paid", "b paid", "b refunded", "c expired"], true);
     // A row would make a dead letter of the refund.
     for sent in &mut events {
-        sent.event.plans[0].action = PlanAction::Message;
+        sent.event.plans[0].action = PlanAction::Run { may_write: false };
     }
     let mut world = World::after(&events[..2]);
     world.erase_body("e1");

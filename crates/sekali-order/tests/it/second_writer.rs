@@ -232,7 +232,7 @@ fn a_late_event_loses_after_a_rename() {
 
 #[test]
 fn an_effect_that_was_added_later_holds_nothing_back() {
-    let message = || e(2).does(EffectOrder::None, PlanAction::Message);
+    let message = || e(2).does(EffectOrder::None, PlanAction::Run { may_write: false });
     let mut world = World::after(&[message()]);
     world.replan(message().upsert(&["name"]).plan(|plan| plan.name = "new"));
     world.receive(e(1).upsert(&["name"]));

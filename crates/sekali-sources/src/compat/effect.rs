@@ -207,7 +207,6 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
 
     // The released type has no field for the newer settings, so those are left unset.
     Ok(EffectDefinition {
-        kind,
         key: map_values(settings.key, value),
         columns: map_values(settings.columns, |column| ColumnDefinition {
             value: value(column.value),
@@ -235,20 +234,13 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
         state: settings
             .state
             .map(|from| ValueDefinition::new(from.into(), false)),
-        each: None,
-        incomplete_if: None,
-        follow_states: None,
-        accept_fetched: false,
-        delete_unknown: false,
-        parent: BTreeMap::new(),
-        no_row: None,
-        states: None,
         values: settings.values,
         initial: settings.initial,
         transitions: settings.transitions,
         wait: settings.wait,
         on: settings.on,
         column: settings.column,
+        ..EffectDefinition::empty(kind)
     })
 }
 

@@ -1,60 +1,20 @@
-//! An effect as written in the config file, and the settings of its kind.
+//! An effect as written in the config file.
 //!
 //! [`EffectDefinition`] accepts the keys of all kinds. Serde's own tagged enums would buffer the table until they find
 //! `kind`, and an error would then lose its line number. Each kind takes its keys out of a copy of the definition. Any key that
 //! is left over does not apply to that kind, and is an error.
 
 use std::collections::BTreeMap;
-use std::mem::take;
 
-use sekali_db::WriteKind;
 use sekali_model::order::EffectOrder;
 use sekali_verify::Span;
 use serde::Deserialize;
 
-use super::value::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
-
 use super::follow::FollowDefinition;
-use super::kind::list::ListSettings;
-use super::kind::message::MessageSettings;
-use super::kind::row::{NoRow, RowSettings};
-use super::kind::statements::SqlSettings;
-use super::kind::transition::TransitionSettings;
+use super::kind::EffectKindName;
+use super::kind::row::NoRow;
 use super::states::StatesDefinition;
-
-/// The value of `kind`.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum EffectKindName {
-    Upsert,
-    Update,
-    Delete,
-    Sql,
-    Transition,
-    Message,
-}
-
-impl EffectKindName {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Upsert => "upsert",
-            Self::Update => "update",
-            Self::Delete => "delete",
-            Self::Sql => "sql",
-            Self::Transition => "transition",
-            Self::Message => "message",
-        }
-    }
-}
-
-/// The settings of an effect that depend on its kind.
-pub(super) enum ActionSettings {
-    Row(RowSettings),
-    List(ListSettings),
-    Sql(SqlSettings),
-    Transition(TransitionSettings),
-    Message(MessageSettings),
-}
+use super::value::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
 
 /// Declares [`EffectDefinition`] with the keys that only some kinds have. It also generates `leftover`, so that cannot miss a key.
 macro_rules! effect_definition {
@@ -80,6 +40,19 @@ macro_rules! effect_definition {
         }
 
         impl EffectDefinition {
+            /// Creates a definition that sets nothing but `kind`.
+            pub(crate) fn empty(kind: EffectKindName) -> Self {
+                Self {
+                    kind,
+                    name: None,
+                    when: Vec::new(),
+                    condition: None,
+                    order: None,
+                    timeout: None,
+                    $($key: Default::default(),)*
+                }
+            }
+
             /// Returns the first key that no kind has taken. An empty list or table, or `false`, counts as absent.
             fn leftover(&self) -> Option<&'static str> {
                 [$((stringify!($key), self.$key != <$type>::default())),*]
@@ -145,101 +118,21 @@ impl EffectDefinition {
         values.filter_map(|value| Some(&*value.lookup.as_ref()?.table))
     }
 
-    /// Returns the settings of the effect's kind. Fails if a key is set that belongs to another kind.
-    pub(super) fn action(&self) -> Result<ActionSettings, String> {
-        let mut keys = self.clone();
-        let action = match self.kind {
-            EffectKindName::Upsert => {
-                let row = RowSettings {
-                    columns: take(&mut keys.columns),
-                    parent: take(&mut keys.parent),
-                    states: keys.states.take(),
-                    ..keys.take_row(WriteKind::Upsert)
-                };
-                match keys.each.take() {
-                    Some(_) if row.states.is_some() => {
-                        return Err(
-                            "states applies to one row, and cannot be used with each".into()
-                        );
-                    }
-                    Some(each) => ActionSettings::List(ListSettings {
-                        each,
-                        incomplete_if: keys.incomplete_if.take(),
-                        delete_unknown: take(&mut keys.delete_unknown),
-                        row,
-                    }),
-                    None if keys.incomplete_if.is_some() => {
-                        return Err("incomplete_if applies only with each".into());
-                    }
-                    None if keys.delete_unknown => {
-                        return Err("delete_unknown applies only with each".into());
-                    }
-                    None if row.parent.is_empty() => ActionSettings::Row(row),
-                    None => return Err(
-                        "parent applies only with each; for one row, write its column in columns"
-                            .into(),
-                    ),
-                }
-            }
-            EffectKindName::Update => ActionSettings::Row(RowSettings {
-                columns: take(&mut keys.columns),
-                no_row: keys.no_row.take(),
-                states: keys.states.take(),
-                ..keys.take_row(WriteKind::Update)
-            }),
-            EffectKindName::Delete => ActionSettings::Row(keys.take_row(WriteKind::Delete)),
-            EffectKindName::Sql => ActionSettings::Sql(SqlSettings {
-                statements: take(&mut keys.statements),
-                parameters: take(&mut keys.parameters),
-                only_if_changed: take(&mut keys.only_if_changed),
-                no_row: keys.no_row.take(),
-                table: keys.table.take(),
-                key: take(&mut keys.key),
-            }),
-            EffectKindName::Transition => ActionSettings::Transition(TransitionSettings {
-                state: keys.state.take(),
-                values: take(&mut keys.values),
-                initial: keys.initial.take(),
-                transitions: take(&mut keys.transitions),
-                wait: keys.wait.take(),
-                on: take(&mut keys.on),
-                parameters: take(&mut keys.parameters),
-                table: keys.table.take(),
-                key: take(&mut keys.key),
-                column: keys.column.take(),
-            }),
-            EffectKindName::Message => ActionSettings::Message(MessageSettings {
-                to: keys.to.take(),
-                transform: keys.transform.take(),
-                topic: keys.topic.take(),
-                follow_states: keys.follow_states.take(),
-            }),
-        };
+    /// Lets a kind take its settings, and then validates what is left.
+    pub(super) fn take_all<S>(
+        &mut self,
+        take: impl FnOnce(&mut Self) -> Result<S, String>,
+    ) -> Result<S, String> {
+        let settings = take(self)?;
 
-        // `accept_fetched` is read from the definition itself. For the kinds that allow it, mark it as taken.
-        if matches!(self.kind, EffectKindName::Sql | EffectKindName::Message) {
-            keys.accept_fetched = false;
+        if let Some(key) = self.leftover() {
+            let kind = self.kind.name();
+            return Err(format!("{key} does not apply to kind = \"{kind}\""));
         }
-        match keys.leftover() {
-            None => Ok(action),
-            Some(key) => Err(format!(
-                "{key} does not apply to kind = \"{}\"",
-                self.kind.name()
-            )),
+        if self.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
+            return Err("timeout must be greater than 0".into());
         }
-    }
-
-    fn take_row(&mut self, kind: WriteKind) -> RowSettings {
-        RowSettings {
-            kind,
-            parent: BTreeMap::new(),
-            columns: BTreeMap::new(),
-            no_row: None,
-            states: None,
-            table: self.table.take(),
-            key: take(&mut self.key),
-            version_column: self.version_column.take(),
-        }
+        Ok(settings)
     }
 
     /// Derives a name from the effect's action and target, such as `upsert orders`. Attempt rows store it.

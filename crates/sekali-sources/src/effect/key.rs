@@ -247,6 +247,11 @@ impl RowKey {
         cells
     }
 
+    /// Returns whether both keys name rows of one table.
+    pub(crate) fn is_of_same_table(&self, other: &Self) -> bool {
+        self.shape.table == other.shape.table
+    }
+
     /// Returns the key in the form that `sekali_order` takes.
     pub fn for_order(&self) -> EffectKey<'_> {
         EffectKey {

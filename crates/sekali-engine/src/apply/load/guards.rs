@@ -7,12 +7,12 @@
 use foldhash::HashSet;
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
-use sekali_order::{GuardedValues, PlanAction, RowChange};
+use sekali_order::{GuardedValues, PlanAction};
 
 use super::loader::SnapshotLoader;
 use super::lookups::{resolve, unresolved};
 use super::plans::EventWithValues;
-use sekali_sources::effect::{Effect, EffectAction, RowEffect};
+use sekali_sources::effect::{Effect, RowEffect};
 
 /// The plans of one effect whose guarded values can be read together, each as its event's index in the batch and the plan's index.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;
@@ -130,7 +130,7 @@ pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans
                 || !unresolved(&guarded.lookups, guarded.key(cells)).is_empty()
                 || earlier_effects
                     .iter()
-                    .any(|effect| may_reach_unnamed(effect, guarded));
+                    .any(|effect| effect.may_reach_unnamed(&guarded.key));
             if may_change {
                 continue;
             }
@@ -169,27 +169,4 @@ fn guarded_plans<'p>(event: &'p EventWithValues<'_>) -> impl Iterator<Item = usi
     plans
         .filter(|(_, plan)| matches!(&plan.action, PlanAction::Row(row) if row.may_be_guarded()))
         .map(|(plan_index, _)| plan_index)
-}
-
-/// Returns whether `effect` may change a row of the effect `guarded` without naming it by the same key.
-fn may_reach_unnamed(effect: &Effect, guarded: &RowEffect) -> bool {
-    let shape = &guarded.key.shape;
-    let is_of_table = effect
-        .key()
-        .is_some_and(|key| key.shape.table == shape.table);
-    match effect.action() {
-        // A delete may cascade to other rows.
-        EffectAction::Row(row) if row.change() == RowChange::Delete => true,
-        EffectAction::Row(row) => is_of_table && row.key.shape != *shape,
-        EffectAction::List(_) => is_of_table,
-        EffectAction::Statements(_) | EffectAction::Transition(_) => {
-            is_of_table
-                || effect.all_statements().any(|statements| {
-                    statements.has_unknown_writes()
-                        || statements.write_to(guarded.key.table()).is_some()
-                })
-        }
-        EffectAction::Handler(_) => true,
-        EffectAction::Message(_) => false,
-    }
 }

@@ -124,8 +124,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
                 self.transition(transition, plan.and_then(EffectPlan::transition))
                     .await?,
             ),
-            EffectAction::Message(_) => PlanAction::Message,
-            EffectAction::Handler(_) => PlanAction::Handler,
+            EffectAction::Message(_) => PlanAction::Run { may_write: false },
+            EffectAction::Handler(_) => PlanAction::Run { may_write: true },
         })
     }
 

@@ -6,8 +6,7 @@ use sekali_db::error::{Error, Result};
 use sekali_db::{ChangeKind, is_same_table};
 use sekali_verify::ValueSource;
 
-use crate::effect::kind::row::NoRow;
-use crate::effect::{Effect, EffectAction, ValueDefinition};
+use crate::effect::{Effect, ValueDefinition};
 
 /// The effects of one source.
 pub(crate) struct SourceEffects<'s> {
@@ -161,16 +160,7 @@ fn needed(effect: &Effect) -> Vec<(&str, Option<&ValueDefinition>)> {
         .filter_map(|value| Some((&*value.lookup.as_ref()?.table, Some(value))))
         .collect();
 
-    let waits = match effect.action() {
-        EffectAction::Row(row) => {
-            row.write.kind() == sekali_db::WriteKind::Update && row.no_row == NoRow::Wait
-        }
-        EffectAction::Statements(statements) => statements.no_row == Some(NoRow::Wait),
-        EffectAction::List(_)
-        | EffectAction::Transition(_)
-        | EffectAction::Message(_)
-        | EffectAction::Handler(_) => false,
-    };
+    let waits = effect.facts().waits_for_row;
     if waits && let Some(key) = effect.key() {
         needed.push((
             key.table(),

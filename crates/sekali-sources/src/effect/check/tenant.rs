@@ -4,9 +4,7 @@
 
 use sekali_db::Sql;
 
-use crate::effect::{
-    Effect, EffectAction, EventField, FieldRef, RowKey, Statements, ValueDefinition, ValuePath,
-};
+use crate::effect::{Effect, EventField, FieldRef, RowKey, Statements, ValueDefinition, ValuePath};
 
 impl Effect {
     /// The risk of all code that Sekali cannot read.
@@ -16,10 +14,7 @@ impl Effect {
 
     /// Returns how the effect could reach another tenant's data, and what to do about it.
     pub(crate) fn tenant_risk(&self) -> Option<String> {
-        if matches!(
-            self.act,
-            EffectAction::Message(_) | EffectAction::Handler(_)
-        ) {
+        if self.facts().reaches_application {
             return Some(Self::APPLICATION_RISK.to_owned());
         }
 

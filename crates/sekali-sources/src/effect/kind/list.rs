@@ -7,17 +7,21 @@
 //! arrives first.
 
 use std::collections::{BTreeMap, HashMap};
+use std::mem::take;
 use std::sync::{Arc, OnceLock};
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, SchemaCheckTarget, TableWriter, WriteKind, WrittenColumns};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
+use sekali_model::order::EffectOrder;
 use sekali_model::reason::Reason;
 use sekali_order::{KeyShape, ListRules, RowId, digest, table_identity};
 use sekali_verify::{Json, Payloads, ValueSource};
 
 use super::row::{RowEffect, RowSettings};
+use super::{KindDescription, KindFacts};
+use crate::effect::EffectDefinition;
 use crate::effect::key::{RowKey, column_signature};
 use crate::effect::stored_rows::ListReader;
 use crate::effect::value::{FoundValue, ListElement, ValueConverter, ValueProblem, ValueReader};
@@ -103,6 +107,21 @@ impl PlannedList {
 }
 
 impl ListSettings {
+    /// Takes the other keys of an upsert with `each`.
+    pub(super) fn take(keys: &mut EffectDefinition, each: ValueDefinition) -> Result<Self, String> {
+        let row = RowSettings::take(keys, WriteKind::Upsert);
+        if row.states.is_some() {
+            return Err("states applies to one row, and cannot be used with each".into());
+        }
+
+        Ok(Self {
+            each,
+            incomplete_if: keys.incomplete_if.take(),
+            delete_unknown: take(&mut keys.delete_unknown),
+            row,
+        })
+    }
+
     /// Checks what applies only to lists. [`RowEffect::build`] checks the rest.
     fn validate(&self) -> Result<(), String> {
         if self.row.parent.is_empty() {
@@ -163,6 +182,43 @@ impl ListRows {
             upsert,
             delete: TableWriter::new(WriteKind::Delete, key),
         })
+    }
+}
+
+impl KindDescription for ListEffect {
+    fn facts(&self) -> KindFacts {
+        KindFacts {
+            default_order: EffectOrder::LatestWins,
+            is_safe_to_repeat: true,
+            runs_user_code: false,
+            reaches_application: false,
+            waits_for_row: false,
+        }
+    }
+
+    fn row_key(&self) -> Option<&RowKey> {
+        Some(&self.row().key)
+    }
+
+    fn values(&self) -> Vec<&ValueDefinition> {
+        self.row().columns().chain([self.from()]).collect()
+    }
+
+    fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+        let writes = self.forms.each_ref().map(|form| form.upsert.write.clone());
+        let rows = SchemaCheckTarget::List(
+            Box::new(writes),
+            self.row().samples(payloads),
+            self.moving_columns(),
+        );
+        [(String::new(), rows)]
+            .into_iter()
+            .chain(self.row().lookup_checks())
+            .collect()
+    }
+
+    fn may_reach_unnamed(&self, other: &RowKey) -> bool {
+        self.row().key.is_of_same_table(other)
     }
 }
 
@@ -413,19 +469,6 @@ impl ListEffect {
                 .map(|form| form.upsert.key.shape.clone()),
             deletes_unknown: self.deletes_unknown,
         }
-    }
-
-    pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
-        let writes = self.forms.each_ref().map(|form| form.upsert.write.clone());
-        let rows = SchemaCheckTarget::List(
-            Box::new(writes),
-            self.row().samples(payloads),
-            self.moving_columns(),
-        );
-        [(String::new(), rows)]
-            .into_iter()
-            .chain(self.row().lookup_checks())
-            .collect()
     }
 
     /// Lists the columns that an update fills from each element.

@@ -2,11 +2,17 @@
 
 use std::sync::Arc;
 
+use sekali_db::SchemaCheckTarget;
 use sekali_model::error::{Failure, storable};
 use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_model::order::EffectOrder;
 use sekali_order::HandlerStateUpdate;
+use sekali_verify::Payloads;
 
+use super::{KindDescription, KindFacts};
+use crate::effect::EffectDefinition;
 use crate::effect::follow::{FollowDefinition, FollowedObject};
+use crate::effect::key::RowKey;
 use crate::effect::value::ValueReader;
 use crate::effect::value::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
 use crate::effect::{ValueDefinition, ValuePath, ValuePaths};
@@ -21,6 +27,21 @@ pub(crate) struct MessageSettings {
     pub(crate) topic: Option<String>,
     /// Whether an application's `latest` handlers follow the states of the source's preset.
     pub(crate) follow_states: Option<FollowDefinition>,
+}
+
+impl MessageSettings {
+    /// Takes the keys of a `message` effect.
+    pub(super) fn take(keys: &mut EffectDefinition) -> Result<Self, String> {
+        // The effect itself reads this key, so it only has to count as taken.
+        keys.accept_fetched = false;
+
+        Ok(Self {
+            to: keys.to.take(),
+            transform: keys.transform.take(),
+            topic: keys.topic.take(),
+            follow_states: keys.follow_states.take(),
+        })
+    }
 }
 
 /// A validated message effect.
@@ -59,6 +80,35 @@ struct Topic(Vec<TopicPart>);
 enum TopicPart {
     Text(String),
     Value(String, ValueDefinition),
+}
+
+impl KindDescription for MessageEffect {
+    fn facts(&self) -> KindFacts {
+        KindFacts {
+            default_order: EffectOrder::None,
+            is_safe_to_repeat: false,
+            runs_user_code: false,
+            reaches_application: true,
+            waits_for_row: false,
+        }
+    }
+
+    fn row_key(&self) -> Option<&RowKey> {
+        None
+    }
+
+    fn values(&self) -> Vec<&ValueDefinition> {
+        let of_states = self.followed.iter().flat_map(FollowedObject::values);
+        self.topic_values().chain(of_states).collect()
+    }
+
+    fn checks(&self, _: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+        Vec::new()
+    }
+
+    fn may_reach_unnamed(&self, _: &RowKey) -> bool {
+        false
+    }
 }
 
 impl MessageEffect {
@@ -101,14 +151,8 @@ impl MessageEffect {
         transform.or(self.topic.as_ref().map(|_| "topic"))
     }
 
-    /// Lists the values that the effect reads.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
-        let of_states = self.followed.iter().flat_map(FollowedObject::values);
-        self.topic_values().chain(of_states)
-    }
-
     /// Reads an event's payment update, for the first followed object that the event carries.
-    pub(crate) fn payment_update(
+    fn payment_update(
         &self,
         reader: &ValueReader<'_, '_>,
     ) -> Result<Option<HandlerStateUpdate>, Failure> {
@@ -128,8 +172,16 @@ impl MessageEffect {
             })
     }
 
-    /// Plans the message. Fails only if the transform did not finish. Other errors go into [`PlannedMessage::problem`].
-    pub(crate) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedMessage, FilterError> {
+    /// Reads the message's values from an event.
+    pub(super) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedMessage, Failure> {
+        let mut planned = self.compose(reader).map_err(|error| error.failure())?;
+        planned.followed = self.payment_update(reader)?;
+        Ok(planned)
+    }
+
+    /// Computes the topic and the body. Fails only if the transform did not finish. Other errors go
+    /// into [`PlannedMessage::problem`].
+    fn compose(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedMessage, FilterError> {
         let topic = self.topic.as_ref().map(|topic| topic.fill(reader));
         let body = self
             .transform

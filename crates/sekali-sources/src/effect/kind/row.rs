@@ -4,6 +4,7 @@
 //! are written. `sekali_order` does, from the events that wrote the row before.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 
 use sekali_db::error::DbError;
@@ -13,10 +14,13 @@ use sekali_db::{
 };
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
+use sekali_model::order::EffectOrder;
 use sekali_order::{self as order, PlannedState, RowChange};
 use sekali_verify::Payloads;
 use serde::Deserialize;
 
+use super::{KindDescription, KindFacts};
+use crate::effect::EffectDefinition;
 use crate::effect::key::{ColumnLookup, RowKey, lookup_checks};
 use crate::effect::states::{StateRule, StatesDefinition};
 use crate::effect::value::column::UnixTime;
@@ -90,6 +94,61 @@ pub struct PlannedRow {
 }
 
 impl RowSettings {
+    /// Takes the keys of an effect that writes a single row.
+    pub(super) fn take_single(
+        keys: &mut EffectDefinition,
+        kind: WriteKind,
+    ) -> Result<Self, String> {
+        let settings = Self::take(keys, kind);
+
+        // An upsert has these keys too, but only together with `each`.
+        if kind == WriteKind::Upsert {
+            if keys.incomplete_if.is_some() {
+                return Err("incomplete_if applies only with each".into());
+            }
+            if keys.delete_unknown {
+                return Err("delete_unknown applies only with each".into());
+            }
+            if !settings.parent.is_empty() {
+                return Err(
+                    "parent applies only with each; for one row, write its column in columns"
+                        .into(),
+                );
+            }
+        }
+        Ok(settings)
+    }
+
+    /// Takes the keys that describe the row.
+    pub(super) fn take(keys: &mut EffectDefinition, kind: WriteKind) -> Self {
+        let common = Self {
+            kind,
+            table: keys.table.take(),
+            key: take(&mut keys.key),
+            version_column: keys.version_column.take(),
+            parent: BTreeMap::new(),
+            columns: BTreeMap::new(),
+            no_row: None,
+            states: None,
+        };
+
+        match kind {
+            WriteKind::Upsert => Self {
+                columns: take(&mut keys.columns),
+                parent: take(&mut keys.parent),
+                states: keys.states.take(),
+                ..common
+            },
+            WriteKind::Update => Self {
+                columns: take(&mut keys.columns),
+                no_row: keys.no_row.take(),
+                states: keys.states.take(),
+                ..common
+            },
+            WriteKind::Delete => common,
+        }
+    }
+
     /// Validates the settings, and returns the table's name.
     fn validate(&self) -> Result<&str, String> {
         let table = self.table.as_deref().ok_or("table is missing")?;
@@ -225,6 +284,42 @@ impl RowSettings {
             spelled_times,
         };
         TableWriter::new(self.kind, written)
+    }
+}
+
+impl KindDescription for RowEffect {
+    fn facts(&self) -> KindFacts {
+        KindFacts {
+            default_order: EffectOrder::LatestWins,
+            is_safe_to_repeat: true,
+            runs_user_code: false,
+            reaches_application: false,
+            waits_for_row: self.write.kind() == WriteKind::Update && self.no_row == NoRow::Wait,
+        }
+    }
+
+    fn row_key(&self) -> Option<&RowKey> {
+        Some(&self.key)
+    }
+
+    fn values(&self) -> Vec<&ValueDefinition> {
+        let of_states = self.states.iter().flat_map(StateRule::values);
+        self.columns().chain(of_states).collect()
+    }
+
+    fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+        let write = SchemaCheckTarget::Write(Box::new(self.write.clone()), self.samples(payloads));
+        [(String::new(), write)]
+            .into_iter()
+            .chain(self.lookup_checks())
+            .collect()
+    }
+
+    fn may_reach_unnamed(&self, other: &RowKey) -> bool {
+        // A delete may cascade to other rows.
+        let may_cascade = self.write.kind().deletes();
+        let has_other_key = self.key.is_of_same_table(other) && self.key.shape != other.shape;
+        may_cascade || has_other_key
     }
 }
 

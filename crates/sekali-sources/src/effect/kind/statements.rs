@@ -1,14 +1,19 @@
 //! The user's own statements with their parameters.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 
 use sekali_db::{ChangeKind, RowFinder, SchemaCheckTarget, Sql, StatementBatch, TableChange};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
+use sekali_model::order::EffectOrder;
 use sekali_order::{RowChange, TableWrite};
+use sekali_verify::Payloads;
 
 use super::row::NoRow;
+use super::{KindDescription, KindFacts};
+use crate::effect::EffectDefinition;
 use crate::effect::key::{ColumnLookup, RowKey, lookup_checks};
 use crate::effect::value::{ValueReader, read_all};
 use crate::effect::{Cell, ParameterDefinition, ParameterKind, ValueDefinition};
@@ -28,6 +33,23 @@ pub(crate) struct SqlSettings {
     pub(crate) table: Option<String>,
     /// The key of that row.
     pub(crate) key: BTreeMap<String, ValueDefinition>,
+}
+
+impl SqlSettings {
+    /// Takes the keys of an `sql` effect.
+    pub(super) fn take(keys: &mut EffectDefinition) -> Result<Self, String> {
+        // The effect itself reads this key, so it only has to count as taken.
+        keys.accept_fetched = false;
+
+        Ok(Self {
+            statements: take(&mut keys.statements),
+            parameters: take(&mut keys.parameters),
+            only_if_changed: take(&mut keys.only_if_changed),
+            no_row: keys.no_row.take(),
+            table: keys.table.take(),
+            key: take(&mut keys.key),
+        })
+    }
 }
 
 /// Statements that are run one after the other.
@@ -84,6 +106,55 @@ impl PlannedStatements {
                 };
                 (may_be_key && is_compared()).then_some((name.as_str(), &parameter.value, cell))
             })
+    }
+}
+
+impl KindDescription for Statements {
+    fn facts(&self) -> KindFacts {
+        KindFacts {
+            default_order: EffectOrder::None,
+            is_safe_to_repeat: false,
+            runs_user_code: true,
+            reaches_application: false,
+            waits_for_row: self.no_row == Some(NoRow::Wait),
+        }
+    }
+
+    fn row_key(&self) -> Option<&RowKey> {
+        self.row.as_ref().map(|(key, _)| key)
+    }
+
+    fn values(&self) -> Vec<&ValueDefinition> {
+        self.columns().collect()
+    }
+
+    fn checks(&self, _: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+        let statements = self.paths.iter().zip(self.all());
+        let names = self
+            .parameters
+            .iter()
+            .map(|(name, _)| format!("parameters.{name}"));
+        let mut checks: Vec<_> = lookup_checks(names, &self.lookups).collect();
+        checks.extend(statements.map(|(path, sql)| {
+            (
+                format!(".{path}"),
+                SchemaCheckTarget::Sql(sql.clone().into()),
+            )
+        }));
+        if let Some((key, finder)) = &self.row {
+            checks.extend(
+                key.checks()
+                    .chain([(".key".to_owned(), SchemaCheckTarget::Find(finder.clone()))]),
+            );
+        }
+        checks
+    }
+
+    fn may_reach_unnamed(&self, other: &RowKey) -> bool {
+        let names_table = self
+            .row_key()
+            .is_some_and(|key| key.is_of_same_table(other));
+        names_table || self.has_unknown_writes() || self.write_to(other.table()).is_some()
     }
 }
 
@@ -256,28 +327,6 @@ impl Statements {
             .iter()
             .map(|(_, parameter)| &parameter.value)
             .chain(key)
-    }
-
-    pub(crate) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
-        let statements = self.paths.iter().zip(self.all());
-        let names = self
-            .parameters
-            .iter()
-            .map(|(name, _)| format!("parameters.{name}"));
-        let mut checks: Vec<_> = lookup_checks(names, &self.lookups).collect();
-        checks.extend(statements.map(|(path, sql)| {
-            (
-                format!(".{path}"),
-                SchemaCheckTarget::Sql(sql.clone().into()),
-            )
-        }));
-        if let Some((key, finder)) = &self.row {
-            checks.extend(
-                key.checks()
-                    .chain([(".key".to_owned(), SchemaCheckTarget::Find(finder.clone()))]),
-            );
-        }
-        checks
     }
 
     /// Reads the parameter values from an event.

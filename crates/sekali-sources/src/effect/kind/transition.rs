@@ -6,16 +6,19 @@
 //! Another event that reports PAID after the refund is ignored, so the statements of `on.PAID` do not run a second time.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::{SchemaCheckTarget, StateColumn};
 use sekali_model::error::Failure;
-
 use sekali_model::machine::Machine;
-use sekali_verify::Span;
+use sekali_model::order::EffectOrder;
+use sekali_verify::{Payloads, Span};
 
 use super::statements::{SqlSettings, check_used};
+use super::{KindDescription, KindFacts};
+use crate::effect::EffectDefinition;
 use crate::effect::key::RowKey;
 use crate::effect::value::ValueReader;
 use crate::effect::{
@@ -49,6 +52,24 @@ pub(crate) struct TransitionSettings {
     pub(crate) column: Option<String>,
 }
 
+impl TransitionSettings {
+    /// Takes the keys of a `transition` effect.
+    pub(super) fn take(keys: &mut EffectDefinition) -> Result<Self, String> {
+        Ok(Self {
+            state: keys.state.take(),
+            values: take(&mut keys.values),
+            initial: keys.initial.take(),
+            transitions: take(&mut keys.transitions),
+            wait: keys.wait.take(),
+            on: take(&mut keys.on),
+            parameters: take(&mut keys.parameters),
+            table: keys.table.take(),
+            key: take(&mut keys.key),
+            column: keys.column.take(),
+        })
+    }
+}
+
 /// A validated transition effect.
 #[derive(Clone, Debug)]
 pub struct Transition {
@@ -79,6 +100,54 @@ pub struct PlannedTransition {
     pub key: Vec<Cell>,
     /// The target state's `on` statements, if it has any.
     pub on: Option<PlannedStatements>,
+}
+
+impl KindDescription for Transition {
+    fn facts(&self) -> KindFacts {
+        KindFacts {
+            default_order: EffectOrder::None,
+            is_safe_to_repeat: true,
+            runs_user_code: true,
+            reaches_application: false,
+            waits_for_row: false,
+        }
+    }
+
+    fn row_key(&self) -> Option<&RowKey> {
+        self.key.as_ref()
+    }
+
+    fn values(&self) -> Vec<&ValueDefinition> {
+        let of_key = self.key.iter().flat_map(RowKey::values);
+        let of_statements = self.statements().flat_map(Statements::columns);
+        of_key.chain(of_statements).chain([&self.state]).collect()
+    }
+
+    fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
+        let mut checks: Vec<_> = self
+            .on
+            .values()
+            .flat_map(|statements| statements.checks(payloads))
+            .collect();
+        checks.extend(self.key.iter().flat_map(RowKey::checks));
+        if let Some(column) = &self.column {
+            checks.push((
+                ".column".to_owned(),
+                SchemaCheckTarget::State(column.clone()),
+            ));
+        }
+        checks
+    }
+
+    fn may_reach_unnamed(&self, other: &RowKey) -> bool {
+        let names_table = self
+            .row_key()
+            .is_some_and(|key| key.is_of_same_table(other));
+        names_table
+            || self
+                .statements()
+                .any(|statements| statements.may_reach_unnamed(other))
+    }
 }
 
 impl Transition {
@@ -138,30 +207,6 @@ impl Transition {
             on,
             wait_ms: i64::try_from(wait.as_millis()).unwrap_or(i64::MAX),
         })
-    }
-
-    /// Lists the values that the key and the `on` statements read.
-    pub(crate) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
-        self.key
-            .iter()
-            .flat_map(RowKey::values)
-            .chain(self.on.values().flat_map(|statements| statements.columns()))
-    }
-
-    pub(crate) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
-        let mut checks: Vec<_> = self
-            .on
-            .values()
-            .flat_map(|statements| statements.checks())
-            .collect();
-        checks.extend(self.key.iter().flat_map(RowKey::checks));
-        if let Some(column) = &self.column {
-            checks.push((
-                ".column".to_owned(),
-                SchemaCheckTarget::State(column.clone()),
-            ));
-        }
-        checks
     }
 
     /// Returns the `on` statements of all states.

@@ -52,6 +52,14 @@ pub(crate) enum FilterError {
 impl FilterError {
     /// Converts the error into the failure of its event. `subject` names the effect or the setting that has the filter.
     pub(crate) fn of(&self, subject: &str) -> Failure {
+        Failure {
+            message: format!("{subject}: {self}"),
+            ..self.failure()
+        }
+    }
+
+    /// Like [`Self::of`], for a caller that adds the subject itself.
+    pub(crate) fn failure(&self) -> Failure {
         let is_permanent = matches!(self, Self::Failed(_));
         Failure {
             reason: if is_permanent {
@@ -59,7 +67,7 @@ impl FilterError {
             } else {
                 Reason::EffectTimeout
             },
-            message: format!("{subject}: {self}"),
+            message: self.to_string(),
             is_permanent,
             retry_after: None,
         }
