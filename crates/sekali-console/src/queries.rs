@@ -10,8 +10,7 @@ use sekali_engine::store::{
 };
 use sekali_model::event::EntityKey;
 use sekali_sources::outbox::Destination;
-use sekali_sources::source::SecretRef;
-use sekali_sources::source::Source;
+use sekali_sources::{SecretRef, Source};
 use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{
     AnswerLatency, ColumnChange, Completeness, CountStatuses, EntityHistory, ListEntities,

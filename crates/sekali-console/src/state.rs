@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use sekali_db::Store;
 use sekali_engine::engine::Engine;
 use sekali_sources::outbox::Destination;
-use sekali_sources::source::{SourceDefinition, Sources};
+use sekali_sources::{SourceDefinition, Sources};
 use sekali_status::health::HealthSettings;
 use sekali_status::watch::last_hour::LastHour;
 use sekali_verify::Pointer;

@@ -33,12 +33,12 @@ use futures_util::FutureExt as _;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::limits::Limits;
+use sekali_sources::{Sources, Work};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::queue::claims::{ERROR_BACKOFF, LeasedJob, SourceQueue, lock_leases};
 use crate::store::{LeasedRows, Leases};
-use sekali_sources::source::{Sources, Work};
 
 mod awaited;
 mod batch;

@@ -14,6 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_model::clock::Clock;
+use sekali_sources::Sources;
+use sekali_sources::app::AppAnswer;
+use sekali_sources::outbox::{Answer, Destination};
 use sekali_verify::Environment;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -23,9 +26,6 @@ use crate::queue::claims::{
 };
 use crate::queue::wake::WakeSignal;
 use crate::store::{LeasedMessage, Leases, PausedDestinations, ReadMessages, SettledMessage};
-use sekali_sources::app::AppAnswer;
-use sekali_sources::outbox::{Answer, Destination};
-use sekali_sources::source::Sources;
 
 mod chains;
 mod health;

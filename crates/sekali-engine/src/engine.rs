@@ -10,6 +10,9 @@ use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_model::observer::{Observer, Silent};
 use sekali_model::warning::WarningCommand;
+use sekali_sources::forward::Forwarder;
+use sekali_sources::outbox::Destination;
+use sekali_sources::{Entrance, Sources};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -31,9 +34,6 @@ use crate::store::{
     EVENTS, Grants, MESSAGES, PendingDestinations, PendingSources, ReadGrants, WorkKind,
     expire_all_leases,
 };
-use sekali_sources::forward::Forwarder;
-use sekali_sources::outbox::Destination;
-use sekali_sources::source::{Entrance, Sources};
 
 mod emitter;
 mod stepper;
@@ -239,7 +239,7 @@ impl Engine {
         &self.applier
     }
 
-    /// Returns the emitter of an internal source. See [`inside`](sekali_sources::source::Source::inside).
+    /// Returns the emitter of an internal source. See [`inside`](sekali_sources::Source::inside).
     pub fn emitter(&self, source: &str) -> Option<AlertEmitter> {
         self.sources
             .get(source)

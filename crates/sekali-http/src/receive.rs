@@ -23,7 +23,7 @@ use sekali_engine::apply::Applier;
 use sekali_engine::engine::Engine;
 use sekali_engine::store::Ping;
 use sekali_model::timings::Timeout;
-use sekali_sources::source::{Addresses, Entrance, RateLimit, Sources};
+use sekali_sources::{Addresses, Entrance, RateLimit, Sources};
 
 use axum::response::Response;
 use axum::routing::any;
@@ -37,7 +37,7 @@ use tokio::sync::watch;
 #[cfg(feature = "redis-lock")]
 use sekali_engine::queue::lock::Lock;
 #[cfg(doc)]
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 
 mod answer;
 mod body;

@@ -14,13 +14,12 @@ use sekali_engine::queue::lock::Lock;
 use sekali_http::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
-use sekali_sources::effect::FilterSandbox;
-use sekali_sources::source::{
-    Addresses, RateLimit, Source, SourceDefinition, Sources, Span, hide_body_secret,
+use sekali_sources::{
+    Addresses, FilterSandbox, RateLimit, Source, SourceDefinition, Sources, hide_body_secret,
 };
 use sekali_status::display::body::without_private;
 use sekali_status::health::ALERTS;
-use sekali_verify::Pointer;
+use sekali_verify::{Pointer, Span};
 use serde::Deserialize;
 
 mod accept;

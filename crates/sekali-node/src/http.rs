@@ -10,7 +10,7 @@ use sekali_db::Store;
 use sekali_engine::engine::Engine;
 use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::health::HealthSettings;
 
 use crate::telemetry::Metrics;

@@ -12,7 +12,7 @@ use http::Uri;
 use sekali_db::error::{Error, Result};
 use sekali_http::client::{FetchClient, FetchLimits, FetchPolicy, tls_connector};
 use sekali_sources::objects::{FetchRules, ThinEvents};
-use sekali_sources::source::{ApiSettings, SecretsQuery, Source, SourceDefinition};
+use sekali_sources::{ApiSettings, SecretsQuery, Source, SourceDefinition};
 use sekali_verify::api::{Api, Auth, Call, RateHeaders};
 use sekali_verify::{Settings, Span};
 use tokio::time::Instant;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sekali_db::error::Result;
+use sekali_sources::Source;
 use sekali_sources::compat::SourceSettings;
-use sekali_sources::source::Source;
 
 use crate::reconcile::{ReadSecret, Reconciler};
 

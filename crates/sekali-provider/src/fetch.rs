@@ -27,9 +27,8 @@ use sekali_engine::store::IsStored;
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::reason::Outcome;
-use sekali_sources::effect::ImportWriteMask;
 use sekali_sources::objects::FetchRules;
-use sekali_sources::source::{Notice, Source, Sources};
+use sekali_sources::{ImportWriteMask, Notice, Source, Sources};
 use sekali_verify::Environment;
 use tokio::time::{Instant, timeout};
 

@@ -21,8 +21,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::engine::EngineOptions;
 use sekali_model::error::chain;
-use sekali_sources::effect::Effect;
-use sekali_sources::source::{ImportSettings, ReconcileSettings, Source, SourceDefinition};
+use sekali_sources::{Effect, ImportSettings, ReconcileSettings, Source, SourceDefinition};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 
 use crate::api::ProviderApi;

@@ -16,7 +16,7 @@
 //! `sekali_order::decide` what a worker would write.
 //!
 //! An imported object only writes rows and runs `latest` handlers. What it has to leave alone is stored with its event, as an
-//! [`ImportWriteMask`](sekali_sources::effect::ImportWriteMask), so that replays and rebuilds do the same. Its entity also
+//! [`ImportWriteMask`](sekali_sources::ImportWriteMask), so that replays and rebuilds do the same. Its entity also
 //! keeps the position of the last event that the provider sent. Everything but rows is ordered by that position.
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.

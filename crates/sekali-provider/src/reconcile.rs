@@ -15,7 +15,7 @@ use sekali_db::error::Result;
 use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::pattern::matches_pattern;
-use sekali_sources::source::{ReconcileSettings, Source};
+use sekali_sources::{ReconcileSettings, Source};
 use sekali_verify::api::Api;
 use tokio::time::sleep;
 

@@ -13,7 +13,7 @@ use sekali_engine::admit::readmit::{ReadmissionResult, Readmit};
 use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use sekali_status::findings::unhandled::DismissUnhandled;
 use sekali_status::health::{DismissalRule, Health, HealthSettings, ProblemKind};
 use sekali_status::outages::SettleLost;

@@ -17,7 +17,7 @@ use sekali_engine::store::{EventFilter, WithoutOvertaken};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::reports::messages::ListMessages;
 use sekali_status::reports::{
     EventRow, FindEvents, ListEvents, NextRetryable, ResultKind, RetryBounds, Retryable, ShowEvent,

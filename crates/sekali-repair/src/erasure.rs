@@ -13,7 +13,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::erased::mentions;
 use sekali_model::event::EntityKey;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::reports::{EventRow, ReadClock};
 use serde::Serialize;
 

@@ -20,8 +20,8 @@ use sekali_engine::apply::side_paths::resend::{PrepareResend, ResendObstacle, Re
 use sekali_engine::store::{EventFilter, ReadPast, UnleasedEvent};
 use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::reason::Reason;
+use sekali_sources::Sources;
 use sekali_sources::app::{AppEvent, LibraryAction, TooOld};
-use sekali_sources::source::Sources;
 use sekali_status::handlers::{
     HandlerLog, MissedPeriod, SettleMissed, missed_periods, record_listing,
 };

@@ -31,11 +31,8 @@ use sekali_db::{
     TableCopy, TableWriter, Transaction, WriteKind, WritePolicy, WrittenColumns,
 };
 use sekali_engine::apply::side_paths::stored::{OwnerCache, may_write};
-use sekali_order::Origin;
-use sekali_sources::effect::{
-    Effect, OrderedTable, RowEffect, WrittenTable, check_name, table_identity,
-};
-use sekali_sources::source::{Source, Sources};
+use sekali_order::{OrderedTable, Origin, table_identity};
+use sekali_sources::{Effect, RowEffect, Source, Sources, WrittenTable, check_name};
 
 mod build;
 mod clear;

@@ -11,7 +11,7 @@ use sekali_engine::admit::identify::{Arrival, ClaimedSubject, identify, subjects
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_engine::store::Admit;
 use sekali_model::event::{Delivery, InitialState, NewEvent};
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use sekali_status::reports::{FindRejected, RejectedRow};
 use sekali_verify::{NoDocuments, Rejection, Request, Verify as _};
 use serde::Serialize;

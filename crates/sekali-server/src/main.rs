@@ -10,7 +10,7 @@ mod cli;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    sekali_sources::effect::FilterSandbox::default().enable();
+    sekali_sources::FilterSandbox::default().enable();
     if cfg!(debug_assertions) {
         adapt_timings_to_tests();
     }

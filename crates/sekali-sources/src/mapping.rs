@@ -24,9 +24,10 @@ mod stored;
 mod values;
 
 pub use fields::{MappedFields, MappedKey, UnusableField};
-pub use rules::{ActiveRules, MatchedRules};
-pub use values::traceparent;
-pub use values::{FieldReader, IdGenerator, TimeFormats};
+pub(crate) use rules::ActiveRules;
+pub use rules::MatchedRules;
+pub(crate) use values::TimeFormats;
+pub use values::{FieldReader, IdGenerator, traceparent};
 
 /// How a source's payload is read.
 #[derive(Clone, Debug)]

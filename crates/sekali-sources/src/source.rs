@@ -20,13 +20,14 @@ use sekali_model::private::Private;
 use sekali_model::reason::Outcome;
 use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_order::{ConfiguredTieBreakers, GapRules, RULES, Rule, SourceRules};
+use sekali_order::{ConfiguredTieBreakers, GapRules, OrderedTable, RULES, Rule, SourceRules};
 use sekali_verify::{
     AnswerForm, Handshake, IgnoredKey, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection,
-    Request, Revision, Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
+    Request, Revision, Scheme, Settings, Unusable, Verified, Verifier, Verify, Window,
+    signs_places,
 };
 
-use crate::effect::{ContextPaths, Effect, EffectValues, OrderedTable, RowEffect, ordered_tables};
+use crate::effect::{ContextPaths, Effect, EffectValues, RowEffect, ordered_tables};
 use crate::forward::Forward;
 use crate::handler::Handler;
 use crate::mapping::{FieldReader, Mapping};
@@ -56,13 +57,12 @@ pub use body_secrets::hide_body_secret;
 use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use environment::EnvironmentSetting;
-pub use fetch::{CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, NoticeKind};
-pub use fetch::{NOTICE_TYPE, Notice, ORIGIN_HEADER};
+pub use fetch::{
+    CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, NOTICE_TYPE, Notice, NoticeKind,
+    ORIGIN_HEADER,
+};
 pub use payment::{Payment, PaymentReader};
 pub use secrets_query::{MAX_SECRET_ROWS, SecretsQuery};
-pub use sekali_model::answers::{Answers, default_status};
-pub use sekali_model::fingerprint::FingerprintRule;
-pub use sekali_verify::{Span, Unusable};
 pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 pub use sources::Sources;
 pub use tenant_risks::FindListsWithoutTenant;

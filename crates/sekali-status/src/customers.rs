@@ -19,7 +19,7 @@ use bytes::Bytes;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::event::CustomerKey;
-use sekali_sources::source::{Payment, PaymentReader, Source, Sources};
+use sekali_sources::{Payment, PaymentReader, Source, Sources};
 use sekali_verify::Pointer;
 
 use crate::display::body::without_private;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_sources::source::SourceDefinition;
+use sekali_sources::SourceDefinition;
 use serde::{Deserialize, Serialize};
 
 pub mod missing;

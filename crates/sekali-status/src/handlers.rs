@@ -11,8 +11,8 @@ use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
 use sekali_model::clock::Clock;
 use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
+use sekali_sources::Source;
 use sekali_sources::app::FORWARD;
-use sekali_sources::source::Source;
 
 mod memory;
 mod missed;

@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::clock::millis;
-use sekali_sources::source::{Source, SourceDefinition};
+use sekali_sources::{Source, SourceDefinition};
 use tokio::sync::watch;
 
 use crate::findings::ProviderJob;

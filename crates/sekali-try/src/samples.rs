@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use sekali_engine::admit::identify::{Arrival, identify_sample};
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::reason::Reason;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::{Json, Preset, Verified};
 
 mod assign;

@@ -117,7 +117,7 @@ struct RequestSigner {
     ids: IdLocation,
     preset: Option<&'static Preset>,
     /// The configured source that gets the events, if they go to one.
-    source: Option<Arc<sekali_sources::source::Source>>,
+    source: Option<Arc<sekali_sources::Source>>,
     /// The receiver's public URL, which some schemes sign.
     url: String,
 }

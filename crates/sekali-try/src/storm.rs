@@ -17,7 +17,7 @@ use sekali_model::event::NewEvent;
 use sekali_model::text::counted;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{resolve_secret, resolve_url};
-use sekali_sources::source::{Source, SourceDefinition};
+use sekali_sources::{Source, SourceDefinition};
 use sekali_verify::Span;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use anyhow::{anyhow, bail};
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_node::config::Config;
 use sekali_node::run;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::Verifier;
 
 /// The error if `--tenant` is given for any other source.

@@ -1,6 +1,6 @@
 //! The option `--where`, with which commands choose events by their bodies.
 
-use sekali_sources::effect::Filter;
+use sekali_sources::Filter;
 use sekali_terminal::output;
 
 /// Returns whether an event matches `--where`. Prints a note if the filter does not finish.

@@ -8,7 +8,7 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
-use sekali_sources::source::NOTICE_TYPE;
+use sekali_sources::NOTICE_TYPE;
 use sekali_status::customers::{CustomerEvent, LookedBack, Matches, Timeline};
 use sekali_status::display::format::origin_mark;
 

@@ -12,7 +12,7 @@ use sekali_model::event::CustomerKey;
 use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
 use sekali_model::text::or_dash;
-use sekali_sources::source::Payment;
+use sekali_sources::Payment;
 use sekali_status::display::affected_rows::{AffectedRows, affected_rows};
 use sekali_status::display::body;
 use sekali_status::display::format::signature;

@@ -1,7 +1,7 @@
 //! Events as table rows, each with its result.
 
 use maud::{Markup, html};
-use sekali_sources::source::NOTICE_TYPE;
+use sekali_sources::NOTICE_TYPE;
 use sekali_status::display::format::origin_mark;
 use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{EventResult, EventRow, ReadNotice, ResultKind};

@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali_sources::source::NOTICE_TYPE;
+use sekali_sources::NOTICE_TYPE;
 use sekali_status::health::ALERTS;
 use sekali_status::watch::event_types::read_type_names;
 

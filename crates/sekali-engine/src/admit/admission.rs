@@ -14,13 +14,13 @@ use sekali_db::Compression;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{Delivery, Receipt, Rejected};
 use sekali_model::in_flight::InFlight;
+use sekali_sources::Sources;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::queue::claims::QueueConsumer;
 use crate::store::{Grants, payloads};
-use sekali_sources::source::Sources;
 
 mod batch;
 mod rejected;

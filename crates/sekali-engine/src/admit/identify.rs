@@ -22,6 +22,9 @@ use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::order::Position;
 use sekali_model::reason::{Detail, Reason, Status};
+use sekali_sources::{
+    FieldReader, IdGenerator, MappedFields, MappedKey, Mapping, MatchedRules, Source, traceparent,
+};
 use sekali_verify::{
     Element, EventIds, Json, JsonError, Opening, Repeats, Request, Revision, Stale, ValueSource,
     Verified, View, all_hold, elements,
@@ -29,10 +32,6 @@ use sekali_verify::{
 use sha2::{Digest as _, Sha256};
 
 use crate::store::VariantRow;
-use sekali_sources::mapping::{
-    FieldReader, IdGenerator, MappedFields, MappedKey, Mapping, MatchedRules, traceparent,
-};
-use sekali_sources::source::Source;
 
 mod side_paths;
 mod usable;

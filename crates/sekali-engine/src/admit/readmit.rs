@@ -10,7 +10,7 @@ use super::identify::{RereadResult, reread};
 use crate::store::read_event;
 pub use crate::store::readmit::ReadmissionResult;
 use crate::store::readmit::{as_delivery, origin_if_dead, requeue_as, split_batch};
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 
 /// Reads a dead letter again under the current configuration, and queues it. Fails with a conflict if it is still unusable.
 #[derive(Clone, Debug)]

@@ -10,9 +10,8 @@ use std::sync::OnceLock;
 use sekali_db::error::Error;
 use sekali_db::{BytesRow, QueryFailure, Store};
 use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_sources::{MAX_SECRET_ROWS, SecretsQuery, Source};
 use sekali_verify::{Scheme, Secret, Verifier, WeakSecret};
-
-use sekali_sources::source::{MAX_SECRET_ROWS, SecretsQuery, Source};
 
 /// How many bytes of a secret's end are indexed. No valid secret is shorter.
 const ENDING_LEN: usize = 8;

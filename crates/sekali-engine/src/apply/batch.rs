@@ -33,6 +33,7 @@ use sekali_db::Conn;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{ClaimedEvent, EntityKey, StoredAnswer};
 use sekali_order::{ApplyOptions, Comparison, DecisionMode, Disposition, EffectDecision};
+use sekali_sources::handler::Event;
 
 use super::decide::decide;
 use super::decide::settlement::{
@@ -48,7 +49,6 @@ use crate::store::{
     Attempt, PositionRow, StatusUpdate, conflicting, record_positions, settle, wake_followers,
     wake_transition_and_row_waits,
 };
-use sekali_sources::handler::Event;
 
 mod answers;
 pub(super) mod outcome;

@@ -19,15 +19,13 @@ use sekali_model::placed::HandlerPosition;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 use sekali_order::{HandlerStateUpdate, OrderEvent, RemappedEvent, SequenceValue};
+use sekali_sources::app::{AppAnswer, AppEvent};
+use sekali_sources::outbox::Message;
+use sekali_sources::{Effect, EffectPlan, Entrance, FieldReader, Source, Sources};
 use sekali_verify::{Environment, Revision};
 
 use crate::store::find_event;
 use crate::store::row_keys::{self, RowKeyEntry};
-use sekali_sources::app::{AppAnswer, AppEvent};
-use sekali_sources::effect::{Effect, EffectPlan};
-use sekali_sources::mapping::FieldReader;
-use sekali_sources::outbox::Message;
-use sekali_sources::source::{Entrance, Source, Sources};
 
 /// For each effect that matches an event: its index in the source, and its plan or the reason why planning failed.
 type EffectPlans = Vec<(usize, Result<EffectPlan, Failure>)>;

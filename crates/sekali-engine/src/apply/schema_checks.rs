@@ -39,14 +39,13 @@ use sekali_db::{
 use sekali_model::error::chain;
 use sekali_model::reason::Reason;
 use sekali_model::warning::{Warning, WarningCode, WarningCommand};
+use sekali_sources::{Effect, Source, Sources};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use super::prepare::MatchedEvent;
 use crate::queue::wake::WakeSignal;
 use crate::store::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
-use sekali_sources::effect::Effect;
-use sekali_sources::source::{Source, Sources};
 
 mod locked_rows;
 

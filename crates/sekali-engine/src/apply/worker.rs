@@ -7,6 +7,8 @@ use sekali_model::clock::Clock;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
+use sekali_sources::Sources;
+use sekali_sources::forward::Forwarder;
 
 use super::awaited::WaitingEvents;
 use super::load::OwnerCache;
@@ -16,8 +18,6 @@ use super::side_paths::forward::groups::AllForwardGroups;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::WakeSignal;
 use crate::store::Grants;
-use sekali_sources::forward::Forwarder;
-use sekali_sources::source::Sources;
 
 pub(super) mod fail;
 pub(super) mod filtering;

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use sekali_model::backoff::Backoff;
 use sekali_model::reason::Reason;
-
 use sekali_sources::outbox::Answer;
 
 /// The number of consecutive failures that starts a pause.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use sekali_db::error::Result;
 use sekali_model::reason::Reason;
+use sekali_sources::{Source, Sources};
 use tokio::sync::RwLock;
 
 use super::Relay;
@@ -16,7 +17,6 @@ use crate::store::{
     FirstImport, LeasedMessage, Leases, NextAttempt, ReadFirstImport, SettledMessage, held_message,
     wake_held_messages,
 };
-use sekali_sources::source::{Source, Sources};
 
 /// When a held message is looked at again if nothing wakes it. That happens only if a node stops for good just after putting it aside.
 const RECHECK_MS: i64 = 3_600_000;

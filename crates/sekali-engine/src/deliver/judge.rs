@@ -6,11 +6,11 @@ use sekali_model::error::Failure;
 use sekali_model::observer::DeliveryAttempt;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::retry::{WAIT_FOR_ROW, pause_before_next_check};
+use sekali_sources::outbox::{Answer, Destination};
 
 use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
 use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
-use sekali_sources::outbox::{Answer, Destination};
 
 impl Relay {
     /// Returns a message's status update, and reports the attempt to the circuit breaker and the observer. Returns `None`

@@ -7,12 +7,12 @@ use sekali_model::headers;
 use sekali_model::observer::Observer;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
+use sekali_sources::Sources;
+use sekali_sources::app::{AppAnswer, AppEvent};
+use sekali_sources::outbox::{Answer, Destination, Message, Publisher};
 use sekali_verify::Environment;
 
 use crate::store::LeasedMessage;
-use sekali_sources::app::{AppAnswer, AppEvent};
-use sekali_sources::outbox::{Answer, Destination, Message, Publisher};
-use sekali_sources::source::Sources;
 
 /// Returns a failure's text without the private values that it may quote.
 pub(super) fn redacted_error(

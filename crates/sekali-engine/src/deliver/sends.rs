@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
+use sekali_sources::outbox::Answer;
 use tokio::task::JoinSet;
 
 use super::chains::{Chain, ChainState, ChainTails};
@@ -12,7 +13,6 @@ use super::outgoing::send;
 use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::lock_leases;
 use crate::store::{LeaseDeadline, LeasedMessage, Leases, SettledMessage};
-use sekali_sources::outbox::Answer;
 
 /// How long results accumulate, so that one transaction records many. After a crash in that time, their messages are sent again.
 const GATHER: Duration = Duration::from_millis(100);

@@ -9,12 +9,12 @@ use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
 use sekali_model::event::{Delivery, InitialState, NewEvent, Receipt};
 use sekali_model::reason::{Reason, Status};
+use sekali_sources::Source;
 use sekali_verify::{NoDocuments, Request};
 
 use crate::admit::admission::Admission;
 use crate::admit::identify::{Arrival, identify};
 use crate::apply::side_paths::unstored::{self, UnstoredMessages};
-use sekali_sources::source::Source;
 
 /// Admits the events of an internal source. Like an [`Admission`], it must be dropped before the engine stops.
 #[derive(Clone)]

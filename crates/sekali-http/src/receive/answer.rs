@@ -2,9 +2,9 @@
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue, StatusCode, header};
+use sekali_model::answers::Answers;
 use sekali_model::event::{AnswerText, StoredAnswer};
 use sekali_model::reason::{Outcome, Reason};
-use sekali_sources::source::Answers;
 use sekali_verify::AnswerForm;
 
 /// The header that carries the request's id.

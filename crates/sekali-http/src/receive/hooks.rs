@@ -15,8 +15,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_model::reason::{Outcome, Reason};
-use sekali_sources::source::Source;
-use sekali_sources::traceparent;
+use sekali_sources::{Source, traceparent};
 use sekali_verify::{AnswerForm, Rejection, Verified, payload};
 
 use super::answer::{CustomBody, HttpAnswer, plain, request_id};

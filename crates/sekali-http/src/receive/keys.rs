@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sekali_db::error::Result;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use sekali_verify::{KeyDocument, KeyDocuments};
 
 use super::KeyOptions;

@@ -13,7 +13,7 @@ use axum::extract::ConnectInfo;
 use http::header::HOST;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, Uri};
-use sekali_sources::source::Addresses;
+use sekali_sources::Addresses;
 
 use super::ReceiverOptions;
 

@@ -7,7 +7,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderMap, Request, StatusCode};
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::{NoDocuments, RequestField, Scheme, payload};
 
 use super::ReceiverState;

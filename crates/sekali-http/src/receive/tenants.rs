@@ -20,7 +20,7 @@ use sekali_db::{QueryFailure, Store};
 use sekali_engine::admit::tenant_secrets::{SecretsError, TenantSecrets};
 use sekali_model::reason::Reason;
 use sekali_model::tenants::TenantReport;
-use sekali_sources::source::{SecretsQuery, Source, Sources};
+use sekali_sources::{SecretsQuery, Source, Sources};
 use tokio::sync::{mpsc, watch};
 
 mod activity;

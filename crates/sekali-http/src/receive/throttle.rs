@@ -9,7 +9,7 @@ use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use sekali_sources::source::{RateLimit, Sources};
+use sekali_sources::{RateLimit, Sources};
 
 /// The most addresses or tenants that are tracked for one limit.
 const MAX_BUCKETS: usize = 10_000;

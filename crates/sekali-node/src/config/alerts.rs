@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
-use sekali_sources::effect::EffectDefinition;
-use sekali_sources::source::{Source, SourceDefinition, Span};
+use sekali_sources::{EffectDefinition, Source, SourceDefinition};
 use sekali_status::health::{ALERTS, HealthSettings, WatchedOrder};
 use sekali_status::incidents::units::UnitWatch;
+use sekali_verify::Span;
 use serde::Deserialize;
 use serde_json::json;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use sekali_http::applications::Applications;
+use sekali_sources::Sources;
 use sekali_sources::forward::{ForwardFormat, Forwarder};
 use sekali_sources::outbox::Handlers;
-use sekali_sources::source::Sources;
 use sekali_status::handlers::{ApplicationId, ConfiguredApplication};
 use sekali_status::health::ALERTS;
 use sekali_status::test_delivery::AppClient;

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
 use sekali_model::retry::Retry;
+use sekali_sources::RetryConfig;
 use sekali_sources::forward::{Forwarder, HeaderEncoding};
 use sekali_sources::outbox::{Destination, Edit};
-use sekali_sources::source::{RetryConfig, Span};
 use sekali_status::display::body::without_private;
+use sekali_verify::Span;
 use serde::Deserialize;
 
 use super::Config;

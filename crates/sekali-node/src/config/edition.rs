@@ -3,8 +3,7 @@
 use sekali_model::edition::Edition;
 use sekali_model::order::EffectOrder;
 use sekali_model::warning::WarningCode;
-use sekali_sources::effect::Effect;
-use sekali_sources::source::{Source, SourceDefinition, Sources};
+use sekali_sources::{Effect, Source, SourceDefinition, Sources};
 use sekali_verify::Preset;
 
 use super::Config;

@@ -5,7 +5,7 @@
 
 use sekali_db::Database;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_sources::source::{Addresses, Sources};
+use sekali_sources::{Addresses, Sources};
 use sekali_verify::IgnoredKey;
 
 use super::Config;

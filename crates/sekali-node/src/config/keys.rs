@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde::Deserialize;
 
 /// The settings for fetching senders' public keys.

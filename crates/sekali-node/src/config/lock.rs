@@ -1,7 +1,7 @@
 //! The `[lock]` table.
 
 use sekali_engine::queue::lock::{Lock, LockOptions};
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde::Deserialize;
 
 use super::Config;

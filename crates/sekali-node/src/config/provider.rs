@@ -13,7 +13,7 @@ use sekali_provider::endpoint::EndpointCheck;
 use sekali_provider::fetch::NoticeFetcher;
 use sekali_provider::import::Importer;
 use sekali_provider::reconcile::Reconciler;
-use sekali_sources::source::{Source, SourceDefinition, Sources};
+use sekali_sources::{Source, SourceDefinition, Sources};
 use sekali_status::findings::ProviderJob;
 
 use super::Config;

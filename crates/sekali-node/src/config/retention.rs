@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_repair::prune::Retention;
-use sekali_sources::source::SourceDefinition;
+use sekali_sources::SourceDefinition;
 use sekali_status::health::ALERTS;
 use serde::Deserialize;
 

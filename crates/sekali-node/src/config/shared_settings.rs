@@ -1,7 +1,7 @@
 //! The settings that a node reports, so that `status` can tell if another node has different ones.
 
 use sekali_model::fingerprint::payload_hash;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::nodes::SettingName;
 use sekali_verify::Environment;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Context as _, anyhow};
 use sekali_db::error::Error;
 use sekali_db::{Compression, Database, Pooler, Safeguard, StoreSettings};
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde::Deserialize;
 
 use super::{Config, environment, resolve_url};

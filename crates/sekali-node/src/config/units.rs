@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde::{Deserialize, Deserializer, de};
 
 /// A size in bytes, written as `1048576`, `512KiB` or `5MiB`.

@@ -3,7 +3,7 @@
 //! What a preset leaves unsigned is the provider's choice, and its page says so.
 
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_sources::source::{Source, SourceDefinition};
+use sekali_sources::{Source, SourceDefinition};
 use sekali_verify::{Scheme, ValueSource, signs_values};
 
 pub(super) fn unsigned_values(written: &SourceDefinition, source: &Source) -> Vec<Warning> {

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use anyhow::anyhow;
 use sekali_db::error::Error;
-use sekali_sources::source::{EnvironmentSetting, SourceDefinition};
+use sekali_sources::{EnvironmentSetting, SourceDefinition};
 use serde::{Deserialize, Deserializer, de};
 use toml::Value;
 use toml::de::{DeTable, DeValue};

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use sekali_model::machine::Machine;
-use sekali_sources::effect::Effect;
 use sekali_sources::forward::IdempotencyKey;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Effect, Source, Sources};
 use sekali_status::health::ALERTS;
 
 use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};

@@ -19,7 +19,7 @@ use sekali_db::error::Error;
 use sekali_engine::deliver::{Pull, PullOptions, PulledMessage};
 use sekali_model::error::chain;
 use sekali_sources::outbox::Answer;
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

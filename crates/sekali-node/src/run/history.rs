@@ -5,7 +5,7 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::error::chain;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::findings::rows::RowWatch;
 use sekali_status::idle::IdleWatch;
 use sekali_status::incidents::disagreements::watch_nodes;

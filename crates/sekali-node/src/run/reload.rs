@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
 use sekali_model::error::storable;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::nodes::{ConfigLag, NodeConfig};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};

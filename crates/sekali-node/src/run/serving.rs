@@ -20,7 +20,7 @@ use sekali_model::observer::Observer;
 use sekali_model::warning::WarningCommand;
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
-use sekali_sources::source::{SecretsQuery, Sources};
+use sekali_sources::{SecretsQuery, Sources};
 use sekali_status::health::{ALERTS, HealthSettings};
 use sekali_status::nodes::RequireNewNodes;
 use sekali_status::watch::last_hour::LastHour;

@@ -8,7 +8,7 @@ use sekali_db::error::Result;
 use sekali_db::{Setup, Store};
 use sekali_engine::apply::find_table_lock;
 use sekali_model::error::chain;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 
 use crate::config::Config;
 

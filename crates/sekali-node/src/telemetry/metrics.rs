@@ -10,7 +10,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use sekali_engine::queue::lock::Lock;
 use sekali_model::reason::Outcome;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::health::HealthProblem;
 use sekali_status::reports::Depth;
 use sekali_status::watch::last_hour::DeliveryTotals;

@@ -11,7 +11,7 @@ use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::store::{ReadPast, erased_at};
 use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_sources::objects::ObjectDescription;
-use sekali_sources::source::{EnvironmentSetting, Source, Sources};
+use sekali_sources::{EnvironmentSetting, Source, Sources};
 use sekali_status::reports::GetsLiveEvents;
 use sekali_verify::Environment;
 

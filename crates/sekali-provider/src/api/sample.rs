@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use tokio::time::Instant;
 
 use super::ProviderApi;

@@ -6,8 +6,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::handled::{HandlerKind, Registration};
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
-use sekali_sources::effect::Effect;
-use sekali_sources::source::{ReconcileSettings, Source};
+use sekali_sources::{Effect, ReconcileSettings, Source};
 use sekali_status::handlers::registrations;
 
 /// A source's effects, and the handlers that its applications have listed.

@@ -17,7 +17,7 @@ use sekali_engine::store::{ReadPast, record_positions};
 use sekali_model::event::{EntityKey, NewEvent, Receipt};
 use sekali_model::order::IMPORT_PREFIX;
 use sekali_model::reason::Outcome;
-use sekali_sources::effect::Effect;
+use sekali_sources::Effect;
 use sekali_sources::objects::FetchRules;
 use sekali_verify::Settings;
 use sha2::{Digest as _, Sha256};

@@ -6,8 +6,8 @@ use sekali_engine::admit::identify::{ObjectEvent, ObjectPurpose};
 use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::store::history;
 use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_sources::Notice;
 use sekali_sources::objects::ThinEvents;
-use sekali_sources::source::Notice;
 use serde_json::json;
 use serde_json::value::to_raw_value;
 

@@ -18,8 +18,8 @@ use sekali_engine::store::IsStored;
 use sekali_model::event::{ClaimedEvent, Delivery, NewEvent};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_repair::import_keys::{ImportKeys, ImportedKey};
+use sekali_sources::Notice;
 use sekali_sources::objects::ThinEvents;
-use sekali_sources::source::Notice;
 
 use super::{ObjectFetch, admitted};
 use crate::api::envelope::to_store;

@@ -7,7 +7,7 @@ use sekali_engine::apply::side_paths::import::ComparedRow;
 use sekali_model::event::NewEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
-use sekali_sources::effect::Effect;
+use sekali_sources::Effect;
 
 use super::by_id::LISTED_WITHIN_MS;
 use super::checkpoint::Round;

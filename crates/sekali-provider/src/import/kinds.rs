@@ -6,9 +6,8 @@ use std::sync::Arc;
 use sekali_db::{Cell, RowFinder, is_same_table};
 use sekali_model::pattern::patterns_overlap;
 use sekali_order::RowChange;
-use sekali_sources::effect::Effect;
 use sekali_sources::objects::ObjectDescription;
-use sekali_sources::source::{Source, UnfinishedSettings};
+use sekali_sources::{Effect, Source, UnfinishedSettings};
 
 use super::ImportOptions;
 use crate::api::envelope::{FetchedObject, SourceObjectKind};

@@ -10,8 +10,7 @@ use sekali_engine::apply::side_paths::import::{
     ColumnDifference, ComparedRow, Comparison, keep_incidental,
 };
 use sekali_order::RowChange;
-use sekali_sources::effect::{Effect, RowEffect};
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, RowEffect, Source};
 
 use super::claims::{Claims, merit_of};
 use super::narrowed::{Narrowed, TableUse};

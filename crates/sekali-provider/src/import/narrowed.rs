@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sekali_sources::effect::ImportWriteMask;
+use sekali_sources::ImportWriteMask;
 
 use super::Difference;
 use super::outcome::RowOutcome;

@@ -13,8 +13,7 @@ use sekali_model::event::{EntityKey, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
-use sekali_sources::effect::{Effect, ImportWriteMask, RowEffect, ValueDefinition};
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Effect, ImportWriteMask, RowEffect, Source, Sources, ValueDefinition};
 
 use super::own_events::MissingOwnEvent;
 use super::writers::value_of;

@@ -12,7 +12,7 @@ use sekali_engine::engine::Stepper;
 use sekali_engine::store::ReadGrants;
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_status::findings::rows::DifferingRows;
 use sekali_status::nodes::RequireNewNodes;
 

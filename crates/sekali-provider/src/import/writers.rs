@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use sekali_db::is_same_table;
 use sekali_order::RowChange;
-use sekali_sources::effect::{Effect, RowEffect, ValueDefinition};
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, RowEffect, Source, ValueDefinition};
 
 use super::kinds::effects_of;
 use crate::api::envelope::SourceObjectKind;

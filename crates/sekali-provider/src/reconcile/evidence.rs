@@ -9,7 +9,7 @@ use sekali_db::error::Result;
 use sekali_engine::store::{EventFilter, ReadPast};
 use sekali_model::facts::EventOrigin;
 use sekali_model::text::counted;
-use sekali_sources::source::{NOTICE_TYPE, Notice};
+use sekali_sources::{NOTICE_TYPE, Notice};
 use sekali_status::health::set_to_test;
 use sekali_status::reports::{EventRow, GetsLiveEvents, ListEvents};
 use sekali_verify::Environment;

@@ -10,7 +10,7 @@ use sekali_model::clock::Clock;
 use sekali_model::event::{ClaimedEvent, Delivery, InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::limits::MAX_KEY_BYTES;
-use sekali_sources::source::{NOTICE_TYPE, Notice};
+use sekali_sources::{NOTICE_TYPE, Notice};
 use sekali_verify::api::Log;
 use sekali_verify::{Environment, Pointer, Repeats, ValueSource, ValueSources, Verified};
 use sha2::{Digest as _, Sha256};

@@ -5,7 +5,7 @@ use sekali_db::error::Result;
 use sekali_model::clock::millis;
 use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_model::headers;
-use sekali_sources::effect::Effect;
+use sekali_sources::Effect;
 use sekali_status::findings::unhandled::UnhandledObject;
 use sekali_verify::api::LogKind;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::Result;
-use sekali_sources::source::{Source, SourceDefinition};
+use sekali_sources::{Source, SourceDefinition};
 use sekali_verify::api::Log;
 
 use super::log::with_window;

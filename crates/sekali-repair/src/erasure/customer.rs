@@ -10,7 +10,7 @@ use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 pub(in crate::erasure::customer) use sekali_status::customers::bodies::{
     BodyScan, EventBody, ScanBudget, ScannedEvents,
 };

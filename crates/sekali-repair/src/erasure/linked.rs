@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sekali_db::error::Result;
 use sekali_db::{Conn, Store, Transaction};
 use sekali_model::event::CustomerKey;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 pub(in crate::erasure::linked) use sekali_status::customers::bodies::{
     BodyScan, EventBody, ScanBudget, ScannedEvents,
 };

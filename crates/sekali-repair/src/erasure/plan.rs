@@ -10,7 +10,7 @@ use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 pub(in crate::erasure::plan) use sekali_status::matching::{MatchMode, SearchHits};
 
 use super::SCAN_TIMEOUT;

@@ -8,7 +8,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
-use sekali_sources::source::hide_body_secret;
+use sekali_sources::hide_body_secret;
 use sekali_status::matching::SearchHits;
 
 use super::SCAN_TIMEOUT;

@@ -12,10 +12,10 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::EffectOrder;
 use sekali_order::rebuild::{WriteWithoutValues, fold};
 use sekali_order::{
-    ListId, ListPosition, Origin, PaymentHistory, RowChange, RowOrigins, SharedRow,
+    ListId, ListPosition, Origin, PaymentHistory, RowChange, RowId, RowOrigins, SharedRow,
+    TableWrite,
 };
-use sekali_sources::effect::{RowEffect, RowId, TableWrite};
-use sekali_sources::source::Source;
+use sekali_sources::{RowEffect, Source};
 
 use super::clear::ListClearer;
 use super::guards::GuardedColumns;

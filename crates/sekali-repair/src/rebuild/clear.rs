@@ -7,8 +7,8 @@ use std::collections::HashSet;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn};
 use sekali_engine::apply::side_paths::stored::{SnapshotLoader, TableEvent};
-use sekali_order::ListId;
-use sekali_sources::effect::{ListRows, RowId};
+use sekali_order::{ListId, RowId};
+use sekali_sources::ListRows;
 
 use super::history::{EntityEvents, EntityHistories};
 use super::index::EventIndexByRow;

@@ -11,8 +11,7 @@ use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use sekali_order::rebuild::{EventRanks, RankedEvent, has_had_its_turn, rank};
 use sekali_order::{Origin, Snapshot};
-use sekali_sources::effect::Effect;
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, Source};
 
 use super::RebuildJob;
 

@@ -14,7 +14,7 @@ use sekali_engine::apply::side_paths::stored::{
 };
 use sekali_model::reason::Status;
 use sekali_order::Origin;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 
 use super::RebuildJob;
 

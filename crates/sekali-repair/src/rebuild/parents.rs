@@ -13,7 +13,8 @@ use std::sync::Arc;
 use sekali_db::error::{DbError, Result};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder};
 use sekali_engine::apply::side_paths::stored::SnapshotLoader;
-use sekali_sources::effect::{ColumnLookup, KeyShape, RowId, table_identity};
+use sekali_order::{KeyShape, RowId, table_identity};
+use sekali_sources::ColumnLookup;
 
 use super::write::{BaseWrite, RowWriteFailure, RowWriter};
 use super::{RebuildMode, RebuildScope};

@@ -7,7 +7,8 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::apply::side_paths::stored::{ChangedRows, TableEvent};
 use sekali_engine::store::origins::may_order_rows;
 use sekali_model::order::EffectOrder;
-use sekali_sources::effect::{Effect, RowId, WrittenTable};
+use sekali_order::RowId;
+use sekali_sources::{Effect, WrittenTable};
 
 use super::values::{RebuiltValues, StoredRowEvent};
 

@@ -16,8 +16,8 @@ use sekali_engine::store::{find_entity, find_event};
 use sekali_model::private::HIDDEN;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::rebuild::has_had_its_turn;
-use sekali_sources::effect::{EffectPlan, ListEffect, ListReader, RowId, table_identity};
-use sekali_sources::source::{Source, Sources};
+use sekali_order::{RowId, table_identity};
+use sekali_sources::{EffectPlan, ListEffect, ListReader, Source, Sources};
 use serde::Serialize;
 
 use super::RebuildJob;

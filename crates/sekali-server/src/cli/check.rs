@@ -19,7 +19,7 @@ use sekali_node::config::{CheckConfig, Config, GUESS_MARK};
 use sekali_node::{run, telemetry};
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use serde_json::{Value, json};

@@ -21,7 +21,7 @@ use sekali_model::warning::WarningCommand;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
 use sekali_node::run;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use sekali_status::health::{self, ALERTS, Health, ProblemKind, Verdict};
 use sekali_status::reports::{
     DatabaseWarning, ReadClock, ReadDatabaseWarnings, recent_environments,

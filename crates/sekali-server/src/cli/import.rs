@@ -10,7 +10,7 @@ use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line, Scope};
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_try::samples::input::EventInput;

@@ -14,7 +14,7 @@ use sekali_node::telemetry::start_logs;
 use sekali_repair::rebuild::{
     CheckSwap, Rebuild, RebuildReport, RebuildScope, Rebuilt, SwapTables,
 };
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;

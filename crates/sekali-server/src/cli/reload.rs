@@ -11,10 +11,10 @@ use sekali_model::warning::WarningCommand;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_sources::source::Span;
 use sekali_status::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
+use sekali_verify::Span;
 use serde::Serialize;
 
 use super::audit;

@@ -7,9 +7,9 @@ use sekali_model::reason::Role;
 use sekali_model::text::{or_dash, time};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_sources::source::Span;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
+use sekali_verify::Span;
 
 use super::audit;
 

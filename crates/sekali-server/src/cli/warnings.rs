@@ -6,7 +6,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};
 use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_status::health::LostOrder;
 use sekali_status::reports::{event_warnings, row_order_warnings};
 

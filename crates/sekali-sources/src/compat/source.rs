@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::Result;
+use sekali_model::fingerprint::FingerprintRule;
 use sekali_model::order::{EqualVersion, Tie};
 use sekali_verify::{
-    AnswerRules, Condition, Handshake, Map, Pattern, Pointer, Verb, Verifier, Verify,
+    AnswerRules, Condition, Handshake, Map, Pattern, Pointer, Span, Unusable, Verb, Verifier,
+    Verify,
 };
 
 use super::effect::{EffectConfig, EffectSettings};
@@ -14,8 +16,8 @@ use super::predecessor::predecessor;
 use crate::effect::Effect;
 use crate::forward::ForwardConfig;
 use crate::source::{
-    Addresses, FingerprintRule, Mode, Ordering, RateLimit, Resolve, RetryConfig, SchemeRef,
-    SecretRef, Source, SourceDefinition, Span, Unusable, Work,
+    Addresses, Mode, Ordering, RateLimit, Resolve, RetryConfig, SchemeRef, SecretRef, Source,
+    SourceDefinition, Work,
 };
 
 /// The settings of one source.

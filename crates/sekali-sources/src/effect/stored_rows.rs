@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, ChildFinder, Conn, RowFinder};
+use sekali_order::RowId;
 use sekali_verify::ValueSource;
 
-use super::{ColumnLookup, FieldRef, RowEffect, RowId, RowKey, ValuePath};
+use super::{ColumnLookup, FieldRef, RowEffect, RowKey, ValuePath};
 
 /// Finds the rows that a table has for the parents of one list, including those that Sekali did not write.
 #[derive(Debug)]

@@ -23,7 +23,7 @@ pub struct FieldReader<'a> {
 
 /// The formats of a source's times and versions.
 #[derive(Clone, Debug, Default)]
-pub struct TimeFormats {
+pub(crate) struct TimeFormats {
     pub(crate) unit: NumberUnit,
     pub(crate) offset: Option<String>,
     pub(crate) version_is: VersionIs,

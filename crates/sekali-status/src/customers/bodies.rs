@@ -9,7 +9,7 @@ use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::CustomerKey;
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use serde::Serialize;
 
 use crate::reports::ReadEvents;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::CustomerKey;
-use sekali_sources::source::{Payment, PaymentReader};
+use sekali_sources::{Payment, PaymentReader};
 use serde::Serialize;
 
 use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};

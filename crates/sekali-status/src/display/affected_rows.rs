@@ -10,7 +10,7 @@ use sekali_engine::apply::side_paths::stored::{EffectTarget, plan_targets};
 use sekali_engine::store::ReadPast;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use serde_json::Value;
 
 use super::format::columns_note;

@@ -2,7 +2,7 @@
 
 use sekali_model::clock::Clock;
 use sekali_model::facts::EventOrigin;
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde_json::Value;
 
 use crate::reports::EventRow;

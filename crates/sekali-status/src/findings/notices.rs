@@ -3,7 +3,7 @@
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Value, from_row};
-use sekali_sources::source::Notice;
+use sekali_sources::Notice;
 
 /// What a notice knows about the event that it has announced.
 #[derive(Clone, Copy)]

@@ -14,8 +14,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Store, Transaction, Value, is_same_table};
 use sekali_model::fingerprint::payload_hash;
-use sekali_sources::effect::{Effect, ImportWriteMask};
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, ImportWriteMask, Source};
 use serde::{Deserialize, Serialize};
 
 use super::{JobFindings, ProviderJob, ReadFindings};

@@ -14,7 +14,7 @@ use sekali_engine::store::chunks::parse_seqs;
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
-use sekali_sources::source::Notice;
+use sekali_sources::Notice;
 
 use super::notices::notices_of;
 

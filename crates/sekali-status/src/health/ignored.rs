@@ -16,8 +16,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::text::{counted, shell_word, time};
-use sekali_sources::effect::Effect;
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, Source};
 
 use super::single_events::{self, SingleEvents};
 use super::undone::{self, UndoneEvents};

@@ -23,7 +23,7 @@ use sekali_db::error::{Result, if_granted};
 use sekali_engine::apply::find_table_lock;
 use sekali_model::text::shell_word;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
 use crate::watch::event_types::{Dismissal, ReadDismissed};

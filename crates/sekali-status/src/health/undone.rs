@@ -12,7 +12,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::reason::Detail;
 use sekali_model::text::{counted, shell_word, time};
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::Environment;
 
 use super::{DetectedProblem, HealthProblem, ProblemKind};

@@ -6,7 +6,7 @@
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_model::timings;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use serde::{Deserialize, Serialize};
 
 use crate::nodes::{NodeReport, SettingName, SharedSetting};

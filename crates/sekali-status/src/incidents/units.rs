@@ -9,7 +9,7 @@ use std::sync::Arc;
 use sekali_db::error::Result;
 use sekali_db::{Store, UnitCheck, WrongUnit, is_same_table};
 use sekali_model::warning::Warning;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use serde::{Deserialize, Serialize};
 
 /// A column with wrong amounts. The serialized names are stored.

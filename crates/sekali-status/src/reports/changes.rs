@@ -12,8 +12,7 @@ use sekali_engine::apply::side_paths::stored::plan_rows;
 use sekali_engine::store::{AppliedEffects, ReadAppliedEffects, ReadPast};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::private::HIDDEN;
-use sekali_sources::effect::{PlannedRow, RowEffect};
-use sekali_sources::source::Source;
+use sekali_sources::{PlannedRow, RowEffect, Source};
 use serde::Serialize;
 
 /// A change that an event made to a column.

@@ -14,12 +14,11 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
 use sekali_model::private::{HIDDEN, Private};
 use sekali_model::timings::Timeout;
-use sekali_order::RowOrigins;
-use sekali_sources::effect::{
-    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition, ValueDefinition,
+use sekali_order::{OrderedTable, RowOrigins};
+use sekali_sources::{
+    Effect, EventField, FieldRef, PlannedRow, RowEffect, Source, Transition, ValueDefinition,
     ValuePath, WrittenTables,
 };
-use sekali_sources::source::Source;
 use sekali_verify::ValueSource;
 
 use crate::reports::ReadOrigins;

@@ -8,7 +8,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::find_event;
 use sekali_model::reason::Status;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::Environment;
 
 const STEP: &str = "read the environments of events";

@@ -8,8 +8,7 @@ use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::PlannedEvent;
 use sekali_engine::store::read_event;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_sources::effect::{Effect, EffectPlan, RowEffect};
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Effect, EffectPlan, RowEffect, Source, Sources};
 
 /// How many events an effect needs before its columns are checked.
 const MIN_EVENTS: usize = 100;

@@ -8,7 +8,7 @@ use sekali_engine::apply::side_paths::stored::would_deliver;
 use sekali_engine::store::{
     ChooseReplayed, EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast,
 };
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 
 /// Counting stops after this time.
 const BUDGET: Duration = Duration::from_secs(10);

@@ -7,8 +7,7 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::origins::may_order_rows;
 use sekali_engine::store::{Grants, ReadGrants};
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_sources::effect::{Effect, ListEffect, ParentRow};
-use sekali_sources::source::Sources;
+use sekali_sources::{Effect, ListEffect, ParentRow, Sources};
 
 /// Warns of a missing grant, and of lists whose rows would outlive their parent.
 ///

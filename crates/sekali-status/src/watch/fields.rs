@@ -12,8 +12,7 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::find_event;
 use sekali_model::headers;
 use sekali_model::limits::MAX_KEY_BYTES;
-use sekali_sources::effect::{Effect, ValueDefinition};
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Effect, Source, Sources, ValueDefinition};
 
 use super::cursor::{WatchBatch, Watcher, follow};
 use state::{FieldState, MIN_STEADY};

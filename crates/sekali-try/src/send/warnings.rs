@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_terminal::output;
 use serde::de::IgnoredAny;
 

@@ -5,7 +5,7 @@
 use anyhow::Context as _;
 use http::Method;
 use sekali_model::clock::Clock;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::{Json, NoDocuments, Outgoing, RetryTimestamp, Secret, Verifier, Verify as _};
 
 use crate::samples::{Sample, edit};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_model::event::NewEvent;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::{Json, NumberUnit, ValueSource, ValueSources, elements, parse_any};
 
 use super::timeline::Timeline;

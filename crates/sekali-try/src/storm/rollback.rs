@@ -15,10 +15,10 @@ use sekali_model::headers;
 use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 use sekali_order::{SortKey, TiePlace};
+use sekali_sources::Source;
 use sekali_sources::app::{AppEvent, AppReply, LibraryAction, TooOld};
 use sekali_sources::forward::{Call, Calling, Forwarder};
 use sekali_sources::outbox::{Edit, Handlers, Message};
-use sekali_sources::source::Source;
 use sekali_verify::Outgoing;
 
 use super::endpoint::{Answer, Endpoint, SendMode};

@@ -9,8 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::is_same_table;
+use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::Status;
-use sekali_sources::effect::{Effect, matches_pattern};
+use sekali_sources::Effect;
 use serde_json::json;
 
 use super::diff::RowDifference;

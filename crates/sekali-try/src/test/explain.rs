@@ -7,7 +7,7 @@ use sekali_db::is_same_table;
 use sekali_model::event::NewEvent;
 use sekali_model::reason::{Outcome, Reason, Status};
 use sekali_model::text::counted;
-use sekali_sources::effect::{Effect, OrderDifference};
+use sekali_sources::{Effect, OrderDifference};
 use serde_json::json;
 
 use super::diff::RowDifference;

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 
 use super::TestArgs;
 use super::subject::TestSubject;

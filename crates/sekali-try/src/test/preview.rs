@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sekali_db::{Database, Sandbox, is_same_table};
 use sekali_model::clock::Clock;
 use sekali_node::config::Config;
-use sekali_sources::effect::{Effect, NeededRow, ValuePath};
+use sekali_sources::{Effect, NeededRow, ValuePath};
 
 use super::runner::Runner;
 use super::search::LossKind;

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
 use sekali_db::{ColumnType, Database, Table, TableName, TextRows, is_same_table};
-use sekali_sources::effect::{ColumnValue, Effect, GivenColumn};
-use sekali_sources::source::Source;
+use sekali_sources::{ColumnValue, Effect, GivenColumn, Source};
 
 use super::{keys, tables};
 use crate::samples::edit::names_an_id;

@@ -13,7 +13,7 @@ use sekali_engine::store::results::{EventState, ReadEventResults, ReadQueuedMess
 use sekali_model::clock::Clock;
 use sekali_model::event::Delivery;
 use sekali_model::reason::{Outcome, Reason, Status};
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use serde::Serialize;
 
 use super::rows::{MESSAGES, Normalizer, RawTables};

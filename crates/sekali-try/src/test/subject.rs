@@ -9,11 +9,10 @@ use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
 use sekali_model::pattern::matches_pattern;
 use sekali_node::config::Config;
-use sekali_sources::effect::{EffectDefinition, EffectValues};
 use sekali_sources::forward::{Call, Calling, Forwarder};
 use sekali_sources::objects::FetchRules;
 use sekali_sources::outbox::Destination;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{EffectDefinition, EffectValues, Source, Sources};
 
 use super::{TestArgs, read_text};
 use crate::samples::scenarios::FinalState;

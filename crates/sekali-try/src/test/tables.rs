@@ -5,7 +5,7 @@
 
 use anyhow::{bail, ensure};
 use sekali_db::{Database, Sandbox, TableName, is_same_table};
-use sekali_sources::effect::Effect;
+use sekali_sources::Effect;
 
 use super::rows::RawTables;
 use super::subject::TestSubject;

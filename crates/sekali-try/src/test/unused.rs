@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_model::pattern::matches_pattern;
-use sekali_sources::effect::{Effect, EffectValues, UnknownName};
+use sekali_sources::{Effect, EffectValues, UnknownName};
 
 use super::runner::{OrderResult, Runner};
 use super::search::{SearchResult, differences};

@@ -10,10 +10,10 @@ use sekali_db::Store;
 use sekali_model::error::chain;
 use sekali_model::event::Rejected;
 use sekali_model::reason::Outcome;
+use sekali_sources::Sources;
 use tokio::sync::mpsc;
 
 use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
-use sekali_sources::source::Sources;
 
 /// How many rows one transaction writes.
 const BATCH_LEN: usize = 128;

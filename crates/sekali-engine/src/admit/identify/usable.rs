@@ -6,11 +6,8 @@
 use sekali_model::event::InitialState;
 use sekali_model::limits::MAX_HOLD_MS;
 use sekali_model::reason::{Reason, Status};
+use sekali_sources::{Effect, EventField, MappedFields, MappedKey, Source, UnusableField};
 use sekali_verify::Unusable;
-
-use sekali_sources::effect::{Effect, EventField};
-use sekali_sources::mapping::{MappedFields, MappedKey, UnusableField};
-use sekali_sources::source::Source;
 
 /// What an event must have to be usable.
 #[derive(Clone, Copy)]

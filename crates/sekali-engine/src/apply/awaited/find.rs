@@ -10,6 +10,7 @@ use foldhash::HashMap;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_order::{Disposition, Facts, PlanAction, RowId};
+use sekali_sources::{EffectPlan, Sources};
 
 use super::needs::{AwaitedRow, ForeignKeys, RetryPrediction, row_by_key};
 use super::waiters::RowName;
@@ -19,8 +20,6 @@ use crate::apply::prepare::MatchedEvent;
 use crate::apply::schema_checks::SchemaChecks;
 use crate::apply::write::steps;
 use crate::store::{ReadWaits, RowWait};
-use sekali_sources::effect::EffectPlan;
-use sekali_sources::source::Sources;
 
 /// The read-only transaction that finds those of one source's waiting events whose row is still absent.
 pub(crate) struct FindAwaited {

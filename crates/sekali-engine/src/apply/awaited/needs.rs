@@ -11,12 +11,12 @@ use std::collections::HashMap;
 use sekali_db::error::{DbError, Violation};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder, is_same_table, read_foreign_keys};
 use sekali_order::IfAbsent;
+use sekali_sources::{EffectPlan, RowKey};
 
 use crate::apply::load::lookups::PendingLookup;
 use crate::apply::missing_row::MissingRow;
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::write::{ConvertedWrite, StatementsRun, WriteStep, absent_row, incomplete_row};
-use sekali_sources::effect::{EffectPlan, RowKey};
 
 /// A row that an event needs.
 pub(super) struct AwaitedRow<'a> {

@@ -8,8 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_db::{Cell, RowFinder, is_same_table};
-
-use sekali_sources::effect::{EffectPlan, RowEffect};
+use sekali_sources::{EffectPlan, RowEffect};
 
 /// How long an event is remembered. An event that still waits is retried, and so added again, well within this time.
 const KEEP_FOR: Duration = Duration::from_secs(120);

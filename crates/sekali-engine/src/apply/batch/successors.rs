@@ -10,13 +10,13 @@
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_order::{DecisionMode, Disposition, Successor};
+use sekali_sources::Effect;
 
 use super::Batch;
 use crate::apply::decide::decide;
 use crate::apply::load::EventWithValues;
 use crate::apply::prepare::prepare_stored;
 use crate::apply::write::{EventEffect, WriteStep, steps};
-use sekali_sources::effect::Effect;
 
 impl Batch<'_> {
     /// Writes the rows of a finished event again, as far as it is newer than their origins. Its other effects are not repeated.

@@ -33,6 +33,7 @@ use sekali_db::{Conn, StatementBatch, Transaction};
 use sekali_model::error::{Failure, storable};
 use sekali_model::event::StoredAnswer;
 use sekali_model::reason::Reason;
+use sekali_sources::{Effect, Sources};
 
 use super::outcome::{EventOutcome, RolledBack};
 use super::{Batch, BatchOptions};
@@ -44,8 +45,6 @@ use crate::apply::side_paths::closed::mark_closed_by_other;
 use crate::apply::write::APPLY_STEP;
 use crate::queue::claims::{RelayHandover, RelayReservation};
 use crate::store::{AttemptResults, LeasedMessage, Leases, write_messages};
-use sekali_sources::effect::Effect;
-use sekali_sources::source::Sources;
 
 /// The time allowed for Sekali's own statements in one transaction, including lock waits.
 const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);

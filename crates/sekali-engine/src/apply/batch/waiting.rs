@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
+use sekali_sources::{EffectPlan, Sources};
 
 use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::apply::prepare::MatchedEvent;
-use sekali_sources::effect::EffectPlan;
-use sekali_sources::source::Sources;
 
 /// How many waiting events a row remembers. The oldest are forgotten first.
 const MAX_WAITING: usize = 64;

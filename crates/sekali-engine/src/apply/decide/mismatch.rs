@@ -4,11 +4,10 @@
 
 use sekali_model::headers;
 use sekali_model::reason::Detail;
+use sekali_sources::{FieldReader, clearly_matches, payment_fields, row_mismatch};
 use sekali_verify::{Json, ValueSource};
 
 use crate::apply::prepare::MatchedEvent;
-use sekali_sources::effect::{clearly_matches, payment_fields, row_mismatch};
-use sekali_sources::mapping::FieldReader;
 
 /// A body without a type and an entity is a ping if it has at most this many values.
 const MAX_PING_VALUES: usize = 6;

@@ -7,12 +7,12 @@ use sekali_model::event::StoredAnswer;
 use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use sekali_model::request_error::RequestError;
 use sekali_order::{self as order, Comparison, EffectDecision};
+use sekali_sources::Source;
 use sekali_verify::Environment;
 
 use super::mismatch::mismatch;
 use crate::apply::prepare::{Exclusion, MatchedEvent};
 use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, StatusUpdate};
-use sekali_sources::source::Source;
 
 /// Returns the status of an event whose effects have run.
 ///

@@ -10,6 +10,7 @@ use sekali_order::{
     Facts, InboxQuery, ListParent, MissingFact, MissingTableFact, NoDecision, OrderEvent,
     PastEvent, PayloadFacts, RowId, SharedRow, Snapshot,
 };
+use sekali_sources::Effect;
 
 use super::loader::SnapshotLoader;
 use super::plans::describe;
@@ -19,7 +20,6 @@ use crate::store::{
     ReadAppliedEffects, find_entity, find_event, history, is_any_waiting, is_other_held,
     missing_versions, read_attempts, read_entity, recent_events, undecodable, waiting_since,
 };
-use sekali_sources::effect::Effect;
 
 impl<'s> SnapshotLoader<'s> {
     /// Locks all that a batch is likely to need, with a fixed number of statements.

@@ -8,11 +8,11 @@ use foldhash::HashSet;
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
 use sekali_order::{GuardedValues, PlanAction};
+use sekali_sources::{Effect, RowEffect};
 
 use super::loader::SnapshotLoader;
 use super::lookups::{resolve, unresolved};
 use super::plans::EventWithValues;
-use sekali_sources::effect::{Effect, RowEffect};
 
 /// The plans of one effect whose guarded values can be read together, each as its event's index in the batch and the plan's index.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;

@@ -7,12 +7,12 @@ use foldhash::HashMap;
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_order::{GuardedValues, Snapshot, TableOwners};
+use sekali_sources::Sources;
 
 use super::plans::LookedUp;
 use crate::apply::prepare::MatchedEvent;
 use crate::store::origins::{self, ChangedOrigins};
 use crate::store::save_entities;
-use sekali_sources::source::Sources;
 
 /// How long new loaders reuse the table owners that an earlier one has read. An owner never changes, but grants do, and a database
 /// may be restored from a backup.

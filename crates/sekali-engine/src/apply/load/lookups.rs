@@ -8,9 +8,9 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
+use sekali_sources::{ColumnLookup, ColumnLookups};
 
 use crate::apply::missing_row::MissingRow;
-use sekali_sources::effect::{ColumnLookup, ColumnLookups};
 
 /// A value of a row or a parameter that has to be looked up.
 #[derive(Clone)]

@@ -15,15 +15,14 @@ use sekali_order::{
     RowChange, RowId, RowPlan, RowValues, StateRow, StatementRow, StatementsPlan, TransitionPlan,
     parent_digest,
 };
+use sekali_sources::{
+    ColumnLookups, Effect, EffectAction, EffectPlan, ImportWriteMask, ListEffect, NoRow,
+    PlannedList, PlannedRow, PlannedStatements, PlannedTransition, RowEffect, RowKey, Source,
+    Statements, Transition, WrittenTables, column_signature,
+};
 
 use super::lookups::{PendingLookup, unresolved};
 use crate::apply::prepare::MatchedEvent;
-use sekali_sources::effect::{
-    ColumnLookups, Effect, EffectAction, EffectPlan, ImportWriteMask, ListEffect, NoRow,
-    PlannedList, PlannedRow, PlannedStatements, PlannedTransition, RowEffect, RowKey, Statements,
-    Transition, WrittenTables, column_signature,
-};
-use sekali_sources::source::Source;
 
 /// For each row that an event looks up, one of the lookups that search for it.
 pub(crate) type LookedUp = HashMap<RowId, PendingLookup>;

@@ -5,11 +5,11 @@
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, RowFinder};
 use sekali_order::{ListId, MissingTableFact, RowId};
+use sekali_sources::{EffectPlan, PlannedList, PlannedTransition, RowEffect};
 
 use super::loader::SnapshotLoader;
 use super::lookups::{LookupFailure, LookupResults, resolve, unresolved};
 use super::plans::EventWithValues;
-use sekali_sources::effect::{EffectPlan, PlannedList, PlannedTransition, RowEffect};
 
 impl<'s> SnapshotLoader<'s> {
     /// Reads a fact that the event's plan with this index needs, and adds it to the snapshot.

@@ -15,13 +15,12 @@ use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::machine::Step;
 use sekali_model::reason::{Detail, Reason};
+use sekali_sources::{EffectPlan, PlannedTransition, Sources, Transition};
 
 use crate::apply::prepare::{MatchedEvent, prepare_stored};
 use crate::store::scan::candidates::by_row_key;
 use crate::store::steps::{ReachedStep, RecordedStep, read_reached_steps};
 use crate::store::{Attempt, details};
-use sekali_sources::effect::{EffectPlan, PlannedTransition, Transition};
-use sekali_sources::source::Sources;
 
 /// How many of a row's newest events are searched for its last transition.
 const MAX_EVENTS: usize = 100;

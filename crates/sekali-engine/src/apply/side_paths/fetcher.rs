@@ -7,8 +7,7 @@ use futures_util::future::BoxFuture;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
-
-use sekali_sources::source::Notice;
+use sekali_sources::Notice;
 
 /// The fetcher of each source that has `fetch = true`, by the source's id.
 pub type Fetchers = Arc<HashMap<String, Box<dyn Fetcher>>>;

@@ -10,12 +10,11 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_model::event::EntityKey;
 use sekali_order::{EntryKey, LockedEntries, SharedRow};
+use sekali_sources::{Effect, Source};
 
 use crate::apply::prepare::prepare_stored;
 use crate::store::origins::{self, lock_origins};
 use crate::store::undecodable;
-use sekali_sources::effect::Effect;
-use sekali_sources::source::Source;
 
 /// Clears the payment histories of the orders that some stored events belong to.
 ///

@@ -12,12 +12,12 @@ use sekali_db::Transaction as _;
 use sekali_model::error::{Failure, chain};
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::reason::Reason;
+use sekali_sources::app::AppAnswer;
+use sekali_sources::forward::{Forward, Forwarder, forward_failed, judge};
 
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::worker::Worker;
 use crate::store::{Leases, StoreAnswers};
-use sekali_sources::app::AppAnswer;
-use sekali_sources::forward::{Forward, Forwarder, forward_failed, judge};
 
 pub(in crate::apply) mod groups;
 mod handlers;

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn};
 use sekali_model::event::{ClaimedEvent, NewEvent};
+use sekali_sources::{ObjectForm, Sources};
 
 use crate::apply::load::{EventWithValues, OwnerCache};
 use crate::apply::prepare::{MatchedEvent, prepare};
-use sekali_sources::effect::ObjectForm;
-use sekali_sources::source::Sources;
 
 mod facts;
 mod forecast;

@@ -12,6 +12,8 @@ use sekali_db::error::{Error, Result};
 use sekali_model::error::{Failure, chain};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::reason::{Detail, Reason, Status};
+use sekali_sources::Notice;
+use sekali_sources::objects::FetchRules;
 
 use crate::admit::identify::announced_event;
 use crate::apply::side_paths::fetcher::FetchResult;
@@ -21,8 +23,6 @@ use crate::apply::worker::filtering::WorkerTurn;
 use crate::store::IsStored;
 use crate::store::readmit::as_delivery;
 use crate::store::{Admit, Leases, StallMessage};
-use sekali_sources::objects::FetchRules;
-use sekali_sources::source::Notice;
 
 /// How many objects one claim reads at once.
 const READS_AT_ONCE: usize = 4;

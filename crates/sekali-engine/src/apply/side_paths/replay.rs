@@ -13,6 +13,7 @@ use sekali_db::{Conn, Transaction};
 use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
 use sekali_order::DecisionMode;
+use sekali_sources::{Filter, Sources};
 
 use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
@@ -25,8 +26,6 @@ use crate::store::{
     ReadReplayTenant, ReplayProgress, ReplayRow, UnleasedEvent, advance_replay, count_replayed,
     deliver_again,
 };
-use sekali_sources::effect::Filter;
-use sekali_sources::source::Sources;
 
 /// The pause after another process committed the batch first.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(100);

@@ -9,15 +9,15 @@ use sekali_model::headers;
 use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Reason;
 use sekali_order::{DecisionMode, SortKey, TiePlace};
+use sekali_sources::app::{AppEvent, FORWARD, read_summary};
+use sekali_sources::outbox::Destination;
+use sekali_sources::{ORIGIN_HEADER, Sources};
 
 use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{Exclusion, MatchedEvent, prepare};
 use crate::apply::write::messages::planned_messages;
 use crate::store::{UnleasedEvent, has_pending_message, read_attempts, read_handler_positions};
-use sekali_sources::app::{AppEvent, FORWARD, read_summary};
-use sekali_sources::outbox::Destination;
-use sekali_sources::source::{ORIGIN_HEADER, Sources};
 
 /// A stored event, ready to be sent.
 pub struct ResendableEvent {

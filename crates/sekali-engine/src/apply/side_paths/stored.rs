@@ -12,8 +12,7 @@ use super::replay::plan_delivery;
 pub use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{MatchedEvent, plans, prepare};
 use crate::store::UnleasedEvent;
-use sekali_sources::effect::{EffectPlan, PlannedRow, ValueDefinition};
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{EffectPlan, PlannedRow, Source, Sources, ValueDefinition};
 
 mod writes;
 

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{Answered, ClaimedEvent, NewEvent, RequestLease};
 use sekali_model::in_flight::InFlight;
+use sekali_sources::Source;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -21,7 +22,6 @@ use tokio::task::JoinHandle;
 use crate::apply::worker::Worker;
 use crate::queue::claims::lock_leases;
 use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};
-use sekali_sources::source::Source;
 
 mod routes;
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use sekali_model::event::{ClaimedEvent, NewEvent};
+use sekali_sources::Source;
+use sekali_sources::outbox::Message;
 
 use crate::apply::prepare::prepare_for;
 use crate::apply::write::messages::planned_messages;
-use sekali_sources::outbox::Message;
-use sekali_sources::source::Source;
 
 /// What the effects of an event would do.
 #[derive(Debug, Default)]

@@ -9,15 +9,13 @@ use std::time::{Duration, Instant};
 
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
+use sekali_sources::{Effect, Sources};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::Worker;
 use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::queue::claims::{FairScheduler, SlotGuard};
-
-use sekali_sources::effect::Effect;
-use sekali_sources::source::Sources;
 
 /// How long a worker waits for filters before it moves the claim to a background task.
 const SLOW_AFTER: Duration = Duration::from_millis(250);

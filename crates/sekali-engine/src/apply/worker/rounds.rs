@@ -16,6 +16,7 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason};
+use sekali_sources::{Effect, EffectPlan};
 
 use super::fail::FailingEvent;
 use super::schedule::{JobSchedule, NextBatch};
@@ -30,7 +31,6 @@ use crate::apply::write::{blame_deferred_constraint, time_limit};
 use crate::queue::claims::{ERROR_BACKOFF, RelayHandover, lock_leases};
 use crate::queue::wake::WakeSignal;
 use crate::store::{Leases, ReadLeasedEvents};
-use sekali_sources::effect::{Effect, EffectPlan};
 
 /// How a transaction ended.
 enum RoundOutcome {

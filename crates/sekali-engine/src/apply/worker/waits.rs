@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use sekali_db::{Transaction as _, is_same_table};
 use sekali_model::error::{Failure, chain};
 use sekali_model::reason::{Reason, Status};
+use sekali_sources::Effect;
 
 use super::Worker;
 use crate::apply::awaited::{FindAwaited, StillWaitingEvent};
 use crate::apply::batch::outcome::{EventOutcome, RolledBack};
 use crate::apply::prepare::{MatchedEvent, source_of};
 use crate::store::{Leases, WakeEvents};
-use sekali_sources::effect::Effect;
 
 /// This many waiting events of one source are a crowd. Fewer are cheap enough to try whenever the result is not certain.
 const CROWD: usize = 16;

@@ -15,6 +15,9 @@ use futures_util::FutureExt as _;
 use sekali_db::Conn;
 use sekali_db::error::{DbError, Error, Result};
 use sekali_model::event::{EntityKey, StoredAnswer};
+use sekali_order::RowId;
+use sekali_sources::Effect;
+use sekali_sources::handler::{ErasedHandler, Event, HandlerOutcome, run};
 
 use super::failures::{failure, handler_blocked};
 use super::outcome::{EffectResult, EventEffect, GroupError};
@@ -22,8 +25,6 @@ use super::rows::run_rows;
 use super::statements::run_statements;
 use super::steps::{ConvertedWrite, StatementsRun};
 use crate::apply::load::lookups::LookupFailure;
-use sekali_sources::effect::{Effect, RowId};
-use sekali_sources::handler::{ErasedHandler, Event, HandlerOutcome, run};
 
 /// Buffered writes and statements.
 pub(crate) struct WriteBuffer<'e> {

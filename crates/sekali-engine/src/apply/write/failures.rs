@@ -4,11 +4,11 @@ use sekali_db::error::{DbError, DbErrorKind, Error, Result};
 use sekali_db::{Conn, Interruption};
 use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
+use sekali_sources::Effect;
 
 use super::outcome::GroupError;
 use crate::apply::load::lookups::LookupFailure;
 use crate::apply::missing_row::waiting_error;
-use sekali_sources::effect::Effect;
 
 /// The name of the apply transaction in errors.
 pub(crate) const APPLY_STEP: &str = "apply events";

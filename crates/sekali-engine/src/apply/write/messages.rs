@@ -12,6 +12,7 @@ use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Status;
 use sekali_order::{LatestResend, Placement, StatePlacement};
+use sekali_sources::{Effect, PlannedMessage};
 use sha2::{Digest as _, Sha256};
 
 use crate::apply::prepare::{MatchedEvent, is_first_attempt, prepare_stored};
@@ -19,7 +20,6 @@ use crate::store::{
     EventSummary, LeasedMessage, NewMessage, PastAttempt, WrittenMessages, has_message,
     read_attempts,
 };
-use sekali_sources::effect::{Effect, PlannedMessage};
 
 /// A message that is not yet in the outbox.
 pub(crate) struct PendingMessage<'e> {

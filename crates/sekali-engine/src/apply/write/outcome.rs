@@ -2,10 +2,10 @@
 
 use sekali_db::error::DbError;
 use sekali_order::IfAbsent;
+use sekali_sources::Effect;
 
 use crate::apply::load::lookups::LookupFailure;
 use crate::apply::prepare::MatchedEvent;
-use sekali_sources::effect::Effect;
 
 /// One effect of one event. Identifies the owner of a write, so that a failure can be attributed.
 #[derive(Clone, Copy)]

@@ -8,15 +8,15 @@ use sekali_model::error::Failure;
 use sekali_order::{
     self as order, IfAbsent, ListId, PlanAction, Replacement, RowId, StatementsWrite,
 };
+use sekali_sources::handler::ErasedHandler;
+use sekali_sources::{
+    EffectPlan, PlannedMessage, PlannedStatements, PlannedTransition, Statements,
+};
 
 use super::failures::refused;
 use super::unlocked::UnlockedPlan;
 use crate::apply::load::lookups::{PendingLookup, unresolved};
 use crate::apply::load::{EventWithValues, SnapshotLoader};
-use sekali_sources::effect::{
-    EffectPlan, PlannedMessage, PlannedStatements, PlannedTransition, Statements,
-};
-use sekali_sources::handler::ErasedHandler;
 
 const STEP: &str = "read the types of columns";
 

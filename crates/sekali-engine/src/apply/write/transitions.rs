@@ -2,12 +2,12 @@
 
 use sekali_db::Conn;
 use sekali_db::error::{DbError, Result};
+use sekali_sources::PlannedTransition;
 
 use super::buffer::WriteBuffer;
 use super::outcome::EventEffect;
 use super::steps::StatementsRun;
 use crate::apply::load::resolved_key;
-use sekali_sources::effect::PlannedTransition;
 
 /// Takes a transition that the order has allowed, and runs `on`, the statements of its target state. Nothing stays buffered.
 pub(crate) async fn take_transition<'e>(

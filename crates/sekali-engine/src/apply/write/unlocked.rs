@@ -10,8 +10,7 @@
 use sekali_db::error::DbError;
 use sekali_db::{Conn, ConvertedRow, TableWriter};
 use sekali_order::RowPlan;
-
-use sekali_sources::effect::{RowEffect, WrittenTables};
+use sekali_sources::{RowEffect, WrittenTables};
 
 /// A plan that was decided while its row was absent.
 #[derive(Clone, Copy)]

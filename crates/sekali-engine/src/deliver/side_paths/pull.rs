@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
 use sekali_model::reason::Status;
+use sekali_sources::outbox::{Answer, Message};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -24,7 +25,6 @@ use crate::store::{
     ExtendLease, LeaseToPuller, LeasedMessage, Leases, MessageToLease, PausedDestinations,
     ReadAttemptStatus, SettleMessages, SettledMessage,
 };
-use sekali_sources::outbox::{Answer, Message};
 
 /// The parameters of a fetch.
 #[derive(Clone, Copy, Debug)]

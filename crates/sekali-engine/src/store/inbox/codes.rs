@@ -12,7 +12,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_model::event::{Delivery, NewEvent, Sender};
-use sekali_sources::source::Notice;
+use sekali_sources::Notice;
 
 use crate::store::erasures::ErasureKey;
 

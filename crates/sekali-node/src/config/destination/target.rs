@@ -13,7 +13,7 @@ use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_sources::forward::{FixedHeaders, ForwardConfig, Forwarder, HeaderEncoding};
 use sekali_sources::outbox::{Destination, Endpoint, Handlers, Publisher};
-use sekali_sources::source::Span;
+use sekali_verify::Span;
 use serde::Deserialize;
 
 use super::DestinationConfig;

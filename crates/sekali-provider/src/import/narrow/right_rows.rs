@@ -13,7 +13,7 @@
 
 use sekali_engine::apply::side_paths::import::{ComparedRow, Comparison};
 use sekali_order::{RowChange, UnrecordedPart};
-use sekali_sources::effect::{Effect, RowEffect};
+use sekali_sources::{Effect, RowEffect};
 
 use super::Narrower;
 use crate::import::narrowed::{Narrowed, TableUse};

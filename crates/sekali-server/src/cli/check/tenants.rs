@@ -6,7 +6,7 @@ use sekali_db::Store;
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_model::text::counted;
 use sekali_node::config::Config;
-use sekali_sources::source::{FindListsWithoutTenant, Source};
+use sekali_sources::{FindListsWithoutTenant, Source};
 
 use super::CheckReport;
 

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use sekali_db::Store;
 use sekali_model::error::chain;
 use sekali_node::config::Config;
+use sekali_sources::Sources;
 use sekali_sources::app::AppReply;
-use sekali_sources::source::Sources;
 use sekali_status::handlers::{ApplicationId, record_listing};
 use sekali_status::health::{FailureCause, Health, HealthProblem, ProblemKind};
 

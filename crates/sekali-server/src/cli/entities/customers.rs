@@ -7,7 +7,7 @@ use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_repair::erasure::{EventToErase, HasTenants};
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_terminal::output;
 use serde_json::{Value, json};
 

@@ -12,7 +12,7 @@ use sekali_repair::erasure;
 use sekali_repair::erasure::{
     ErasurePlan, ErasureResult, ErasureSelection, FindEntities, HasTenants, MatchMode, TextMatches,
 };
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use serde_json::{Value, json};

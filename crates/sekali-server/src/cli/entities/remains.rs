@@ -7,7 +7,7 @@ use sekali_repair::erasure;
 use sekali_repair::erasure::{
     CountForgotten, CountUnreadable, ErasurePlan, ErasureSelection, FindEntities,
 };
-use sekali_sources::source::Sources;
+use sekali_sources::Sources;
 use sekali_terminal::output;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use sekali_db::Store;
 use sekali_engine::store::{EventFilter, FindSpan, NextEvents, NextOfTenant};
-use sekali_sources::effect::Filter as PayloadFilter;
+use sekali_sources::Filter as PayloadFilter;
 use sekali_status::reports::{EventWithBody, ReadEvents};
 use sekali_terminal::output;
 use sekali_try::where_filter::matches_where;

@@ -3,7 +3,7 @@
 //! Some presets append a suffix to the ids of certain events. An imported key is then found only for an event of the same type,
 //! so a type in another spelling would make every retry a new event.
 
-use sekali_sources::source::SourceDefinition;
+use sekali_sources::SourceDefinition;
 use sekali_verify::{Preset, Revision};
 
 /// The types that are known for one source.

@@ -176,7 +176,7 @@ fn no_event_both_writes_and_deletes_an_object() {
                 let also_writes = object
                     .changed
                     .iter()
-                    .any(|changed| sekali_sources::effect::matches_pattern(changed, ended));
+                    .any(|changed| sekali_model::pattern::matches_pattern(changed, ended));
                 assert!(!also_writes, "{} {name}: {ended}", preset.name);
             }
         }

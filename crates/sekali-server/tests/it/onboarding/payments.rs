@@ -135,7 +135,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             let rows = ended.expect(0, &[]).json()["rows"]["orders"].take();
             let text = |column: &str| rows[0][column].as_str().unwrap_or_default();
             let is_expected = expected.iter().any(|pattern| {
-                sekali_sources::effect::matches_pattern(pattern, text("shown_state"))
+                sekali_model::pattern::matches_pattern(pattern, text("shown_state"))
             });
             // If no refund is reported, two payments are equally good.
             let is_first = text("shown_attempt").ends_with('1')

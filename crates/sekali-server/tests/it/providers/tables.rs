@@ -1,7 +1,7 @@
 //! For every provider, the output of `init` works unchanged and turns an event into a row.
 
 use http::{HeaderName, HeaderValue};
-use sekali_sources::effect::matches_pattern;
+use sekali_model::pattern::matches_pattern;
 use sekali_verify::{Preset, singular};
 
 use super::{VECTORS, request, secret, send_as_is, settings, vector, verifier};

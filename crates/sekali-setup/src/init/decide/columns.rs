@@ -4,7 +4,7 @@
 //! becomes of the others.
 
 use sekali_db::{ColumnType, Database, Table, TableColumn};
-use sekali_sources::effect::{ValuePath, check_name};
+use sekali_sources::{ValuePath, check_name};
 use sekali_verify::FieldKind;
 
 use super::envelope::{

@@ -1,7 +1,7 @@
 //! Maps the columns that describe an event and not its object: the tenant, and the time of the last change.
 
 use sekali_db::{ColumnType, TableColumn};
-use sekali_sources::effect::check_name;
+use sekali_sources::check_name;
 
 use super::columns::{Lookup, MappedColumn, Matcher, is_flag};
 use super::questions::Question;

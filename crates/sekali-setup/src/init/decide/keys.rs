@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use sekali_db::TableColumn;
-use sekali_sources::effect::check_name;
+use sekali_sources::check_name;
 use sekali_verify::FieldKind;
 
 use super::columns::{MappedColumn, MatchStrength, Matcher, fits};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use sekali_db::{Database, Table};
-use sekali_sources::effect::check_name;
+use sekali_sources::check_name;
 use sekali_verify::FieldKind;
 
 use super::columns::{MappedColumn, RowMap};

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use sekali_db::{Table, is_same_table};
 use sekali_model::edition::Edition;
 use sekali_node::config::Config;
-use sekali_sources::effect::{EffectDefinition, check_name};
+use sekali_sources::{EffectDefinition, check_name};
 
 use super::children::{ListMap, map_list};
 use super::columns::{MappedColumn, Matcher, RowMap};

@@ -1,7 +1,7 @@
 //! Finds the column for an object's state, and what fills it: a field, several fields, or the event's type.
 
 use sekali_db::{ColumnType, TableColumn};
-use sekali_sources::effect::matches_pattern;
+use sekali_model::pattern::matches_pattern;
 use sekali_verify::FieldKind;
 
 use super::columns::{MappedColumn, Matcher, RowMap, Unwritten, constant_default, is_filter};

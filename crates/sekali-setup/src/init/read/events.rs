@@ -1,8 +1,8 @@
 //! Picks the events of one object out of many, and reads their values as an effect would.
 
 use sekali_model::event::NewEvent;
-use sekali_sources::effect::{Filter, matches_pattern};
-use sekali_sources::source::Source;
+use sekali_model::pattern::matches_pattern;
+use sekali_sources::{Filter, Source};
 use sekali_verify::{NumberUnit, Preset, parse_any};
 
 use super::identity;

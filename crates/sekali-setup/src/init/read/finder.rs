@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use sekali_db::Table;
-use sekali_sources::effect::matches_pattern;
+use sekali_model::pattern::matches_pattern;
 use sekali_verify::Preset;
 
 use super::events::EventReader;

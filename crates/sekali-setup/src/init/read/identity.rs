@@ -4,7 +4,7 @@ use http::HeaderValue;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::reason::Reason;
 use sekali_node::config::{Config, DEFAULT_FILE};
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::{Preset, ValueSource, ValueSources};
 
 use super::object::Object;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use sekali_model::pattern::matches_pattern;
 use sekali_model::pattern::patterns_overlap;
-use sekali_sources::effect::matches_pattern;
 use sekali_verify::{
     FieldKind, Missing, PayloadObject, PayloadStates, Preset, Revision, ValueSource, ValueSources,
     singular,

@@ -6,7 +6,7 @@ use sekali_db::{Database, Sandbox, TableName, is_same_table};
 use sekali_model::clock::Clock;
 use sekali_model::text::shell_word;
 use sekali_node::config::{Config, DEFAULT_FILE, resolve_url};
-use sekali_sources::source::SourceDefinition;
+use sekali_sources::SourceDefinition;
 use sekali_verify::Preset;
 
 use crate::init::Init;

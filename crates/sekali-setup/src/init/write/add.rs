@@ -9,7 +9,7 @@ use sekali_model::pattern::patterns_overlap;
 use sekali_node::config::Config;
 use sekali_node::config::args::note_env_file;
 use sekali_node::files;
-use sekali_sources::source::{SecretsQuery, SourceDefinition};
+use sekali_sources::{SecretsQuery, SourceDefinition};
 use sekali_terminal::output;
 use sekali_verify::{MapRule, Preset, Revision};
 

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::ValueEnum;
 use sekali_access::tokens::new_secret;
 use sekali_node::config::{Config, DEFAULT_FILE};
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 use sekali_verify::Preset;
 
 use self::drizzle::Drizzle;

@@ -4,7 +4,7 @@
 //! own, so that the warning stays on for every other effect.
 
 use sekali_model::warning::WarningCode;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 
 use crate::init::quoted;
 

@@ -21,14 +21,13 @@ use sekali_verify::{Json, Payloads, ValueSource};
 
 use super::row::{RowEffect, RowSettings};
 use super::{KindDescription, KindFacts};
-use crate::effect::EffectDefinition;
 use crate::effect::key::{RowKey, column_signature};
 use crate::effect::stored_rows::ListReader;
 use crate::effect::value::{FoundValue, ListElement, ValueConverter, ValueProblem, ValueReader};
-use crate::effect::{Filter, ValueDefinition, ValuePath};
+use crate::effect::{EffectDefinition, Filter, ValueDefinition, ValuePath};
 
 /// The most elements that a list may have.
-pub const MAX_LIST_LEN: usize = 50_000;
+pub(crate) const MAX_LIST_LEN: usize = 50_000;
 
 /// The settings of an upsert with `each`.
 pub(crate) struct ListSettings {

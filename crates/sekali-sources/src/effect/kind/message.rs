@@ -10,12 +10,11 @@ use sekali_order::HandlerStateUpdate;
 use sekali_verify::Payloads;
 
 use super::{KindDescription, KindFacts};
-use crate::effect::EffectDefinition;
 use crate::effect::follow::{FollowDefinition, FollowedObject};
 use crate::effect::key::RowKey;
 use crate::effect::value::ValueReader;
 use crate::effect::value::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
-use crate::effect::{ValueDefinition, ValuePath, ValuePaths};
+use crate::effect::{EffectDefinition, ValueDefinition, ValuePath, ValuePaths};
 
 /// The settings of `kind = "message"`.
 pub(crate) struct MessageSettings {

@@ -16,18 +16,17 @@ use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
 use sekali_order::{self as order, PlannedState, RowChange};
-use sekali_verify::Payloads;
+use sekali_verify::{Missing, Payloads};
 use serde::Deserialize;
 
 use super::{KindDescription, KindFacts};
-use crate::effect::EffectDefinition;
 use crate::effect::key::{ColumnLookup, RowKey, lookup_checks};
 use crate::effect::states::{StateRule, StatesDefinition};
 use crate::effect::value::column::UnixTime;
 use crate::effect::value::samples;
 use crate::effect::value::{ValueReader, read_all};
 use crate::effect::{
-    ColumnDefinition, ImportWriteMask, Missing, ValueDefinition, ValuePath, check_name,
+    ColumnDefinition, EffectDefinition, ImportWriteMask, ValueDefinition, ValuePath, check_name,
 };
 
 /// What it means if an update or a statement finds no row.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 
-use sekali_db::{ChangeKind, RowFinder, SchemaCheckTarget, Sql, StatementBatch, TableChange};
+use sekali_db::{
+    Cell, ChangeKind, ParameterKind, RowFinder, SchemaCheckTarget, Sql, StatementBatch, TableChange,
+};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
@@ -13,10 +15,9 @@ use sekali_verify::Payloads;
 
 use super::row::NoRow;
 use super::{KindDescription, KindFacts};
-use crate::effect::EffectDefinition;
 use crate::effect::key::{ColumnLookup, RowKey, lookup_checks};
 use crate::effect::value::{ValueReader, read_all};
-use crate::effect::{Cell, ParameterDefinition, ParameterKind, ValueDefinition};
+use crate::effect::{EffectDefinition, ParameterDefinition, ValueDefinition};
 
 /// The settings of `kind = "sql"`.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_db::{SchemaCheckTarget, StateColumn};
+use sekali_db::{Cell, SchemaCheckTarget, StateColumn};
 use sekali_model::error::Failure;
 use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
@@ -18,11 +18,11 @@ use sekali_verify::{Payloads, Span};
 
 use super::statements::{SqlSettings, check_used};
 use super::{KindDescription, KindFacts};
-use crate::effect::EffectDefinition;
 use crate::effect::key::RowKey;
 use crate::effect::value::ValueReader;
 use crate::effect::{
-    Cell, ParameterDefinition, PlannedStatements, Statements, ValueDefinition, check_name,
+    EffectDefinition, ParameterDefinition, PlannedStatements, Statements, ValueDefinition,
+    check_name,
 };
 
 /// How long an event that arrived early waits for its transition to become possible, unless the effect sets `wait`.

@@ -8,9 +8,8 @@ use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_engine::store::origins::find_admission;
 use sekali_engine::store::read_entity;
 use sekali_model::event::EntityKey;
-use sekali_order::{OrderSchema, Origin, SharedList, SharedRow};
-use sekali_sources::effect::table_identity;
-use sekali_sources::source::{Source, Sources};
+use sekali_order::{OrderSchema, Origin, SharedList, SharedRow, table_identity};
+use sekali_sources::{Source, Sources};
 
 const STEP: &str = "look for an order under former names";
 /// How many entries of `webhook_origins` are read for each table. Their keys are digests, so the first ones are a random sample,

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, has_values};
 use sekali_engine::store::origins::read_owner;
-use sekali_sources::effect::{Effect, RowKey};
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, RowKey, Source};
 
 use super::candidates::sample;
 use super::probe::{MissingOrderPart, OrderPart};

@@ -10,10 +10,8 @@ use sekali_engine::apply::side_paths::stored::{
 };
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Status;
-use sekali_order::RowChange;
-use sekali_order::{Origin, SharedRow};
-use sekali_sources::effect::{Effect, RowId, RowKey, WrittenTable};
-use sekali_sources::source::{Source, Sources};
+use sekali_order::{Origin, RowChange, RowId, SharedRow};
+use sekali_sources::{Effect, RowKey, Source, Sources, WrittenTable};
 
 use super::candidates::RenameCandidate;
 

@@ -12,7 +12,7 @@ use sekali_engine::apply::side_paths::stored::{
 };
 use sekali_engine::store::ReadAppliedEffects;
 use sekali_model::order::EffectOrder;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 
 use super::candidates::{EVENTS, RenameCandidate};
 

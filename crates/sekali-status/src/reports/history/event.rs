@@ -8,7 +8,7 @@ use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
-use sekali_sources::source::{NOTICE_TYPE, Notice};
+use sekali_sources::{NOTICE_TYPE, Notice};
 use serde::Serialize;
 
 use super::notices::{self, IdMatch, ReadNotice};

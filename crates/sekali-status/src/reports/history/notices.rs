@@ -9,7 +9,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::limits::NEVER_MS;
-use sekali_sources::source::Notice;
+use sekali_sources::Notice;
 
 const STEP: &str = "look for notices";
 /// The most unfinished notices that are searched. No index covers the ids that they announce.

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Value};
 use sekali_engine::store::find_event;
-use sekali_sources::source::Source;
+use sekali_sources::Source;
 
 /// How many sequence numbers before the new events are searched for an older event.
 const LOOK_BACK: i64 = 10_000;

@@ -11,7 +11,7 @@ use sekali_engine::detail_columns;
 use sekali_engine::store::details;
 use sekali_model::clock::millis;
 use sekali_model::reason::Status;
-use sekali_sources::source::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use serde::de::DeserializeOwned;
 
 use super::marks::may_run;

@@ -7,8 +7,7 @@ use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_model::pattern::matches_pattern;
 use sekali_sources::app::similar_pattern;
-use sekali_sources::effect::Effect;
-use sekali_sources::source::Source;
+use sekali_sources::{Effect, Source};
 use serde::{Deserialize, Serialize};
 
 use super::{Dismissal, Dismissals, EventTypeStats, IdleCause};

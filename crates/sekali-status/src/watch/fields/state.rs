@@ -1,6 +1,6 @@
 //! Decides from sampled events whether a field has vanished or changed its shape. It does no I/O.
 
-use sekali_sources::effect::ValueShape;
+use sekali_sources::ValueShape;
 use serde::{Deserialize, Serialize};
 
 /// A field is steady if this many events in a row agree about it.

@@ -9,11 +9,10 @@ use sekali_model::facts::AllowedEffects;
 use sekali_model::headers;
 use sekali_model::order::Position;
 use sekali_model::reason::{Detail, Reason, Status};
+use sekali_sources::objects::FetchRules;
+use sekali_sources::{FieldReader, IdGenerator, NOTICE_TYPE, Notice, NoticeKind, Source};
 
 use crate::admit::identify::{Arrival, EventBytes, Refusal, map_event};
-use sekali_sources::mapping::{FieldReader, IdGenerator};
-use sekali_sources::objects::FetchRules;
-use sekali_sources::source::{NOTICE_TYPE, Notice, NoticeKind, Source};
 
 /// Maps one event of a delivery, which may be a notice.
 pub(in crate::admit::identify) fn map_event_or_notice(

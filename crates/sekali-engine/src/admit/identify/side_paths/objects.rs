@@ -6,12 +6,11 @@ use bytes::Bytes;
 use http::HeaderMap;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
+use sekali_sources::{
+    CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, MappedFields, ORIGIN_HEADER, Source,
+};
 
 use crate::admit::identify::{Arrival, EventBytes, map_event};
-use sekali_sources::mapping::MappedFields;
-use sekali_sources::source::{
-    CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source,
-};
 
 /// Why an object becomes an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::facts::EventOrigin;
 use sekali_model::headers;
+use sekali_sources::{NoticeKind, Source};
 use sekali_verify::{EventIds, Request, View};
 
 use crate::admit::identify::{Arrival, EventBytes, NoticeHandling, ParsedDelivery, Refusal};
-use sekali_sources::source::{NoticeKind, Source};
 
 /// What a stored body is under the current configuration.
 pub(crate) enum RereadResult {

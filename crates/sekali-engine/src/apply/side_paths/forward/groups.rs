@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use sekali_model::in_flight::InFlight;
 use sekali_model::placed::HandlerPosition;
+use sekali_sources::Sources;
 
 use crate::apply::prepare::MatchedEvent;
 use crate::queue::group::TaskGroup;
 use crate::store::Leases;
-use sekali_sources::source::Sources;
 
 /// How many groups of one kind may run at once for a source, if the first is slow.
 const AT_ONCE: usize = 4;

@@ -6,14 +6,14 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::event::StoredAnswer;
 use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::{Reason, Status};
+use sekali_sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
+use sekali_sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 
 use super::ForwardResult;
 use super::groups::ForwardOrder;
 use crate::apply::prepare::{MatchedEvent, is_first_attempt};
 use crate::apply::worker::Worker;
 use crate::store::ReadFirstWait;
-use sekali_sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
-use sekali_sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 
 impl Worker {
     /// Calls the handlers for an event. Then calls them again for each event that it reveals to be newer than its sort key said.

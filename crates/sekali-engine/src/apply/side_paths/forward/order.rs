@@ -9,6 +9,7 @@ use sekali_db::{Conn, Transaction};
 use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Status;
 use sekali_order::{DecisionMode, EventSummary};
+use sekali_sources::Sources;
 
 use super::groups::{ForwardOrder, RaisedEvent};
 use crate::apply::decide::compare_for_sending;
@@ -18,7 +19,6 @@ use crate::apply::worker::Worker;
 use crate::apply::write::messages::forced_replay;
 use crate::store::entities::read_entities;
 use crate::store::{lock_entities, record_positions};
-use sekali_sources::source::Sources;
 
 impl Worker {
     /// Compares an event with its entity, and gives it a sort key if it goes to an application's handlers.

@@ -6,12 +6,12 @@ use sekali_order::{
     Decision, Disposition, Facts, IfAbsent, PlanAction, PlannedWrite, Replacement, SharedRow,
     Snapshot,
 };
+use sekali_sources::Sources;
 
 use super::facts::{AttemptFacts, Comparison, PredictedWrite, WriteObstacle};
 use super::row::{Slot, rank_of};
 use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::store::{ReadAppliedEffects, find_event_seq};
-use sekali_sources::source::Sources;
 
 /// Notes which part of each slot's row has no recorded origin. The number of statements does not depend on that of the slots.
 pub(super) async fn find_unrecorded(

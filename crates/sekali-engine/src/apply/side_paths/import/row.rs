@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use sekali_db::Cell;
 use sekali_order::{PaymentRank, PlanAction, RowChange, RowId, UnrecordedPart};
+use sekali_sources::{ImportWriteMask, ObjectForm, RowEffect};
 
 use super::facts::RowFacts;
 use crate::apply::load::EventWithValues;
-use sekali_sources::effect::{ImportWriteMask, ObjectForm, RowEffect};
 
 /// A row that an event names.
 #[derive(Clone, Debug)]

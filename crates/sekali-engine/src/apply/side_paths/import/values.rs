@@ -10,13 +10,12 @@ use sekali_db::{
 };
 use sekali_model::private::HIDDEN;
 use sekali_order::RowChange;
+use sekali_sources::{NoRow, ObjectForm, Source};
 
 use super::facts::{ColumnDifference, Comparison, PredictedWrite, RowFacts};
 use super::row::{ComparedRow, Slot};
 use crate::apply::load::EventWithValues;
 use crate::apply::load::lookups::{LookupResults, unresolved};
-use sekali_sources::effect::{NoRow, ObjectForm};
-use sekali_sources::source::Source;
 
 /// Compares each slot with its table, and adds the rows that have left a list. `forms` has one form for each event.
 pub(super) async fn compare<'e>(

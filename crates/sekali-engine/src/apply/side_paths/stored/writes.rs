@@ -9,16 +9,14 @@ use sekali_model::order::EffectOrder;
 use sekali_model::private::Private;
 use sekali_order::{
     self as order, ListId, ListPlan, OrderSchema, Origin, Parents, PaymentUpdate, PlanAction,
-    RowChange,
+    RowChange, RowId, TableWrite, table_identity,
+};
+use sekali_sources::{
+    Effect, EffectPlan, PlannedList, PlannedStatements, RowEffect, Source, WrittenTable,
 };
 
 use crate::apply::load::{EventWithValues, SnapshotLoader};
 use crate::apply::prepare::{Exclusion, MatchedEvent, prepare_stored};
-use sekali_sources::effect::{
-    Effect, EffectPlan, PlannedList, PlannedStatements, RowEffect, RowId, TableWrite, WrittenTable,
-    table_identity,
-};
-use sekali_sources::source::Source;
 
 /// What one stored event does to a table.
 pub struct TableEvent {

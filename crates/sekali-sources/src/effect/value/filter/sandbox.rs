@@ -38,7 +38,7 @@ static FREED: Condvar = Condvar::new();
 ///
 /// ```no_run
 /// // The first line of `main`.
-/// # use sekali_sources as sekali;
+/// # mod sekali { pub use sekali_sources as effect; }
 /// sekali::effect::FilterSandbox::default().enable();
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
