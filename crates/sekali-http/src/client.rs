@@ -24,7 +24,7 @@ mod tls;
 mod transport;
 
 pub(crate) use cache::{CacheLifetimes, KeyCache};
-pub use connector::Connector;
+pub use connector::{Connector, port_of};
 pub use limited::{FetchClient, FetchLimits};
 pub use policy::FetchPolicy;
 pub use tls::tls_connector;

@@ -10,7 +10,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Request, Uri};
 use http_body_util::Full;
 use indicatif::{ProgressBar, ProgressStyle};
-use sekali_http::client::{Connector, FetchError, Transport, tls_connector};
+use sekali_http::client::{Connector, FetchError, Transport, port_of, tls_connector};
 use tokio::sync::{Mutex, mpsc};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,12 +47,12 @@ impl SendTarget {
             .parse()
             .with_context(|| format!("{url} is not a valid URL"))?;
         let host = uri.host().context("the URL has no host")?;
-        let (scheme, default_port, extra_roots) = match uri.scheme_str() {
-            Some("http") => (Scheme::HTTP, 80, None),
-            Some("https") => (Scheme::HTTPS, 443, extra_roots),
+        let (scheme, extra_roots) = match uri.scheme_str() {
+            Some("http") => (Scheme::HTTP, None),
+            Some("https") => (Scheme::HTTPS, extra_roots),
             _ => bail!("{url}: the URL must start with http:// or https://"),
         };
-        let port = uri.port_u16().unwrap_or(default_port);
+        let port = port_of(&uri)?;
         let path = uri
             .path_and_query()
             .map_or("/", |path| path.as_str())

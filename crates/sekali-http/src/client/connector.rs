@@ -43,7 +43,7 @@ impl Connector {
     async fn open(&self, uri: &Uri) -> Result<Stream, FetchError> {
         let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        let port = port_of(uri).map_err(connect_error)?;
 
         let addresses = self.resolve(host, port).await?;
         let socket = self.connect(addresses).await.map_err(connect_error)?;
@@ -97,6 +97,24 @@ impl tower::Service<Uri> for Connector {
         let connector = self.clone();
         Box::pin(async move { connector.open(&uri).await.map(TokioIo::new) })
     }
+}
+
+/// Returns the port of an `http` or `https` URL, or the default of its scheme if it has none.
+///
+/// [`Uri`] accepts a port such as 80800 and then reports none, which must not lead to the default.
+pub fn port_of(uri: &Uri) -> io::Result<u16> {
+    let authority = uri.authority().map_or("", |authority| authority.as_str());
+    let after_host = authority.rsplit(['@', ']']).next().unwrap_or_default();
+    let written = after_host.split_once(':').map_or("", |(_, port)| port);
+
+    if written.is_empty() {
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+        return Ok(if is_tls { 443 } else { 80 });
+    }
+    uri.port_u16().ok_or_else(|| {
+        let problem = format!("the URL's port {written} is not a number up to 65535");
+        io::Error::new(io::ErrorKind::InvalidInput, problem)
+    })
 }
 
 fn connect_error(cause: impl std::error::Error + Send + Sync + 'static) -> FetchError {

@@ -478,3 +478,23 @@ fn a_ca_file_must_contain_a_certificate() {
     assert!(FetchClient::new(patient_limits(), Some(b"")).is_err());
     assert!(FetchClient::new(patient_limits(), Some(KEY)).is_err());
 }
+
+#[test]
+fn an_invalid_port_does_not_become_the_default() {
+    let port = |url: &str| port_of(&url.parse().unwrap()).map_err(|error| error.to_string());
+
+    for (url, expected) in [
+        ("http://app.test/", 80),
+        ("https://app.test:/", 443),
+        ("http://app.test:8080/a:b", 8080),
+        ("http://user:fake@app.test/", 80),
+        ("https://[::1]/", 443),
+        ("https://[::1]:8443/", 8443),
+    ] {
+        assert_eq!(port(url), Ok(expected), "{url}");
+    }
+    for url in ["http://app.test:80800/", "https://[::1]:80800/"] {
+        let problem = "the URL's port 80800 is not a number up to 65535";
+        assert_eq!(port(url), Err(problem.to_owned()), "{url}");
+    }
+}
