@@ -74,7 +74,7 @@ impl OpenApi {
     pub(super) fn finish(mut self) -> Value {
         let mut schemas = self.schemas.take_definitions(true);
         schemas.values_mut().for_each(describe_twins);
-        json!({
+        let mut document = json!({
             "openapi": "3.1.0",
             "info": {
                 "title": "Sekali", "version": env!("CARGO_PKG_VERSION"),
@@ -88,7 +88,25 @@ impl OpenApi {
                 "securitySchemes": { "token": { "type": "http", "scheme": "bearer", "description": "sekali token create NAME" } },
                 "schemas": schemas,
             },
-        })
+        });
+        join_lines(&mut document);
+        document
+    }
+}
+
+/// Joins the lines of each paragraph in all descriptions. They come from doc comments, which are
+/// wrapped for the source.
+fn join_lines(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(join_lines),
+        Value::Object(fields) => {
+            if let Some(Value::String(text)) = fields.get_mut("description") {
+                let paragraphs = text.split("\n\n").map(|lines| lines.replace('\n', " "));
+                *text = paragraphs.collect::<Vec<_>>().join("\n\n");
+            }
+            fields.values_mut().for_each(join_lines);
+        }
+        _ => {}
     }
 }
 
