@@ -22,7 +22,7 @@
 //! locked with the batch, like that of a shared row.
 //!
 //! An order may have several entities, such as one for each payment attempt. The key that a message stores then also names the
-//! order, and the engine's `sources::app` gives the library that order in place of the entity.
+//! order, and `sekali_sources::app` gives the library that order in place of the entity.
 
 use std::sync::{Arc, LazyLock};
 
