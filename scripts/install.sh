@@ -43,7 +43,8 @@ has() {
     esac >/dev/null 2>&1
 }
 
-# need_packages PACKAGE…: installs those of scripts/parts.sh that are missing. See find_mysql for `mysql-server`.
+# need_packages PACKAGE…: installs those of scripts/parts.sh that are missing.
+# See find_mysql for `mysql-server`.
 need_packages() {
     local name missing=()
     for name in $(printf '%s\n' "${@/#python-clients/python3-venv}" | sort -u); do
@@ -81,7 +82,8 @@ is_mysql() {
     version=$("$1" --version 2>/dev/null) && [[ $version != *MariaDB* ]]
 }
 
-# Succeeds if the tests will find MySQL, for which Debian has no package. Installs it if micromamba is there.
+# Succeeds if the tests will find MySQL, for which Debian has no package.
+# Installs it if micromamba is there.
 find_mysql() {
     if [ -n "${SEKALI_MYSQL_BIN:-}" ]; then
         is_mysql "$SEKALI_MYSQL_BIN/mysqld" || { echo "SEKALI_MYSQL_BIN has no mysqld of MySQL" >&2; exit 1; }

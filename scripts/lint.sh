@@ -55,7 +55,8 @@ install_mago() {
     CARGO_PROFILE_DEV_DEBUG=0 env -C / -u RUSTC_WORKSPACE_WRAPPER cargo install --quiet --debug --locked --root "$PWD/target/mago" mago@1.29.0
 }
 
-# Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.
+# Succeeds if the checker's input differs from the last release, which passed it.
+# Without git's history, it always does.
 php_has_changed() {
     local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} scripts/lint/mago.toml) changed
     # The last release had the templates in `init/app`.
@@ -65,7 +66,8 @@ php_has_changed() {
     [ -n "$changed" ] || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]
 }
 
-# check LANGUAGE PATHS COMMAND…: runs the command on the files of a language, found by extension or by their #! line.
+# check LANGUAGE PATHS COMMAND…: runs the command on the files of a language, found by extension or
+# by their #! line.
 check() {
     local language=$1 paths=$2 file files=()
     shift 2
@@ -163,7 +165,8 @@ mago=$PWD/target/mago/bin/mago
 typed_files=$(list "${typed[@]}")
 all_files=$(list "${typed[@]}" "${tests[@]}")
 
-# Imports are resolved from parent folders, so the checks run on copies below the installed packages.
+# Imports are resolved from parent folders, so the checks run on copies below the installed
+# packages.
 copy=$(mktemp -d "$tools/copy.XXXXXX")
 trap 'rm -rf "$copy"' EXIT
 

@@ -20,10 +20,12 @@ declare -A names_of=(
 # What `./test` runs without arguments.
 rest=("${ignored_parts[@]}" packages lints scripts)
 
-# The engine's tests run on each store, except for these modules. `./soak versions` runs `preset_ties` on servers.
+# The engine's tests run on each store, except for these modules.
+# `./soak versions` runs `preset_ties` on servers.
 not_on_servers=(own_store:: sqlite:: preset_ties::)
-# Rules are the same code on every database, so SQLite and PostgreSQL test them. MariaDB and MySQL test SQL and locks,
-# and the model tests combine the rules on them. These modules of the engine run there only with --whole-matrix.
+# Rules are the same code on every database, so SQLite and PostgreSQL test them. MariaDB and MySQL
+# test SQL and locks, and the model tests combine the rules on them. These modules of the engine run
+# there only with --whole-matrix.
 rules=(
     {effect_settings,fairness,mutations,order,panics,partial,permutations,presets,providers,ties,unusable}::
     {version_gaps,waking,rows::rebuild}::
@@ -36,7 +38,8 @@ php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-zip curl open
 go="golang-go golang-github-go-sql-driver-mysql-dev golang-github-lib-pq-dev golang-github-mattn-go-sqlite3-dev"
 rails="ruby ruby-bundler ruby-railties ruby-activerecord ruby-mysql2 ruby-pg ruby-sqlite3 puma"
 
-# Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part may use no others.
+# Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part
+# may use no others.
 declare -A packages_by_part=(
     [postgres]="postgresql $scenarios"
     [faults]="postgresql $scenarios"

@@ -1,7 +1,8 @@
 //! Measures the overhead of verification over the hash itself, for a body of 1 KB.
 //!
-//! Each scheme is compared with a bare, already keyed HMAC over the same text, measured in the same rounds. The cases
-//! spell that text out, and it is checked against the bytes that the verifier reports as signed.
+//! Each scheme is compared with a bare, already keyed HMAC over the same text, measured in the same
+//! rounds. The cases spell that text out, and it is checked against the bytes that the verifier
+//! reports as signed.
 //!
 //! ```text
 //! bench/verify [--rounds N] [--calls N] [--only NAME]
@@ -133,8 +134,8 @@ fn message() -> Case {
     case
 }
 
-/// Measures all presets that sign with a shared secret and returns the largest overhead. Assumes that the signed text
-/// is as long as the body.
+/// Measures all presets that sign with a shared secret and returns the largest overhead.
+/// Assumes that the signed text is as long as the body.
 fn every_preset(calls: usize) -> f64 {
     let body = body();
     let bare = bare_sha256(std::slice::from_ref(&body), calls);

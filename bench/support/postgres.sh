@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2034 # the benchmarks read the variables
-# Builds Sekali unless SEKALI names a binary, changes to a temporary folder, and starts a private PostgreSQL at $url.
-# At the end, that server and the process $server are stopped.
+# Builds Sekali unless SEKALI names a binary, changes to a temporary folder, and starts a private
+# PostgreSQL at $url. At the end, that server and the process $server are stopped.
 
 source scripts/install.sh
 need postgres postgresql

@@ -1,5 +1,6 @@
-/* A slow disk: every wait for the disk takes 2 ms more. Preloaded into the database's server, and into nothing else.
-   The extra time comes behind the real wait, so what was acknowledged is as durable as without it. */
+/* A slow disk: every wait for the disk takes 2 ms more. Preloaded into the database's server, and
+   into nothing else. The extra time comes behind the real wait, so what was acknowledged is as
+   durable as without it. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <sys/syscall.h>

@@ -1,4 +1,5 @@
-//! Lists the files in `migrations/` for `src/migrations.rs`, so that adding a file to each folder adds a migration.
+//! Lists the files in `migrations/` for `src/migrations.rs`, so that adding a file to each folder
+//! adds a migration.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Links the development build at a fixed address on Linux.
 //!
-//! Unoptimized, the binary has 400,000 pointers that the loader would otherwise adjust in every start. That causes about half
-//! of a short command's page faults, and the tests run thousands. Optimized builds stay position-independent.
+//! Unoptimized, the binary has 400,000 pointers that the loader would otherwise adjust in every
+//! start. That causes about half of a short command's page faults, and the tests run thousands.
+//! Optimized builds stay position-independent.
 
 #[expect(
     clippy::disallowed_methods,

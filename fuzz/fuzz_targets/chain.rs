@@ -1,7 +1,8 @@
 //! Fuzzes the App Store's certificates and tokens. None may be accepted or cause a panic.
 //!
-//! An input is three certificates in DER and the token's claims, separated by `\n\0\n`. Its root is always trusted, so the
-//! parsers behind that check are reached. The token's signature is never right.
+//! An input is three certificates in DER and the token's claims, separated by `\n\0\n`. Its root is
+//! always trusted, so the parsers behind that check are reached. The token's signature is never
+//! right.
 #![no_main]
 
 use base64::Engine as _;

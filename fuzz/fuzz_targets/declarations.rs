@@ -1,4 +1,5 @@
-//! Fuzzes schemes, handshakes, maps, presets and value sources. Neither parsing nor using them may panic.
+//! Fuzzes schemes, handshakes, maps, presets and value sources.
+//! Neither parsing nor using them may panic.
 //!
 //! The first byte of the input selects the kind of declaration.
 #![no_main]

@@ -1,8 +1,8 @@
 //! Fuzzes the JSON parser, lookups and batch splitting.
 //!
-//! The parser must accept the same inputs as `serde_json`, and serialized values must round-trip. Batch elements must
-//! match the parsed document. An input may start with lines of pointers, patterns and value sources, ended by a zero
-//! byte.
+//! The parser must accept the same inputs as `serde_json`, and serialized values must round-trip.
+//! Batch elements must match the parsed document. An input may start with lines of pointers,
+//! patterns and value sources, ended by a zero byte.
 #![no_main]
 
 use std::sync::LazyLock;

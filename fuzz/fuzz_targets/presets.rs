@@ -1,6 +1,7 @@
 //! Fuzzes every preset with unsigned requests. None may be accepted or cause a panic.
 //!
-//! A request that verifies after signing with the source's secret must fail once a signed bit is flipped.
+//! A request that verifies after signing with the source's secret must fail once a signed bit is
+//! flipped.
 #![no_main]
 
 use bytes::Bytes;

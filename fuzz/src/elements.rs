@@ -1,4 +1,5 @@
-//! A reference implementation of batch splitting that uses the parsed document. The byte scanner is compared with it.
+//! A reference implementation of batch splitting that uses the parsed document.
+//! The byte scanner is compared with it.
 
 use sekali_verify::{Json, Pattern};
 

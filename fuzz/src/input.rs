@@ -9,7 +9,8 @@
 //! key document
 //! ```
 //!
-//! `number` and `switches` are one byte each, directly followed by the method. Missing parts are empty.
+//! `number` and `switches` are one byte each, directly followed by the method.
+//! Missing parts are empty.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};

@@ -1,4 +1,5 @@
-//! Helpers for the fuzz targets: decoding inputs, building sources with secrets that no input contains, and mapping.
+//! Helpers for the fuzz targets: decoding inputs, building sources with secrets that no input
+//! contains, and mapping.
 //!
 //! The targets decide which outcomes are correct.
 

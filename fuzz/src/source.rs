@@ -1,6 +1,7 @@
 //! One source per preset, with a key for each scheme.
 //!
-//! No input contains the shared secrets or the private keys. So an input that verifies is a successful forgery.
+//! No input contains the shared secrets or the private keys.
+//! So an input that verifies is a successful forgery.
 
 use std::sync::LazyLock;
 

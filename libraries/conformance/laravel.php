@@ -1,6 +1,7 @@
 <?php
 
-// A Laravel application in one file, for its web server and as its `artisan`. The handlers are in routes/sekali.php.
+// A Laravel application in one file, for its web server and as its `artisan`.
+// The handlers are in routes/sekali.php.
 
 declare(strict_types=1);
 

@@ -100,8 +100,8 @@ func (d *database) inTransaction(ctx context.Context, work func(*store) error) e
 		return err
 	}
 
-	// A deadlock ends MySQL's whole transaction. If a handler ignored it, each later statement would
-	// be committed by itself, and repeated by the retry.
+	// A deadlock ends MySQL's whole transaction. If a handler ignored it, each later statement
+	// would be committed by itself, and repeated by the retry.
 	if dialect == mysql {
 		defer restoreAutocommit(conn)
 		if _, err := conn.ExecContext(ctx, "set autocommit = 0"); err != nil {

@@ -38,8 +38,8 @@ func recovering(code func() error) (err error) {
 	return err
 }
 
-// placeOfPanic returns the innermost line outside of the standard library, such as "shop/pay.go:36".
-// Only the deferred function of recovering calls it.
+// placeOfPanic returns the innermost line outside of the standard library, such as
+// "shop/pay.go:36". Only the deferred function of recovering calls it.
 func placeOfPanic() string {
 	const ownFrames = 3 // runtime.Callers, this function, and the deferred one
 	callers := make([]uintptr, 64)

@@ -60,11 +60,12 @@ func (r *run) finish(ctx context.Context) error {
 	return r.followUp(ctx)
 }
 
-// settle finds the outcome of the Each and Latest handlers: the stored one, or that of running them.
+// settle finds the outcome of the Each and Latest handlers: the stored one, or that of running
+// them.
 //
 // Prepare runs before the locks are taken, so its result may be out of date by then. Say event 1
-// fetches the plan "basic", and the answer is slow. Event 2 fetches "pro" and commits, which changes
-// the lock's token. Event 1 finds the new token, rolls back, and fetches again.
+// fetches the plan "basic", and the answer is slow. Event 2 fetches "pro" and commits, which
+// changes the lock's token. Event 1 finds the new token, rolls back, and fetches again.
 //
 // The other event may have been a twin of this one, so every round begins with the receipt.
 func (r *run) settle(ctx context.Context) error {

@@ -42,8 +42,8 @@ func newToken() string {
 	return hex.EncodeToString(token)
 }
 
-// openReceipt inserts a receipt, and returns whether its key is new. A twin waits here for the first
-// transaction to end.
+// openReceipt inserts a receipt, and returns whether its key is new.
+// A twin waits here for the first transaction to end.
 func (s *store) openReceipt(ctx context.Context, key string) (bool, error) {
 	return s.insertIfNew(ctx, intoReceipts, key, s.token, time.Now().Unix(), "")
 }

@@ -32,7 +32,8 @@ func (r *Receiver) Migrate(ctx context.Context) error {
 			if _, exists, err := s.read(ctx, query); err != nil || exists {
 				return err
 			}
-			// Two processes that start together would both try to create a table, and one would fail.
+			// Two processes that start together would both try to create a table, and one would
+			// fail.
 			statements = "select pg_advisory_xact_lock(hashtext('sekali_receipts'));" + schema
 		case mysql:
 			statements = schemaOfMySQL

@@ -1,5 +1,6 @@
 #!/usr/bin/env node
-// Runs the binary from the package for this platform, which npm picks from the optional dependencies.
+// Runs the binary from the package for this platform, which npm picks from the optional
+// dependencies.
 
 const { spawn } = require("node:child_process");
 const { readFileSync } = require("node:fs");

@@ -101,7 +101,8 @@ def call(syntax: Syntax, outer: Generics, path: str, inner: Json) -> Check:
     """Calls a function from one with the same signature."""
     own = syntax.generics(inner["generics"])
     if not is_named(own.declared()):
-        # Programs cannot repeat a bound that no path exports. They can pass a type that has it, which may be `i64`.
+        # Programs cannot repeat a bound that no path exports.
+        # They can pass a type that has it, which may be `i64`.
         guess = f"let _ = {path}::{angled('i64' for _ in own.types)};"
         return Check(function(outer, "", "", guess), ())
     generics, inputs, arguments, of_output = outer + own, [], [], syntax
@@ -126,7 +127,8 @@ def call(syntax: Syntax, outer: Generics, path: str, inner: Json) -> Check:
     if not output.startswith("impl ") or " + Send" in output:
         return plain
 
-    # An opaque type is `Send` if the type behind it is. rustdoc does not say so, and it may depend on the arguments.
+    # An opaque type is `Send` if the type behind it is. rustdoc does not say so, and it may depend
+    # on the arguments.
     sent = function(generics, parameters, f"{output} + Send", body, qualifier)
     if_arguments_are = function(
         generics + Generics(clauses=tuple(f"{name}: Send + Sync" for name, _ in generics.types)),

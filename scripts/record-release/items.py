@@ -31,7 +31,8 @@ HEADER = f"""\
 def document() -> Workspace:
     """Runs rustdoc on all libraries of the workspace."""
     with tempfile.TemporaryDirectory() as folder:
-        # Only rustdoc gets RUSTC_BOOTSTRAP. Build scripts watch that variable, so Cargo would build everything again.
+        # Only rustdoc gets RUSTC_BOOTSTRAP.
+        # Build scripts watch that variable, so Cargo would build everything again.
         rustdoc = Path(folder, "rustdoc")
         flags = "-Zunstable-options --output-format json --cap-lints allow"
         rustdoc.write_text(f'#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@" {flags}\n')

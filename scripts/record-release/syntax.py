@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 
 from rustdoc import Json, Workspace, tagged
 
-# rustdoc says where another crate's item is defined, which is often a private module. Most crates export their items
-# from the root, and `std` from its top modules. These are the exceptions.
+# rustdoc says where another crate's item is defined, which is often a private module. Most crates
+# export their items from the root, and `std` from its top modules. These are the exceptions.
 FOREIGN_CRATES = {
     "alloc": "std",
     "axum_core": "axum",

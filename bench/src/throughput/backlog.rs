@@ -35,7 +35,8 @@ pub(crate) async fn measure(harness: &mut Harness<'_>, section: &mut Section) ->
     Ok(())
 }
 
-/// Admits events without workers, then starts the workers under a light load. The rate counts only the backlog.
+/// Admits events without workers, then starts the workers under a light load.
+/// The rate counts only the backlog.
 async fn drained(harness: &mut Harness<'_>, store: Store, waiting: usize) -> Result<Figures> {
     eprintln!("{store:?}: admit {waiting} events");
     let db = harness.servers.create_database(store)?;

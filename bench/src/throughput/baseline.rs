@@ -1,5 +1,5 @@
-//! Compares Sekali on one store with the ceiling. It measures admission and apply rates, latency at half load, the rate
-//! with a full inbox, and memory after a million events.
+//! Compares Sekali on one store with the ceiling. It measures admission and apply rates, latency at
+//! half load, the rate with a full inbox, and memory after a million events.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Checks a contender's correctness before it is measured, with new, repeated, concurrent, forged and late deliveries.
+//! Checks a contender's correctness before it is measured, with new, repeated, concurrent, forged
+//! and late deliveries.
 
 use sekali_model::clock::Clock;
 
@@ -98,7 +99,8 @@ fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
             "select current_source_version from documents where entity_id = 'doc_000001'",
             newest,
         )),
-        // Each order has five items. Those of the order with two versions have the newer quantity, 2.
+        // Each order has five items. Those of the order with two versions have the newer
+        // quantity, 2.
         ContenderKind::Product(Mode::Orders) | ContenderKind::Peer(Kind::ExpressOrders) => Some((
             "select sum(quantity) from items i join orders o on o.id = i.order_id join customers c on c.id = o.customer_id",
             5 * events,

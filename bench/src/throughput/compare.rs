@@ -1,6 +1,7 @@
 //! Runs one part of the comparison and returns its Markdown section.
 //!
-//! The part's cases alternate round by round, so that the ratios hold even if the machine's speed varies.
+//! The part's cases alternate round by round, so that the ratios hold even if the machine's speed
+//! varies.
 
 use crate::contender::{Contender, ContenderKind, Figures, Traffic};
 use crate::error::Result;
@@ -11,7 +12,8 @@ use crate::report::{Fact, Row, Section};
 use crate::servers::{BenchDatabase, Store};
 use crate::{backlog, deliver, quiet, slow, sustained};
 
-/// The most tries for a disturbed measurement. The last result is kept, and marked if it was disturbed too.
+/// The most tries for a disturbed measurement.
+/// The last result is kept, and marked if it was disturbed too.
 const TRIES: usize = 2;
 
 /// Runs a comparison.

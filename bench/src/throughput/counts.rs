@@ -1,7 +1,9 @@
-//! Counts what an event and an idle node cost. Unlike times, counts do not vary with the machine's speed.
+//! Counts what an event and an idle node cost.
+//! Unlike times, counts do not vary with the machine's speed.
 //!
-//! The receiver is the unchanged binary, so `SEKALI` can name any release. Each case runs twice: once for the counts of
-//! the database, and once under Callgrind, which would slow it down until polls fall into every round.
+//! The receiver is the unchanged binary, so `SEKALI` can name any release. Each case runs twice:
+//! once for the counts of the database, and once under Callgrind, which would slow it down until
+//! polls fall into every round.
 
 use crate::error::Result;
 use crate::event::Shape;

@@ -1,5 +1,5 @@
-//! Measures delivery to destinations: the latency to an application, and the rate at which a backlog reaches RabbitMQ
-//! compared with a plain publisher.
+//! Measures delivery to destinations: the latency to an application, and the rate at which a
+//! backlog reaches RabbitMQ compared with a plain publisher.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -145,7 +145,8 @@ async fn sent(product: &Product, messages: usize) -> Result<()> {
 enum Publish {
     /// An event's body, and nothing else.
     Bodies,
-    /// The same as Sekali sends. The broker must parse and store the headers, and check that a queue got the message.
+    /// The same as Sekali sends. The broker must parse and store the headers, and check that a
+    /// queue got the message.
     Messages,
 }
 
@@ -213,7 +214,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Publishes as many messages as the relay, of the same size, and waits for each batch's confirmation.
+    /// Publishes as many messages as the relay, of the same size, and waits for each batch's
+    /// confirmation.
     async fn publish(&self, what: Publish) -> Result<Row> {
         let properties = what.properties()?;
         let body = Event::new(0, Ids::Rising, Shape::Document).body.to_vec();

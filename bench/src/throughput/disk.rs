@@ -7,7 +7,8 @@ use crate::paths::scratch_folder;
 use crate::servers::BenchDatabase;
 use crate::session::Session;
 
-/// Flushes the page cache, and returns what the disks under the databases have written. `/proc/PID/io` counts too much.
+/// Flushes the page cache, and returns what the disks under the databases have written.
+/// `/proc/PID/io` counts too much.
 pub(crate) fn bytes_written() -> Result<f64> {
     rustix::fs::sync();
     let devices = [

@@ -24,7 +24,8 @@ pub(crate) enum Shape {
     Document,
     /// A document with a customer and five items.
     Order,
-    /// A document's id and version, followed by the fields of Shopify's order. The peers can read it.
+    /// A document's id and version, followed by the fields of Shopify's order.
+    /// The peers can read it.
     LargeDocument,
     Stripe,
     Shopify,

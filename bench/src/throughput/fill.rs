@@ -1,5 +1,5 @@
-//! Prefills an inbox with SQL. The events have no payloads, as after pruning. Half of the ids rise, and half are
-//! random.
+//! Prefills an inbox with SQL. The events have no payloads, as after pruning.
+//! Half of the ids rise, and half are random.
 
 use rusqlite::Connection;
 
@@ -53,8 +53,8 @@ pub(crate) fn postgres(db: &BenchDatabase, keys: u64) {
     db.checkpoint();
 }
 
-/// Fills a MariaDB inbox. The "random" ids are spread evenly over the key space but inserted in order, because random
-/// inserts are slow once an index outgrows the server's memory.
+/// Fills a MariaDB inbox. The "random" ids are spread evenly over the key space but inserted in
+/// order, because random inserts are slow once an index outgrows the server's memory.
 pub(crate) fn mariadb(db: &BenchDatabase, keys: u64) {
     let now = sekali_model::clock::Clock::System.now_ms();
     let step = u64::MAX / (keys + 1);

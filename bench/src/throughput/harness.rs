@@ -19,7 +19,8 @@ pub(crate) struct Settings {
     pub(crate) keys: u64,
     /// Events admitted before the workers start.
     pub(crate) backlog: usize,
-    /// If set, `counts`, `real` and `calm` measure only the cases whose name has one of these texts, which `|` separates.
+    /// If set, `counts`, `real` and `calm` measure only the cases whose name has one of these
+    /// texts, which `|` separates.
     pub(crate) only: Option<String>,
 }
 

@@ -1,8 +1,9 @@
 //! The limit of the rate: what Sekali would reach on PostgreSQL if its own tables cost nothing.
 //!
-//! This program has Sekali's HTTP server, verifier and database code. It verifies and parses each request, and upserts the user's
-//! rows in shared commits, before it answers. It stores no event, so it also takes no fingerprint and compresses nothing. Sekali's
-//! receiver does both, so it could not quite reach this rate.
+//! This program has Sekali's HTTP server, verifier and database code. It verifies and parses each
+//! request, and upserts the user's rows in shared commits, before it answers. It stores no event,
+//! so it also takes no fingerprint and compresses nothing. Sekali's receiver does both, so it could
+//! not quite reach this rate.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ use crate::error::Result;
 /// How many commits may be in flight, as in Sekali's admission.
 const WRITERS: usize = 2;
 
-/// The paths of the text columns, in the order of [`UPSERT`]. They are those of the example's effect.
+/// The paths of the text columns, in the order of [`UPSERT`].
+/// They are those of the example's effect.
 const PATHS: [&str; 10] = [
     "/entity/entity_id",
     "/source/url",
@@ -146,7 +148,8 @@ fn read_row(body: &[u8]) -> Option<DocumentRow> {
     })
 }
 
-/// Commits together whatever has arrived during the previous commit. After an error, the requests are answered 503.
+/// Commits together whatever has arrived during the previous commit.
+/// After an error, the requests are answered 503.
 async fn keep_writing(store: Store, queued: Arc<Mutex<mpsc::Receiver<QueuedRow>>>) {
     let batch_len = Limits::default().admission_batch_len;
     loop {

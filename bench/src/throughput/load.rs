@@ -1,4 +1,5 @@
-//! The load generator. It sends signed events over keep-alive connections, at full speed or at a fixed rate.
+//! The load generator. It sends signed events over keep-alive connections, at full speed or at a
+//! fixed rate.
 
 use std::net::SocketAddr;
 use std::ops::Range;

@@ -1,10 +1,11 @@
-//! Throughput benchmarks. Sekali is compared with the ceiling, a bare axum handler that only verifies and answers, and
-//! with its peers, which are typical custom webhook handlers.
+//! Throughput benchmarks. Sekali is compared with the ceiling, a bare axum handler that only
+//! verifies and answers, and with its peers, which are typical custom webhook handlers.
 //!
-//! Each receiver is a separate process. This process sends to them in turn over 64 keep-alive connections, so that the
-//! ratios hold on any machine. Rows are counted after every run. Database servers are private and keep their default
-//! durability. Each measurement waits up to `--patience` seconds for a quiet machine, and is marked if other processes
-//! disturbed it. The peers need the packages that `bench/run` installs.
+//! Each receiver is a separate process. This process sends to them in turn over 64 keep-alive
+//! connections, so that the ratios hold on any machine. Rows are counted after every run. Database
+//! servers are private and keep their default durability. Each measurement waits up to `--patience`
+//! seconds for a quiet machine, and is marked if other processes disturbed it. The peers need the
+//! packages that `bench/run` installs.
 //!
 //! The variable `SEKALI` names the binary to measure, such as that of the last commit. If it is not
 //! set, `bench/throughput` builds the `dist` profile and names that.

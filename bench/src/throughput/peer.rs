@@ -1,4 +1,5 @@
-//! The peers are typical custom webhook handlers in `bench/peers`. The `start` script there runs them.
+//! The peers are typical custom webhook handlers in `bench/peers`.
+//! The `start` script there runs them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
@@ -32,7 +33,8 @@ pub(crate) enum Kind {
     Php,
     /// The program of [`crate::limit`].
     Limit,
-    /// An application with one empty handler in a library's language. It takes no deliveries itself.
+    /// An application with one empty handler in a library's language.
+    /// It takes no deliveries itself.
     EmptyHandler(Language),
 }
 

@@ -31,7 +31,8 @@ impl Processes {
                 .iter()
                 .filter_map(|id| Some((*id, Process::read(*id)?)))
                 .collect();
-            // Retry if a process exited during the scan. Its time has moved to a parent that was read already.
+            // Retry if a process exited during the scan.
+            // Its time has moved to a parent that was read already.
             if all.len() == ids.len() || tries.next().is_none() {
                 return Self(all);
             }
@@ -97,8 +98,8 @@ impl Process {
     fn read(id: u32) -> Option<Self> {
         let text = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
         let (head, rest) = text.rsplit_once(')')?;
-        // The state and the parent follow the name. In proc(5), the flags are field 9 and the times are fields 14 to
-        // 17.
+        // The state and the parent follow the name.
+        // In proc(5), the flags are field 9 and the times are fields 14 to 17.
         let fields: Vec<u64> = rest
             .split_ascii_whitespace()
             .skip(1)
@@ -128,7 +129,8 @@ pub(crate) async fn wait_until_idle(id: u32) {
     }
 }
 
-/// Returns the exact time of a process's live threads. The process's own counter has only 10 ms resolution.
+/// Returns the exact time of a process's live threads.
+/// The process's own counter has only 10 ms resolution.
 fn nanos_of_threads(id: u32) -> u64 {
     std::fs::read_dir(format!("/proc/{id}/task"))
         .into_iter()

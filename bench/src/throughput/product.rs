@@ -123,7 +123,8 @@ impl Product {
         Self::serve(mode, db, folder, &[])
     }
 
-    /// Starts a server with some texts of its configuration replaced, and with variables or a program before its command.
+    /// Starts a server with some texts of its configuration replaced, and with variables or a
+    /// program before its command.
     pub(crate) fn start_wrapped(
         mode: Mode,
         db: BenchDatabase,
@@ -182,14 +183,15 @@ impl Product {
         }
     }
 
-    /// Waits until every event admitted so far is applied. Returns at once if the mode does not apply events.
+    /// Waits until every event admitted so far is applied.
+    /// Returns at once if the mode does not apply events.
     pub(crate) async fn wait_until_done(&self) -> Result<()> {
         if !self.mode.applies() {
             return Ok(());
         }
         let mut session = self.session()?;
-        // Chunk ids cannot be the cutoff. Splitting a chunk creates a new one, and admissions may commit in either
-        // order.
+        // Chunk ids cannot be the cutoff.
+        // Splitting a chunk creates a new one, and admissions may commit in either order.
         let newest = "select coalesce(max(received_at), 0) from \
             (select received_at from webhook_inbox order by seq desc limit 1000) newest";
         let newest = session.number(newest)?;

@@ -1,7 +1,8 @@
 //! Waits for an idle machine before a measurement, and detects other processes' load during it.
 //!
-//! This process and its descendants count as the benchmark. So do kernel threads, which flush its writes. Linux charges
-//! some stolen time to the waiting processes, so slightly more outside load can go unnoticed on a busy host.
+//! This process and its descendants count as the benchmark. So do kernel threads, which flush its
+//! writes. Linux charges some stolen time to the waiting processes, so slightly more outside load
+//! can go unnoticed on a busy host.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,8 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// The time between progress messages while waiting.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Waits up to `patience` for idle processors. If they stay busy, the measurement will be marked as disturbed.
+/// Waits up to `patience` for idle processors.
+/// If they stay busy, the measurement will be marked as disturbed.
 pub(crate) async fn wait(patience: Duration) {
     let (started, mut logged_at) = (Instant::now(), None::<Instant>);
     loop {

@@ -1,4 +1,5 @@
-//! Measures what users run: providers' bodies through their presets, and an application behind Sekali.
+//! Measures what users run: providers' bodies through their presets, and an application behind
+//! Sekali.
 
 use std::time::{Duration, Instant};
 
@@ -163,7 +164,8 @@ async fn run(harness: &mut Harness<'_>, case: &Case) -> Result<(Figures, Footpri
     Ok((figures, footprint))
 }
 
-/// Sends single events beside a load, and times each from its request until another session sees its row.
+/// Sends single events beside a load, and times each from its request until another session sees
+/// its row.
 async fn follow(contender: &Contender, case: &Case, load: Load) -> Result<Latencies> {
     let (ids, signer) = (load.ids, Signer::new(case.shape)?);
     let mut connection = Connection::open(contender.address()).await?;
@@ -185,7 +187,8 @@ async fn follow(contender: &Contender, case: &Case, load: Load) -> Result<Latenc
     Ok(latencies)
 }
 
-/// Returns the table and condition for an event's row, up to the column that holds the event's number.
+/// Returns the table and condition for an event's row, up to the column that holds the event's
+/// number.
 fn row_of(case: &Case, number: usize) -> String {
     let entity = number % ENTITIES;
     let table = match (case.shape, case.who) {

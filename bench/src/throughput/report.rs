@@ -147,8 +147,8 @@ pub(crate) fn heading(title: &str, part: &str) -> String {
     format!("### {title}\n\n`bench/run {part}`\n\n")
 }
 
-/// Replaces the text between a section's two markers in `page`. A section with a disturbed measurement is not written,
-/// so the page keeps its last sound figures.
+/// Replaces the text between a section's two markers in `page`.
+/// A section with a disturbed measurement is not written, so the page keeps its last sound figures.
 pub(crate) fn write(page: &Path, name: &str, section: &str) -> Result<()> {
     if section.contains(DISTURBED) {
         eprintln!("{name} was disturbed and is not written; run it again on a quiet machine");

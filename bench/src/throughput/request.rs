@@ -1,4 +1,5 @@
-//! Signs events, and sends them with a minimal HTTP client. Requests are written as raw bytes to keep sending cheap.
+//! Signs events, and sends them with a minimal HTTP client.
+//! Requests are written as raw bytes to keep sending cheap.
 
 use sekali_verify::{Preset, Scheme, Secret, Settings, Verifier, Window};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -1,8 +1,8 @@
 //! A run's private database servers, with their default durability.
 //!
-//! Each server runs under a supervisor process. The supervisor stops it and removes its directory when the benchmark
-//! ends, even by a crash. A library preloaded into the supervisor simulates a slow disk. It adds 2 ms to every sync,
-//! and only the server syncs there.
+//! Each server runs under a supervisor process. The supervisor stops it and removes its directory
+//! when the benchmark ends, even by a crash. A library preloaded into the supervisor simulates a
+//! slow disk. It adds 2 ms to every sync, and only the server syncs there.
 
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -133,7 +133,8 @@ impl Servers {
 }
 
 impl BenchDatabase {
-    /// Starts a proxy that records what clients send to `port`, and returns it with the URL of this database behind it.
+    /// Starts a proxy that records what clients send to `port`, and returns it with the URL of this
+    /// database behind it.
     ///
     /// `port` is the port of the server, or of its pooler.
     pub(crate) fn record(&self, port: u16) -> Result<(Proxy, String)> {
@@ -271,7 +272,8 @@ fn slow_disk() -> Result<(TempDir, PathBuf)> {
     Ok((folder, file))
 }
 
-/// Runs the supervisor. It starts a server, prints its URL and process id, and stops it when stdin closes.
+/// Runs the supervisor. It starts a server, prints its URL and process id, and stops it when stdin
+/// closes.
 pub(crate) fn hold(kind: &str) -> Result<()> {
     let until_the_end = |url: String, process: &Process| {
         println!("{url} {}", process.id());
@@ -283,7 +285,8 @@ pub(crate) fn hold(kind: &str) -> Result<()> {
             until_the_end(server.url("postgres"), server.process())?;
         }
         "mariadb" => {
-            // MariaDB's default log and buffer pool are a tenth of what PostgreSQL gets with the system's cache.
+            // MariaDB's default log and buffer pool are a tenth of what PostgreSQL gets with the
+            // system's cache.
             let server = MySql::start(
                 Flavor::MariaDb,
                 &["--innodb-buffer-pool-size=1G", "--innodb-log-file-size=1G"],

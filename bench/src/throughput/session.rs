@@ -1,5 +1,5 @@
-//! A long-lived database session for open transactions and repeated queries. Starting a client for each query would
-//! cost more than the query.
+//! A long-lived database session for open transactions and repeated queries.
+//! Starting a client for each query would cost more than the query.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -75,7 +75,8 @@ impl Session {
             if moved.elapsed() > STALL_TIMEOUT {
                 return Err("events were still waiting".into());
             }
-            // Polling competes with the measurement, so it takes at most a twentieth of one processor, and less in a long wait.
+            // Polling competes with the measurement, so it takes at most a twentieth of one
+            // processor, and less in a long wait.
             let pause = (asked.elapsed() * 20).max(began.elapsed() / 200);
             tokio::time::sleep(Duration::from_millis(2) + pause).await;
         }

@@ -1,5 +1,5 @@
-//! Measures slow effects, simulated by a trigger on the user's table. The workers should stay fully used, and one
-//! source should not wait for another.
+//! Measures slow effects, simulated by a trigger on the user's table.
+//! The workers should stay fully used, and one source should not wait for another.
 
 use std::time::Duration;
 
@@ -114,8 +114,8 @@ fn slow_events(harness: &Harness<'_>, times: u32, most: usize) -> usize {
     ((busy.as_secs_f64() / EFFECT.as_secs_f64()) as usize).min(most)
 }
 
-/// Slows down the effects of events numbered under `below`. Each has its own entity, so each fires the insert trigger
-/// once.
+/// Slows down the effects of events numbered under `below`.
+/// Each has its own entity, so each fires the insert trigger once.
 fn slow_down(db: &BenchDatabase, below: usize) {
     let seconds = EFFECT.as_secs_f64();
     let sql = match db {

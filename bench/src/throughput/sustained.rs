@@ -1,7 +1,7 @@
 //! Measures the rate after minutes of full load, optionally while an old snapshot blocks vacuuming.
 //!
-//! The machine's speed can vary by a third over time. So the aged inbox is compared with an empty one in alternating
-//! runs, and not only with its own first minute.
+//! The machine's speed can vary by a third over time. So the aged inbox is compared with an empty
+//! one in alternating runs, and not only with its own first minute.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -24,8 +24,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const TURN: Duration = Duration::from_secs(30);
 const APPLY: ContenderKind = ContenderKind::Product(Mode::Apply);
 
-/// Measures each store's first minute under load. After the last minute, alternates between that inbox and an empty
-/// one.
+/// Measures each store's first minute under load.
+/// After the last minute, alternates between that inbox and an empty one.
 pub(crate) async fn measure(
     harness: &mut Harness<'_>,
     section: &mut Section,
@@ -116,8 +116,8 @@ fn traffic(within: Duration, first: usize) -> Traffic {
     }
 }
 
-/// Fills the page cache up to the limit that `bench/run` sets. A long-running server has a full cache, and eviction has
-/// a cost that an empty cache would hide.
+/// Fills the page cache up to the limit that `bench/run` sets.
+/// A long-running server has a full cache, and eviction has a cost that an empty cache would hide.
 fn fill_cache() -> Result<TempDir> {
     const LEN: usize = 4 << 30;
     let folder = TempDir::new_in(scratch_folder())?;

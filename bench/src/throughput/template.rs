@@ -1,6 +1,7 @@
 //! Fills the templates in `bench/bodies`, whose README lists the placeholders.
 //!
-//! The sender shares the processors with what it measures. So a template is parsed once, and a repeated value is copied.
+//! The sender shares the processors with what it measures.
+//! So a template is parsed once, and a repeated value is copied.
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -153,7 +154,8 @@ fn with_includes(name: &str, argument: &str) -> Result<String> {
     Ok(text)
 }
 
-/// Returns the text before the first placeholder that starts with `opening`, its content, and the text after it.
+/// Returns the text before the first placeholder that starts with `opening`, its content, and the
+/// text after it.
 fn split<'t>(text: &'t str, opening: &str) -> Option<(&'t str, &'t str, &'t str)> {
     let (before, rest) = text.split_once(opening)?;
     let (content, after) = rest.split_once('}')?;

@@ -1,4 +1,5 @@
-//! Measures how long `sekali test` takes for all orders of six events, and how one order's cost grows with ten times as many.
+//! Measures how long `sekali test` takes for all orders of six events, and how one order's cost
+//! grows with ten times as many.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,7 +14,8 @@ use crate::servers::{BenchDatabase, Servers, Store};
 
 const STORES: [Store; 3] = [Store::Sqlite, Store::Postgres, Store::MariaDb];
 
-/// The tables of a billing application. Each subscription looks its customer up, and has a row for each item.
+/// The tables of a billing application.
+/// Each subscription looks its customer up, and has a row for each item.
 const SCHEMA: &str = "
     create table customers (id SERIAL, stripe_id varchar(64) not null unique, email varchar(254));
     create table subscriptions (id SERIAL, stripe_id varchar(64) not null unique, status varchar(32) not null, customer_id integer not null,

@@ -1,10 +1,10 @@
 //! Attributes actions to users, and records them in the audit log.
 //!
-//! Every audit entry is written through [`Actor`], whether the action comes from the console, the API or a command. A change
-//! and its entry commit together.
+//! Every audit entry is written through [`Actor`], whether the action comes from the console, the
+//! API or a command. A change and its entry commit together.
 //!
-//! Every viewer can read an entry's subject. Build it from ids and names, never from a URL, SQL or a jq filter. A new
-//! action code also needs a description on the console's audit page.
+//! Every viewer can read an entry's subject. Build it from ids and names, never from a URL, SQL or
+//! a jq filter. A new action code also needs a description on the console's audit page.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -35,7 +35,8 @@ pub struct Actor {
 enum Interface {
     /// The console or the API. The action fails.
     Http,
-    /// The action commits without its entry, because the grants of 0.1.0 do not let every command write one.
+    /// The action commits without its entry, because the grants of 0.1.0 do not let every command
+    /// write one.
     CommandLine { on_refusal: fn() },
 }
 
@@ -50,7 +51,8 @@ impl Actor {
         }
     }
 
-    /// Creates the actor for a command. `on_refusal` is called for each entry that the database role may not write.
+    /// Creates the actor for a command.
+    /// `on_refusal` is called for each entry that the database role may not write.
     pub fn command_line(login: String, on_refusal: fn()) -> Self {
         let person = Person {
             token_id: String::new(),
@@ -121,7 +123,8 @@ impl Actor {
         store.read(FindRequest { request, of }).await
     }
 
-    /// Adds the audit entry to a change. Ignores the idempotency key, so that one request can commit several changes.
+    /// Adds the audit entry to a change.
+    /// Ignores the idempotency key, so that one request can commit several changes.
     pub fn audited<T>(&self, action: &'static str, subject: &str, change: T) -> Audited<T> {
         let entry = self.entry(action, subject);
         Audited { entry, change }

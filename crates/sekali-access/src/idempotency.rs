@@ -1,7 +1,7 @@
 //! Idempotency keys for admin requests.
 //!
-//! A request's result is stored in the same transaction as its change. A repeated request gets the stored result and
-//! changes nothing.
+//! A request's result is stored in the same transaction as its change.
+//! A repeated request gets the stored result and changes nothing.
 
 use std::marker::PhantomData;
 use std::time::Duration;

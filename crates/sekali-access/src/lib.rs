@@ -1,9 +1,10 @@
 //! Access tokens, console sessions and the audit log.
 //!
-//! Only hashes of token and session secrets are stored. Audit entries are written through [`crate::actor`].
+//! Only hashes of token and session secrets are stored.
+//! Audit entries are written through [`crate::actor`].
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may
+//! change any item. Programs depend on `sekali`.
 
 use std::time::Duration;
 
@@ -279,8 +280,8 @@ impl Transaction for AuditEntry {
 }
 
 impl AuditEntry {
-    /// Writes the entry and returns `true`. If the database role may not write it, returns `false` and leaves the
-    /// transaction usable.
+    /// Writes the entry and returns `true`.
+    /// If the database role may not write it, returns `false` and leaves the transaction usable.
     pub async fn write_if_allowed(&self, conn: &mut Conn<'_>) -> Result<bool> {
         // Only PostgreSQL aborts a transaction after a refused statement.
         let needs_savepoint = matches!(conn, Conn::Postgres { .. });

@@ -29,9 +29,11 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 }
 
 impl ConsoleState {
-    /// Runs work that takes several transactions. If the request has an idempotency key, the result is stored under that key.
+    /// Runs work that takes several transactions.
+    /// If the request has an idempotency key, the result is stored under that key.
     ///
-    /// The result is stored last. So if the work is interrupted, a repeat of the request finds no result and does the rest.
+    /// The result is stored last. So if the work is interrupted, a repeat of the request finds no
+    /// result and does the rest.
     pub(super) async fn in_steps<T>(
         &self,
         actor: &Actor,
@@ -108,7 +110,8 @@ impl ConsoleState {
         Ok(actor.record(&self.store, "event.look", &subject).await?)
     }
 
-    /// Records a body search in the audit log. The search text is omitted, because the log outlives the bodies.
+    /// Records a body search in the audit log.
+    /// The search text is omitted, because the log outlives the bodies.
     pub(super) async fn audit_search(
         &self,
         actor: &Actor,
@@ -118,7 +121,8 @@ impl ConsoleState {
         Ok(actor.record(&self.store, "events.search", &filter).await?)
     }
 
-    /// Returns the columns that each event of an entity changed, and records the access in the audit log.
+    /// Returns the columns that each event of an entity changed, and records the access in the
+    /// audit log.
     pub(super) async fn changes(
         &self,
         actor: &Actor,

@@ -1,8 +1,10 @@
-//! The API under `/api/v1`. It requires a token, and returns the same rows that commands print with `--json`.
+//! The API under `/api/v1`. It requires a token, and returns the same rows that commands print with
+//! `--json`.
 //!
-//! To add an endpoint, register it in [`routes`] and give it an entry in `api/examples.json`. A list returns a
-//! [`Page`]. The doc comments of its input and output types become the OpenAPI descriptions. Generated clients use the
-//! operation ids and the names of output types, so neither may change.
+//! To add an endpoint, register it in [`routes`] and give it an entry in `api/examples.json`. A
+//! list returns a [`Page`]. The doc comments of its input and output types become the OpenAPI
+//! descriptions. Generated clients use the operation ids and the names of output types, so neither
+//! may change.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -250,7 +252,8 @@ struct ReplaysQuery {
     limit: Option<i64>,
 }
 
-/// Parses the cursor of a list that is ordered by time: the time, a dot, and an id that breaks ties.
+/// Parses the cursor of a list that is ordered by time: the time, a dot, and an id that breaks
+/// ties.
 fn parse_cursor<T: FromStr>(cursor: &str) -> ApiResult<(i64, T)> {
     cursor
         .split_once('.')

@@ -71,7 +71,8 @@ impl ConsoleState {
             .ok_or_else(Problem::unauthenticated)
     }
 
-    /// Authenticates a request by its cookie. Returns `None` if the session is missing or has expired.
+    /// Authenticates a request by its cookie.
+    /// Returns `None` if the session is missing or has expired.
     pub(super) async fn visitor(&self, headers: &HeaderMap) -> Result<Option<Visitor>, Problem> {
         let Some(secret) = read_cookie(headers, COOKIE).map(str::to_owned) else {
             return Ok(None);
@@ -83,7 +84,8 @@ impl ConsoleState {
 
     /// Opens a session and returns its cookie, or `None` if the token is wrong.
     ///
-    /// Failed logins share one rate limit across all clients. The limit never applies to a valid token.
+    /// Failed logins share one rate limit across all clients.
+    /// The limit never applies to a valid token.
     pub(super) async fn log_in(&self, token: &str) -> Result<Option<String>, Problem> {
         let credential = Credential::Token(secret_hash(token.trim()));
         let Some(person) = self.store.read(FindPerson(credential)).await? else {
@@ -112,7 +114,8 @@ impl ConsoleState {
         Ok(self.cookie(COOKIE, "", Duration::ZERO))
     }
 
-    /// Returns a key for the login form, and its cookie. A browser keeps its key, so that forms in other tabs stay valid.
+    /// Returns a key for the login form, and its cookie.
+    /// A browser keeps its key, so that forms in other tabs stay valid.
     pub(super) fn issue_login_key(&self, headers: &HeaderMap) -> Result<(String, String), Problem> {
         let key = match login_key(headers) {
             Some(key) => key.to_owned(),

@@ -1,4 +1,5 @@
-//! The queries for customers that the console and the API share. They read bodies, so they are recorded in the audit log.
+//! The queries for customers that the console and the API share.
+//! They read bodies, so they are recorded in the audit log.
 
 use schemars::JsonSchema;
 use sekali_access::actor::Actor;
@@ -16,7 +17,8 @@ const MAX_TEXT_CHARS: usize = 255;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CustomerSearch {
-    /// A customer's whole id, or an email address in any letter case. Private values are not searched.
+    /// A customer's whole id, or an email address in any letter case.
+    /// Private values are not searched.
     pub(super) q: String,
     /// Continues the look into bodies. Pass `looked_back.seq` of the previous answer.
     pub(super) look_from: Option<i64>,
@@ -35,7 +37,8 @@ pub(super) struct CustomerQuery {
     scope: String,
     /// Only events below this number. Pass `next` of the previous page.
     pub(super) before: Option<i64>,
-    /// Continues the look into the bodies of older events. Pass `looked_back.seq` of the previous answer.
+    /// Continues the look into the bodies of older events.
+    /// Pass `looked_back.seq` of the previous answer.
     look_from: Option<i64>,
     /// The numbers in `found` of the previous answer, separated by commas.
     found: Option<String>,
@@ -110,7 +113,8 @@ impl ConsoleState {
 
     /// Records in the audit log that a user saw a customer's payments.
     ///
-    /// The entry names the newest event and not the customer, because the audit log outlives an erasure.
+    /// The entry names the newest event and not the customer, because the audit log outlives an
+    /// erasure.
     async fn audit_look(&self, actor: &Actor, timeline: &Timeline) -> Result<(), Problem> {
         if let Some(newest) = timeline.events.first() {
             let subject = format!(

@@ -35,7 +35,8 @@ pub(super) async fn read_body(body: Body, max_bytes: usize) -> Result<Bytes, Str
     }
 }
 
-/// Deserializes named fields. An empty field counts as missing, because browsers also send blank inputs.
+/// Deserializes named fields. An empty field counts as missing, because browsers also send blank
+/// inputs.
 pub(super) fn read<T: DeserializeOwned>(
     fields: impl IntoIterator<Item = (String, String)>,
 ) -> Result<T, Problem> {
@@ -104,10 +105,11 @@ pub(super) fn read_json<T: DeserializeOwned>(members: Value) -> Result<T, Proble
 pub(super) struct EventQuery {
     /// Only events of this source.
     pub(super) source: Option<String>,
-    /// Only events with one of these results, separated by commas: `done`, `nothing_to_do`, `late`, `waiting`,
-    /// `retrying` or `failed`.
+    /// Only events with one of these results, separated by commas: `done`, `nothing_to_do`, `late`,
+    /// `waiting`, `retrying` or `failed`.
     pub(super) result: Option<String>,
-    /// Only events with this stored status, such as `dead_letter`. It leaves out handlers and messages.
+    /// Only events with this stored status, such as `dead_letter`.
+    /// It leaves out handlers and messages.
     pub(super) status: Option<String>,
     /// Only events with this reason code, such as `constraint`.
     pub(super) reason: Option<String>,
@@ -118,7 +120,8 @@ pub(super) struct EventQuery {
     /// Only events of this tenant. Only lists have this filter.
     #[serde(alias = "scope")]
     pub(super) tenant: Option<String>,
-    /// Only events that name one of your rows by this key, or whose entity has this id. Only lists have this filter.
+    /// Only events that name one of your rows by this key, or whose entity has this id.
+    /// Only lists have this filter.
     pub(super) key: Option<String>,
     /// Only events of this type. One `*` matches any text, as in `order.*`.
     #[serde(rename = "type")]
@@ -127,8 +130,8 @@ pub(super) struct EventQuery {
     pub(super) since: Option<String>,
     /// Only events received before this time.
     pub(super) until: Option<String>,
-    /// Only events whose body contains this text, ignoring case. Private values never match. Each page searches up to
-    /// 1000 events, newest first.
+    /// Only events whose body contains this text, ignoring case. Private values never match.
+    /// Each page searches up to 1000 events, newest first.
     #[schemars(length(max = 200))]
     pub(super) text: Option<String>,
     /// Only events below this number. Use it to get the next page.
@@ -145,7 +148,8 @@ pub(super) struct EventQuery {
 }
 
 impl EventQuery {
-    /// Returns the name of the first filter in use that works only for listing events, and not for retries or replays.
+    /// Returns the name of the first filter in use that works only for listing events, and not for
+    /// retries or replays.
     pub(super) fn list_only(&self) -> Option<&'static str> {
         let filters = [
             ("text", &self.text),

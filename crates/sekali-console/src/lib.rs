@@ -1,12 +1,14 @@
 //! The console and the API under `/api/v1`, served on their own listener.
 //!
-//! Both read the store through `queries` and change it through `actions`. A script sends its token with every
-//! request (`api`). A user enters it once and gets a session cookie (`pages`). The API ignores cookies, so another
-//! site cannot make a browser call it.
+//! Both read the store through `queries` and change it through `actions`. A script sends its token
+//! with every request (`api`). A user enters it once and gets a session cookie (`pages`). The API
+//! ignores cookies, so another site cannot make a browser call it.
 //!
-//! The server builds one [`router`] for each configuration, and passes the console's part of it as [`ConsoleSettings`].
+//! The server builds one [`router`] for each configuration, and passes the console's part of it as
+//! [`ConsoleSettings`].
 //!
-//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
+//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release
+//! may change any item.
 
 use std::sync::Arc;
 
@@ -37,7 +39,8 @@ use problem::Problem;
 pub use state::ConsoleSettings;
 use state::ConsoleState;
 
-/// Returns the routes of the console and the API. `destinations` are the configured ones, in the order to list them.
+/// Returns the routes of the console and the API.
+/// `destinations` are the configured ones, in the order to list them.
 pub fn router(
     engine: &Engine,
     destinations: Vec<Destination>,

@@ -1,8 +1,9 @@
-//! The console. Its pages are rendered on the server and work without JavaScript. The scripts only fetch those same pages, and
-//! show parts of them in place.
+//! The console. Its pages are rendered on the server and work without JavaScript.
+//! The scripts only fetch those same pages, and show parts of them in place.
 //!
-//! A user without a session is sent to the login page. Every form carries a key derived from the session, which
-//! prevents cross-site request forgery. All text is escaped, so a sender's content never becomes markup.
+//! A user without a session is sent to the login page. Every form carries a key derived from the
+//! session, which prevents cross-site request forgery. All text is escaped, so a sender's content
+//! never becomes markup.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The queries that the console and the API share. The doc comments of their types appear in the OpenAPI document.
+//! The queries that the console and the API share.
+//! The doc comments of their types appear in the OpenAPI document.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ pub(super) struct Overview {
     pub(super) stalls: Vec<Stall>,
     /// The sources whose secret is probably wrong.
     pub(super) wrong_signatures: Vec<WrongSignatures>,
-    /// The result of comparing each source with its provider's log. Sources that were never compared are omitted.
+    /// The result of comparing each source with its provider's log.
+    /// Sources that were never compared are omitted.
     pub(super) completeness: BTreeMap<String, Completeness>,
     /// Pending events and dead letters, by source. Sources with neither are omitted.
     pub(super) inbox: BTreeMap<String, QueueDepth>,
@@ -77,8 +79,8 @@ pub(super) struct SourceView {
     pub(super) preset: Option<String>,
     /// Whether its deliveries have to be signed.
     pub(super) is_signed: bool,
-    /// The variables or files that hold its secrets, each with its expiry time if it has one. It is `secrets_query` if a query
-    /// selects them.
+    /// The variables or files that hold its secrets, each with its expiry time if it has one.
+    /// It is `secrets_query` if a query selects them.
     pub(super) secrets: Vec<String>,
     /// The names of its effects.
     pub(super) effects: Vec<String>,
@@ -194,8 +196,8 @@ pub(super) struct EntityQuery {
     /// The tenant, if the source maps one.
     #[serde(default)]
     pub(super) scope: String,
-    /// Whether to include each event's changes. Private values stay hidden, and the access is recorded in the audit
-    /// log.
+    /// Whether to include each event's changes.
+    /// Private values stay hidden, and the access is recorded in the audit log.
     #[serde(default)]
     pub(super) changes: bool,
 }

@@ -1,7 +1,8 @@
 //! The bulk retries of the API and the console.
 //!
-//! The API retries everything that matches, and returns a count. The console retries only the events that were counted on the
-//! operator's page, and returns a receipt with which a later page finds the outcome.
+//! The API retries everything that matches, and returns a count. The console retries only the
+//! events that were counted on the operator's page, and returns a receipt with which a later page
+//! finds the outcome.
 
 use sekali_access::actor::Actor;
 use sekali_repair::bulk;
@@ -25,7 +26,8 @@ enum StoredResult {
 }
 
 impl ConsoleState {
-    /// Retries all matching events. Returns how many were retried, and how many were skipped because a later event overtook them.
+    /// Retries all matching events. Returns how many were retried, and how many were skipped
+    /// because a later event overtook them.
     pub(super) async fn redrive_events(
         &self,
         actor: &Actor,
@@ -107,7 +109,8 @@ impl ConsoleState {
         self.in_steps(actor, retry).await
     }
 
-    /// Retries these messages of a destination, unless they have stopped failing since they were listed.
+    /// Retries these messages of a destination, unless they have stopped failing since they were
+    /// listed.
     pub(super) async fn retry_listed_messages(
         &self,
         actor: &Actor,
@@ -123,7 +126,8 @@ impl ConsoleState {
         self.in_steps(actor, self.retry(actor, selection)).await
     }
 
-    /// Redrives a selection, and adds the receipt's label as a note, by which the outcome is found later.
+    /// Redrives a selection, and adds the receipt's label as a note, by which the outcome is found
+    /// later.
     async fn retry(
         &self,
         actor: &Actor,

@@ -1,8 +1,8 @@
 //! Lists events, and searches their bodies for text.
 //!
-//! Bodies have no index. A search reads the newest events that match the other filters, in batches and up to a limit,
-//! and returns a cursor for the next page. It searches the redacted bodies, so it cannot be used to guess private
-//! values.
+//! Bodies have no index. A search reads the newest events that match the other filters, in batches
+//! and up to a limit, and returns a cursor for the next page. It searches the redacted bodies, so
+//! it cannot be used to guess private values.
 
 use sekali_access::actor::Actor;
 use sekali_status::display::redact::redact_rows;
@@ -51,7 +51,8 @@ impl ConsoleState {
             let (events, read) = self.store.read(ReadEvents { seqs }).await?;
             scanned += BATCH_LEN as usize;
 
-            // If the bodies are large, the store returns only some of them. The search then continues after the last one read.
+            // If the bodies are large, the store returns only some of them.
+            // The search then continues after the last one read.
             let is_whole = read == batch.events.len();
             found.next = match batch.events.get(read.saturating_sub(1)) {
                 Some(last) if !is_whole => Some(last.seq),

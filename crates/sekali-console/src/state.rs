@@ -12,7 +12,8 @@ use sekali_status::watch::last_hour::LastHour;
 use sekali_verify::Pointer;
 use tokio::sync::Semaphore;
 
-/// The most failed logins that wait out their one-second delay at once. Any further one is refused immediately.
+/// The most failed logins that wait out their one-second delay at once.
+/// Any further one is refused immediately.
 const MAX_FAILED_LOGINS: usize = 4;
 
 /// What the console and the API need from the configuration.

@@ -1,7 +1,8 @@
 //! A type-erased [`Transaction`].
 //!
-//! There are some two hundred kinds of transaction, and four backends. A backend that was generic over the transaction would be
-//! compiled once for each kind. With this type, each backend is compiled only once. The price is a few allocations per transaction.
+//! There are some two hundred kinds of transaction, and four backends. A backend that was generic
+//! over the transaction would be compiled once for each kind. With this type, each backend is
+//! compiled only once. The price is a few allocations per transaction.
 
 use std::any::Any;
 use std::time::Duration;
@@ -22,8 +23,8 @@ pub(crate) struct BoxedTransaction {
     pub(crate) within: Duration,
     pub(crate) statement_timeout: Duration,
     pub(crate) runs_only_own_statements: bool,
-    /// Whether the transaction is given up if it waits long for another session's lock. Its output is then the
-    /// [`ForeignLock`](crate::ForeignLock).
+    /// Whether the transaction is given up if it waits long for another session's lock.
+    /// Its output is then the [`ForeignLock`](crate::ForeignLock).
     pub(crate) gives_way_to_locks: bool,
     statements: Box<dyn BoxedStatements>,
 }

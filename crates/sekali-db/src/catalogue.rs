@@ -8,7 +8,8 @@ use crate::value::Value;
 pub(crate) mod describe;
 pub(crate) mod references;
 
-/// Runs this database's query about a table. The table's name is bound in the form that the database's catalogue needs.
+/// Runs this database's query about a table.
+/// The table's name is bound in the form that the database's catalogue needs.
 pub(crate) async fn query_catalogue<T: Send>(
     conn: &mut Conn<'_>,
     table: &str,

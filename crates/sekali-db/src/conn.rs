@@ -1,14 +1,15 @@
 //! One connection type for all databases.
 //!
-//! Statements use `?` placeholders and run through [`Conn`], so each is written only once. Bulk statements are
-//! described in [`super::rows`]. The methods are `async` for the networked databases. On SQLite they never yield, and
-//! run on the store's own thread.
+//! Statements use `?` placeholders and run through [`Conn`], so each is written only once. Bulk
+//! statements are described in [`super::rows`]. The methods are `async` for the networked
+//! databases. On SQLite they never yield, and run on the store's own thread.
 //!
-//! On MySQL, a transaction can end without an error: a user's statement can commit it, and a cluster can roll it back. A savepoint
-//! at the start of the transaction detects both. The module `network::mysql` has the details.
+//! On MySQL, a transaction can end without an error: a user's statement can commit it, and a
+//! cluster can roll it back. A savepoint at the start of the transaction detects both. The module
+//! `network::mysql` has the details.
 //!
-//! The drivers' futures are boxed. They are deeply nested, and the compiler would otherwise search them again for every
-//! transaction, to prove that the transaction's future is `Send`.
+//! The drivers' futures are boxed. They are deeply nested, and the compiler would otherwise search
+//! them again for every transaction, to prove that the transaction's future is `Send`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -94,7 +95,8 @@ impl<R> Default for QueryOutput<R> {
 impl Conn<'_> {
     /// Runs a sqlx query. Fails unless the store is PostgreSQL.
     ///
-    /// The connection itself is not exposed, because a sqlx transaction on it would commit the store's transaction.
+    /// The connection itself is not exposed, because a sqlx transaction on it would commit the
+    /// store's transaction.
     pub async fn postgres(
         &mut self,
         query: Query<'_, Postgres, PgArguments>,
@@ -130,8 +132,8 @@ impl Conn<'_> {
         }
     }
 
-    /// Returns the database's time in milliseconds UTC. In a write transaction on a server, this is the time at which
-    /// the transaction began. SQLite uses the process's clock.
+    /// Returns the database's time in milliseconds UTC. In a write transaction on a server, this is
+    /// the time at which the transaction began. SQLite uses the process's clock.
     pub async fn now_ms(&mut self) -> Result<i64, DbError> {
         let (wire, sql) = match self {
             Self::Sqlite { clock, .. } => return Ok(clock.now_ms()),
@@ -220,7 +222,8 @@ impl Conn<'_> {
         Ok(found)
     }
 
-    /// Runs a query and calls `visit` with each row. This function is not generic, so all queries share its code.
+    /// Runs a query and calls `visit` with each row.
+    /// This function is not generic, so all queries share its code.
     async fn visit_rows(
         &mut self,
         sql: &str,
@@ -281,7 +284,8 @@ impl Conn<'_> {
         Ok(self.query(sql, values, map).await?.into_iter().next())
     }
 
-    /// Runs a query that has one column, and returns its value in each row. The column needs no name.
+    /// Runs a query that has one column, and returns its value in each row.
+    /// The column needs no name.
     #[doc(hidden)]
     pub async fn query_column<T: FromColumn + Send>(
         &mut self,
@@ -311,12 +315,14 @@ impl Conn<'_> {
         }
     }
 
-    /// Runs statements that create, alter or lock tables. On MySQL, each of them also commits all earlier work.
+    /// Runs statements that create, alter or lock tables.
+    /// On MySQL, each of them also commits all earlier work.
     pub async fn change_tables(&mut self, sql: &str) -> Result<(), DbError> {
         if let Self::Postgres { wire, .. } = self
             && let Some(path) = wire.session.and_then(|session| session.search_path.clone())
         {
-            // New tables belong in the user's schema, and the statements may set a search path of their own.
+            // New tables belong in the user's schema, and the statements may set a search path of
+            // their own.
             self.script(&path.users_first()).await?;
             self.script(sql).await?;
             return self.script(&path.for_both(&[])).await;
@@ -332,7 +338,8 @@ impl Conn<'_> {
     /// Sets a savepoint and releases the previous one.
     #[doc(hidden)]
     pub async fn savepoint(&mut self, is_first: bool) -> Result<(), DbError> {
-        // MySQL replaces a savepoint of the same name. A release would also drop all later savepoints.
+        // MySQL replaces a savepoint of the same name.
+        // A release would also drop all later savepoints.
         let sql = if is_first || matches!(self, Self::MySql { .. }) {
             "savepoint sekali_part"
         } else {
@@ -348,7 +355,8 @@ impl Conn<'_> {
         self.expect_open().await
     }
 
-    /// Fails if the transaction has ended early. On MySQL, a user's statement can commit it, which removes its savepoint.
+    /// Fails if the transaction has ended early.
+    /// On MySQL, a user's statement can commit it, which removes its savepoint.
     pub(crate) async fn expect_open(&mut self) -> Result<(), DbError> {
         const RENEW_SAVEPOINT: &str = concat!("release ", savepoint!(), "; ", savepoint!());
         let Self::MySql { db, .. } = self else {
@@ -373,8 +381,8 @@ impl Conn<'_> {
         }
     }
 
-    /// Interrupts the following statements after `timeout`. SQLite has only one writer, so it also interrupts them
-    /// after `give_way_after` if deliveries are waiting.
+    /// Interrupts the following statements after `timeout`. SQLite has only one writer, so it also
+    /// interrupts them after `give_way_after` if deliveries are waiting.
     pub fn guard(&mut self, timeout: Duration, give_way_after: Duration) {
         let now = Instant::now();
         match self {

@@ -1,15 +1,18 @@
 //! Converts a value by the type of its column. Nothing here does I/O.
 //!
-//! Every value that is written to a user's column, or compared with one, is converted by that column's type. The parameters of a
-//! user's own SQL are different: they have the [type that the configuration declares](crate::ParameterKind).
+//! Every value that is written to a user's column, or compared with one, is converted by that
+//! column's type. The parameters of a user's own SQL are different: they have the [type that the
+//! configuration declares](crate::ParameterKind).
 //!
-//! This module does not reimplement the databases' parsers. It rewrites a value if providers use a format that the database would
-//! misread or refuse. It refuses a value that can never be stored or would be garbled. The database decides about all other values.
+//! This module does not reimplement the databases' parsers. It rewrites a value if providers use a
+//! format that the database would misread or refuse. It refuses a value that can never be stored or
+//! would be garbled. The database decides about all other values.
 //!
 //! This file and `nested` use each other, because an array's elements are converted like any other
 //! value.
 //!
-//! To support another type, add it to [`ColumnType`], to [`Converter::convert`] and to the matrix in `fixtures/conversions.txt`.
+//! To support another type, add it to [`ColumnType`], to [`Converter::convert`] and to the matrix
+//! in `fixtures/conversions.txt`.
 
 mod cell;
 mod column_type;
@@ -77,7 +80,8 @@ impl Converter<'_> {
 
     /// Converts a value that is compared with a column to find rows.
     ///
-    /// MySQL reads text as a number when it compares the two, so `7abc` would find the row 7, and `abc` the row 0.
+    /// MySQL reads text as a number when it compares the two, so `7abc` would find the row 7, and
+    /// `abc` the row 0.
     pub(crate) fn convert_key(self, cell: &Cell, column: &ColumnType) -> Conversion {
         let conversion = self.convert(cell, column);
         let (Cell::Text(text) | Cell::Raw(text)) = cell else {
@@ -98,7 +102,8 @@ impl Converter<'_> {
     fn text(self, cell: &Cell, text: &str, max_chars: Option<usize>) -> Conversion {
         let is_longer = |max: usize| text.len() > max && text.trim_end().chars().count() > max;
         match cell {
-            // MySQL compares a text column with a number as floats, so the key 7 would also find `007`. Numbers are bound as text.
+            // MySQL compares a text column with a number as floats, so the key 7 would also find
+            // `007`. Numbers are bound as text.
             Cell::Bool(value) if self.vendor == Vendor::MySql => {
                 Conversion::Becomes(Cell::Text(u8::from(*value).to_string()))
             }
@@ -142,8 +147,8 @@ fn to_uuid(text: &str) -> Conversion {
     }
 }
 
-/// Converts a value for `bytea`. The column gets the bytes of the text, so backslashes are escaped. Text in PostgreSQL's hex format
-/// is left for the server to decode.
+/// Converts a value for `bytea`. The column gets the bytes of the text, so backslashes are escaped.
+/// Text in PostgreSQL's hex format is left for the server to decode.
 fn to_bytea(text: &str) -> Conversion {
     if !text.contains('\\')
         || text

@@ -23,7 +23,8 @@ impl Database {
     pub fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once(':').unwrap_or(("", url));
         match scheme {
-            // SQLAlchemy names its driver, as in `postgresql+psycopg://`. The application and Sekali can then share one variable.
+            // SQLAlchemy names its driver, as in `postgresql+psycopg://`.
+            // The application and Sekali can then share one variable.
             _ if let Some((server @ ("postgresql" | "mysql" | "mariadb"), _)) =
                 scheme.split_once('+') =>
             {
@@ -66,7 +67,8 @@ impl Database {
             })
     }
 
-    /// Lists the URL's parameters with which libpq makes demands on a server. The driver skips them.
+    /// Lists the URL's parameters with which libpq makes demands on a server.
+    /// The driver skips them.
     #[doc(hidden)]
     pub fn unenforced_demands(&self) -> Vec<&str> {
         let (Self::Postgres(url) | Self::MySql(url)) = self else {
@@ -83,14 +85,16 @@ impl Database {
     }
 }
 
-/// Uses the connection options of an application's existing pool. The store opens its own connections.
+/// Uses the connection options of an application's existing pool.
+/// The store opens its own connections.
 impl From<&sqlx::PgPool> for Database {
     fn from(pool: &sqlx::PgPool) -> Self {
         Self::Postgres(pool.connect_options().to_url_lossy().into())
     }
 }
 
-/// Uses the connection options of an application's existing pool. The store opens its own connections.
+/// Uses the connection options of an application's existing pool.
+/// The store opens its own connections.
 impl From<&sqlx::MySqlPool> for Database {
     fn from(pool: &sqlx::MySqlPool) -> Self {
         Self::MySql(pool.connect_options().to_url_lossy().into())

@@ -1,4 +1,5 @@
-//! One connection to a database, outside of any [`Store`](super::Store). It needs no schema and has no pool.
+//! One connection to a database, outside of any [`Store`](super::Store).
+//! It needs no schema and has no pool.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -114,7 +115,8 @@ impl DirectConnection {
     }
 }
 
-/// Opens an existing file for reading and writing. A read-only connection could not remove the write-ahead log that opening creates.
+/// Opens an existing file for reading and writing.
+/// A read-only connection could not remove the write-ahead log that opening creates.
 pub(crate) fn open_file(path: &Path) -> Result<Connection> {
     if !path.exists() {
         return Err(Error::NotFound {

@@ -1,6 +1,7 @@
 //! The engine's errors, grouped by what the caller can do about them.
 //!
-//! Most variants of [`Error`] are not about databases. The type is in this crate because it holds the drivers' errors.
+//! Most variants of [`Error`] are not about databases.
+//! The type is in this crate because it holds the drivers' errors.
 
 use sekali_model::error::Failure;
 
@@ -118,7 +119,8 @@ impl Error {
     }
 }
 
-/// Returns `None` if the database role lacks a privilege. Roles from an earlier release have none on newer tables.
+/// Returns `None` if the database role lacks a privilege.
+/// Roles from an earlier release have none on newer tables.
 pub fn if_granted<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.is_forbidden() => Ok(None),
@@ -140,7 +142,8 @@ impl<T> StepContext<T> for Result<T, DbError> {
 
 /// The kind of constraint that refused a write, as far as a stored error message shows it.
 ///
-/// Only the text of the database's error is stored, so this is a guess. Do not use it for anything that a wrong guess would break.
+/// Only the text of the database's error is stored, so this is a guess.
+/// Do not use it for anything that a wrong guess would break.
 #[derive(Clone, Copy, Debug)]
 pub enum Violation {
     /// A row refers to one that does not exist, or is still referred to.
@@ -150,7 +153,8 @@ pub enum Violation {
 }
 
 impl Violation {
-    /// Returns whether an error has the English words with which SQLite, PostgreSQL, MySQL or MariaDB report this violation.
+    /// Returns whether an error has the English words with which SQLite, PostgreSQL, MySQL or
+    /// MariaDB report this violation.
     pub fn is_named_in(self, error: &str) -> bool {
         let error = error.to_ascii_lowercase();
         match self {

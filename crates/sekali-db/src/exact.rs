@@ -1,4 +1,5 @@
-//! Refuses numbers that SQLite would round. It silently stores every number that is not a 64-bit integer as a float.
+//! Refuses numbers that SQLite would round.
+//! It silently stores every number that is not a 64-bit integer as a float.
 
 use crate::conn::Conn;
 use crate::convert::is_rounded;

@@ -20,7 +20,8 @@ use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::network::driver::Driver;
 
-/// A row, keyed by its column names in lower case. A value is in its text form, unless it is binary.
+/// A row, keyed by its column names in lower case.
+/// A value is in its text form, unless it is binary.
 pub type TextRow = HashMap<String, Option<Vec<u8>>>;
 
 /// Runs a read-only query, and sends its rows until they end or the channel is closed.
@@ -89,7 +90,8 @@ where
     };
 
     sqlx::raw_sql(read_only).execute(&mut db).await?;
-    // Preparing fails if the text has several statements. Otherwise the first could allow writes again, and the second could write.
+    // Preparing fails if the text has several statements.
+    // Otherwise the first could allow writes again, and the second could write.
     db.prepare(AssertSqlSafe(sql.clone()).into_sql_str())
         .await?;
 

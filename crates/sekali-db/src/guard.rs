@@ -1,7 +1,8 @@
 //! Interrupts SQLite statements that time out or block deliveries.
 //!
-//! SQLite calls the guard every few thousand steps of a statement. An effect is interrupted if it exceeds its timeout,
-//! or if it has used up its transaction's time budget while deliveries wait for the only writer.
+//! SQLite calls the guard every few thousand steps of a statement. An effect is interrupted if it
+//! exceeds its timeout, or if it has used up its transaction's time budget while deliveries wait
+//! for the only writer.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,7 +32,8 @@ struct Deadlines {
 }
 
 impl StatementGuard {
-    /// Starts to interrupt statements: always from `limit` on, and from `give_way_from` on if deliveries are waiting.
+    /// Starts to interrupt statements: always from `limit` on, and from `give_way_from` on if
+    /// deliveries are waiting.
     pub(crate) fn arm(&self, limit: Instant, give_way_from: Instant) {
         *self.deadlines() = Deadlines {
             limit: Some(limit),

@@ -1,22 +1,26 @@
 //! Database access: connections, transactions, and the dialects of the databases.
 //!
-//! Every unit of work is a [`Transaction`]: a named value that runs against a [`Conn`] and commits or rolls back as a
-//! whole. SQLite has one writer on its own thread, so a transaction costs one thread switch. Admission has priority,
-//! but one other transaction may run after each of its transactions. Reads use separate connections. PostgreSQL and
-//! MySQL use connection pools, and retry a transaction that conflicts with another.
+//! Every unit of work is a [`Transaction`]: a named value that runs against a [`Conn`] and commits
+//! or rolls back as a whole. SQLite has one writer on its own thread, so a transaction costs one
+//! thread switch. Admission has priority, but one other transaction may run after each of its
+//! transactions. Reads use separate connections. PostgreSQL and MySQL use connection pools, and
+//! retry a transaction that conflicts with another.
 //!
 //! Three rules hold throughout:
 //!
-//! - Only this crate calls the database drivers. The exception is a Rust handler, which may borrow the driver's connection through
-//!   [`Conn`].
-//! - Every transaction on a server has a [deadline](Transaction::within). A connection is reused only after a clean end.
-//! - Every value that is written to a user's column, or compared with one, is converted by that column's type. The exception is a
-//!   parameter of a user's own SQL, which has its declared [`ParameterKind`].
+//! - Only this crate calls the database drivers.
+//!   The exception is a Rust handler, which may borrow the driver's connection through [`Conn`].
+//! - Every transaction on a server has a [deadline](Transaction::within).
+//!   A connection is reused only after a clean end.
+//! - Every value that is written to a user's column, or compared with one, is converted by that
+//!   column's type. The exception is a parameter of a user's own SQL, which has its declared
+//!   [`ParameterKind`].
 //!
-//! Queries on Sekali's own tables belong in the crates above this one. Some of those queries have a form for each dialect.
+//! Queries on Sekali's own tables belong in the crates above this one.
+//! Some of those queries have a form for each dialect.
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may
+//! change any item. Programs depend on `sekali`.
 //!
 //! # Layers
 //!
@@ -42,7 +46,8 @@
 //! epoch error guard migrations priority quoting steps value
 //! ```
 
-/// The savepoint that starts every MySQL transaction. If it is missing later, the transaction has ended early.
+/// The savepoint that starts every MySQL transaction.
+/// If it is missing later, the transaction has ended early.
 macro_rules! savepoint {
     () => {
         "savepoint sekali"

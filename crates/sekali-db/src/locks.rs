@@ -1,6 +1,7 @@
 //! Finds the locks of other sessions that block effects, and the sessions that hold them.
 //!
-//! Nothing here waits long for a lock. SQLite has no table or row locks, because its writer locks the whole file.
+//! Nothing here waits long for a lock.
+//! SQLite has no table or row locks, because its writer locks the whole file.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ mod tables;
 pub use foreign_lock::{ForeignLock, LockScope};
 pub use tables::UsedTable;
 
-/// Lists those of the given tables that a table lock would block. On MySQL, each locked table takes a second to detect.
+/// Lists those of the given tables that a table lock would block.
+/// On MySQL, each locked table takes a second to detect.
 pub struct ReadTableLocks(pub Vec<UsedTable>);
 
 impl Transaction for ReadTableLocks {
@@ -33,7 +35,8 @@ impl Transaction for ReadTableLocks {
     }
 }
 
-/// Reads the lock that the session with this id waits for. A wait in a statement on Sekali's own tables is ignored.
+/// Reads the lock that the session with this id waits for.
+/// A wait in a statement on Sekali's own tables is ignored.
 pub(crate) struct ReadAwaitedLock(pub(crate) i64);
 
 impl Transaction for ReadAwaitedLock {

@@ -1,7 +1,8 @@
 //! Finds out whether statements would delete or overwrite rows, without running them.
 //!
-//! Each statement is turned into a query for the rows that it would touch. A statement that is not understood counts as a loss, and so
-//! does one that may run other code: a function, a trigger, or a conflict clause in a table's definition.
+//! Each statement is turned into a query for the rows that it would touch. A statement that is not
+//! understood counts as a loss, and so does one that may run other code: a function, a trigger, or
+//! a conflict clause in a table's definition.
 
 use sqlparser::ast::{
     AssignmentTarget, Delete, Expr, FromTable, Insert, ObjectName, ObjectType, OnConflictAction,
@@ -87,7 +88,8 @@ impl DirectConnection {
 
 /// Returns the rows that a statement would delete or overwrite.
 ///
-/// `has_added` says that earlier statements add rows. A subquery would then find more rows than it does now, so its result is unknown.
+/// `has_added` says that earlier statements add rows.
+/// A subquery would then find more rows than it does now, so its result is unknown.
 fn affected_rows(statement: &Statement, has_added: bool) -> AffectedRows<'_> {
     let statements = count(statement, |node| matches!(node, SqlNode::Statement(_)));
     let tables = count(statement, |node| matches!(node, SqlNode::Relation));
@@ -197,7 +199,8 @@ async fn loses_rows(conn: &mut Conn<'_>, affected: AffectedRows<'_>) -> Option<b
         AffectedRows::All { tables, .. } => tables.clone(),
     };
 
-    // A trigger could do anything. Triggers that need a matching row are checked at the end, once the rows are known.
+    // A trigger could do anything. Triggers that need a matching row are checked at the end, once
+    // the rows are known.
     let event = if let AffectedRows::Added { .. } = affected {
         TriggerEvent::Insert
     } else {
@@ -236,8 +239,8 @@ async fn loses_rows(conn: &mut Conn<'_>, affected: AffectedRows<'_>) -> Option<b
     );
     let rows = conn.text_rows(&sql).await.ok()?.rows;
 
-    // An update that writes what a row already has destroys nothing. The values are compared here, because the database's comparison
-    // may ignore case or convert types.
+    // An update that writes what a row already has destroys nothing. The values are compared here,
+    // because the database's comparison may ignore case or convert types.
     let is_kept = |row: &Vec<Option<String>>| {
         !values.is_empty() && row[1..].chunks(2).all(|pair| pair.first() == pair.last())
     };
@@ -251,7 +254,8 @@ async fn loses_rows(conn: &mut Conn<'_>, affected: AffectedRows<'_>) -> Option<b
     Some(false)
 }
 
-/// The event that fires a trigger, a rule or a conflict clause. The variants are in the order of the conditions in [`runs_code`].
+/// The event that fires a trigger, a rule or a conflict clause.
+/// The variants are in the order of the conditions in [`runs_code`].
 #[derive(Clone, Copy)]
 enum TriggerEvent {
     Any,
@@ -260,8 +264,8 @@ enum TriggerEvent {
     NoRow,
 }
 
-/// Returns whether a table of this name, in any schema, has a trigger, a rule or a conflict clause for this event. Returns `None` if
-/// the query fails.
+/// Returns whether a table of this name, in any schema, has a trigger, a rule or a conflict clause
+/// for this event. Returns `None` if the query fails.
 async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, event: TriggerEvent) -> Option<bool> {
     let (query, conditions) = match conn {
         Conn::Sqlite { .. } => (
@@ -294,7 +298,8 @@ async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, event: TriggerEvent)
     )
 }
 
-/// Returns whether a table has a row, or `None` if the query fails. A table that does not exist has no rows.
+/// Returns whether a table has a row, or `None` if the query fails.
+/// A table that does not exist has no rows.
 async fn is_filled(conn: &mut Conn<'_>, table: &str) -> Option<bool> {
     match conn
         .text_rows(&format!("select 1 from {table} limit 1"))
@@ -305,7 +310,8 @@ async fn is_filled(conn: &mut Conn<'_>, table: &str) -> Option<bool> {
     }
 }
 
-/// Returns whether any of the tables has a row. With `cascades`, that includes the tables that refer to them, at any depth.
+/// Returns whether any of the tables has a row.
+/// With `cascades`, that includes the tables that refer to them, at any depth.
 async fn any_filled(conn: &mut Conn<'_>, tables: &[&ObjectName], cascades: bool) -> Option<bool> {
     let mut tables: Vec<String> = tables.iter().map(ToString::to_string).collect();
     let mut next = 0;

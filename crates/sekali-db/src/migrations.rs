@@ -1,7 +1,7 @@
 //! The migrations of each database, oldest first, and `SCHEMA_VERSION`, which is their number.
 //!
-//! `build.rs` lists them. To add one, put a file with the next number into each folder of `migrations/`. A released file
-//! never changes.
+//! `build.rs` lists them. To add one, put a file with the next number into each folder of
+//! `migrations/`. A released file never changes.
 
 use std::sync::LazyLock;
 
@@ -17,7 +17,8 @@ pub struct Migration {
 }
 
 impl Migration {
-    /// Returns the migration that a schema of this version needs. Creating the tables, from version 0, does not count as one.
+    /// Returns the migration that a schema of this version needs.
+    /// Creating the tables, from version 0, does not count as one.
     pub(crate) fn from_version(from: usize) -> Option<Self> {
         let is_older = (1..SCHEMA_VERSION).contains(&from);
         is_older.then_some(Self {
@@ -38,7 +39,8 @@ pub(crate) fn relations() -> impl Iterator<Item = &'static str> {
     NAMES.iter().copied()
 }
 
-/// Returns the names of the objects of one kind, such as `function`, that PostgreSQL's migrations create.
+/// Returns the names of the objects of one kind, such as `function`, that PostgreSQL's migrations
+/// create.
 pub(crate) fn created(kind: &'static str) -> impl Iterator<Item = &'static str> {
     let lines = POSTGRES.iter().flat_map(|sql| sql.lines());
     lines.filter_map(move |line| {

@@ -1,17 +1,22 @@
 //! The PostgreSQL schema that holds Sekali's tables, which `store.schema` names.
 //!
-//! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what migrations change.
+//! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what
+//! migrations change.
 //!
-//! An *installation* is one complete set of Sekali's tables, views and functions. A [`survey`] finds
-//! every installation in a database, and the module `network::placement` creates or moves one.
+//! An *installation* is one complete set of Sekali's tables, views and functions. A [`survey`]
+//! finds every installation in a database, and the module `network::placement` creates or moves
+//! one.
 //!
-//! Statements do not name the namespace. They find it through the session's [search path](search_path). The namespace comes last on that path, so
-//! the user's names resolve as they do without it. It comes first in admission's sessions, and if another table would hide one of
-//! Sekali's. A constraint on `webhook_schema` ([`PLACED`]) marks an installation that `store.schema` has placed.
+//! Statements do not name the namespace. They find it through the session's [search
+//! path](search_path). The namespace comes last on that path, so the user's names resolve as they
+//! do without it. It comes first in admission's sessions, and if another table would hide one of
+//! Sekali's. A constraint on `webhook_schema` ([`PLACED`]) marks an installation that
+//! `store.schema` has placed.
 //!
-//! A new installation knows no event, so it would apply every sender's retry again. Creating one is therefore refused in two cases:
-//! `store.schema` is set and any other installation exists, or another installation was placed by `store.schema`. Installations that
-//! are separated only by their roles' search paths are allowed.
+//! A new installation knows no event, so it would apply every sender's retry again. Creating one is
+//! therefore refused in two cases: `store.schema` is set and any other installation exists, or
+//! another installation was placed by `store.schema`. Installations that are separated only by
+//! their roles' search paths are allowed.
 
 use crate::database::Database;
 use crate::error::{Error, Result};
@@ -25,8 +30,9 @@ pub(crate) mod survey;
 pub(crate) const KEY: &str = "store.schema";
 /// PostgreSQL silently cuts off a longer name.
 const MAX_NAME_LEN: usize = 63;
-/// The name of the constraint on `webhook_schema` that marks an installation as placed by `store.schema`. Every role can see a
-/// constraint, and every dump keeps it. `grants-postgres.sql` looks for it too.
+/// The name of the constraint on `webhook_schema` that marks an installation as placed by
+/// `store.schema`. Every role can see a constraint, and every dump keeps it. `grants-postgres.sql`
+/// looks for it too.
 pub(crate) const PLACED: &str = "placed_by_store_schema";
 
 /// Refuses settings that cannot work, without connecting.
@@ -77,7 +83,8 @@ pub(crate) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Quotes text as a SQL literal. These modules bind no parameters, because a prepared statement would stay in a pooler's session.
+/// Quotes text as a SQL literal. These modules bind no parameters, because a prepared statement
+/// would stay in a pooler's session.
 pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

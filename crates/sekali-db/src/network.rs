@@ -1,29 +1,31 @@
 //! Connection pools and transaction retries for PostgreSQL and MySQL.
 //!
-//! Nodes coordinate only through the database. Admission has its own pool, so workers and commands cannot make a delivery wait for a
-//! connection.
+//! Nodes coordinate only through the database. Admission has its own pool, so workers and commands
+//! cannot make a delivery wait for a connection.
 //!
 //! # Retries
 //!
-//! Every transaction runs at READ COMMITTED. The whole transaction runs again if it conflicts with another, at most [`MAX_TRIES`] times
-//! in all. A conflict is a deadlock, a serialization failure, a lock timeout, or a failed certification in a cluster. The codes are
-//! 40001, 40P01 and 55P03 on PostgreSQL, and 1213, 1205 and 1020 on MySQL. An unavailable server is not retried here, so the
+//! Every transaction runs at READ COMMITTED. The whole transaction runs again if it conflicts with
+//! another, at most [`MAX_TRIES`] times in all. A conflict is a deadlock, a serialization failure,
+//! a lock timeout, or a failed certification in a cluster. The codes are 40001, 40P01 and 55P03 on
+//! PostgreSQL, and 1213, 1205 and 1020 on MySQL. An unavailable server is not retried here, so the
 //! transaction, with the whole batch that it carries, fails at once.
 //!
 //! # Deadlines
 //!
-//! Every transaction has a deadline. Neither database stops a statement when its client stops waiting, so after a timeout Sekali ends
-//! that session from another connection. A frozen process cannot do that. So the database itself ends a transaction that idles for as
-//! long as a lease, or for a few seconds in admission, which releases the process's locks.
+//! Every transaction has a deadline. Neither database stops a statement when its client stops
+//! waiting, so after a timeout Sekali ends that session from another connection. A frozen process
+//! cannot do that. So the database itself ends a transaction that idles for as long as a lease, or
+//! for a few seconds in admission, which releases the process's locks.
 //!
 //! # Reuse of connections
 //!
-//! A connection is reused only if its transaction ended cleanly. It is closed if the transaction was abandoned, or if
-//! the server is unavailable (shutting down, read-only or full). The next transaction opens a new connection, which may
-//! reach a healthy server.
+//! A connection is reused only if its transaction ended cleanly. It is closed if the transaction
+//! was abandoned, or if the server is unavailable (shutting down, read-only or full). The next
+//! transaction opens a new connection, which may reach a healthy server.
 //!
-//! Behind a transaction [`pooler`], nothing outlives a transaction. Each transaction, even a read, begins by applying the session's
-//! settings and ends by closing its prepared statements.
+//! Behind a transaction [`pooler`], nothing outlives a transaction. Each transaction, even a read,
+//! begins by applying the session's settings and ends by closing its prepared statements.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -65,13 +67,16 @@ const MAX_TRIES: u32 = 10;
 pub(crate) struct NetworkStore<DB: Driver> {
     admission: ConnectionPool<DB>,
     normal: ConnectionPool<DB>,
-    /// A connection that asks which locks slow transactions wait for. It is available even if they use all normal connections.
+    /// A connection that asks which locks slow transactions wait for.
+    /// It is available even if they use all normal connections.
     lookout: ConnectionPool<DB>,
-    /// The connections of users' queries for secrets. Deliveries wait for those, and their sessions are read-only.
+    /// The connections of users' queries for secrets.
+    /// Deliveries wait for those, and their sessions are read-only.
     read_only: ConnectionPool<DB>,
     shared: DB::Shared,
     clock: Clock,
-    /// Whether a test [wants](crate::StepListener::wants_comments) comments around each transaction.
+    /// Whether a test [wants](crate::StepListener::wants_comments) comments around each
+    /// transaction.
     comments_steps: bool,
     pub(crate) warnings: Vec<Warning>,
     /// The migration that was run when the store was opened.
@@ -121,7 +126,8 @@ impl<DB: Driver> NetworkStore<DB> {
 
     /// Runs a transaction once, within its deadline, and then releases or closes the connection.
     ///
-    /// If the transaction gives way to locks, the output may be the [`ForeignLock`](crate::ForeignLock) that it waited for.
+    /// If the transaction gives way to locks, the output may be the
+    /// [`ForeignLock`](crate::ForeignLock) that it waited for.
     async fn run_once(
         &self,
         pool: &ConnectionPool<DB>,
@@ -156,8 +162,9 @@ impl<DB: Driver> NetworkStore<DB> {
                 Err(_) => Err(DbError::TooSlow(limit)).step(transaction.step),
             };
 
-            // A timeout may be due to another session's lock. If the client timed out, the statement is still waiting, so the server can
-            // be asked for that lock. If the server timed out, only the lookout's latest check can name it.
+            // A timeout may be due to another session's lock. If the client timed out, the
+            // statement is still waiting, so the server can be asked for that lock. If the server
+            // timed out, only the lookout's latest check can name it.
             let lock = match &result {
                 Err(error) if is_timeout(error) && transaction.gives_way_to_locks => {
                     self.awaited_lock(&backend).await
@@ -187,9 +194,11 @@ impl<DB: Driver> NetworkStore<DB> {
         }
     }
 
-    /// Runs a transaction on one connection. The outer error means that the transaction could not begin.
+    /// Runs a transaction on one connection.
+    /// The outer error means that the transaction could not begin.
     ///
-    /// Behind a transaction pooler, it sets `backend` to the id of the server's session that the pooler has assigned.
+    /// Behind a transaction pooler, it sets `backend` to the id of the server's session that the
+    /// pooler has assigned.
     async fn run_on_connection(
         &self,
         session: &SessionSettings,
@@ -208,13 +217,15 @@ impl<DB: Driver> NetworkStore<DB> {
             mode => mode,
         };
 
-        // Behind a transaction pooler, settings and prepared statements only last for a transaction. Reads need one, too.
+        // Behind a transaction pooler, settings and prepared statements only last for a
+        // transaction. Reads need one, too.
         let autocommits = mode == CommitMode::Autocommit && !session.is_pooled;
         if autocommits {
             pooled.ping_if_idle().await?;
         }
 
-        // Statement batches are installed before the transaction begins, because a rollback would remove their functions.
+        // Statement batches are installed before the transaction begins, because a rollback would
+        // remove their functions.
         let prepared_in = pooled.prepared_in();
         let (db, functions) = pooled.session();
         if !session.is_pooled {
@@ -298,7 +309,8 @@ fn leaves_usable(error: &Error) -> bool {
     }
 }
 
-/// Returns whether a prepared statement may have failed because its table was altered. It would then fail until it is prepared again.
+/// Returns whether a prepared statement may have failed because its table was altered.
+/// It would then fail until it is prepared again.
 fn may_be_outdated_statement(error: &Error) -> bool {
     matches!(error, Error::Effect { failure, .. } | Error::Together { failure, .. } if failure.reason == Reason::EffectFailed)
 }

@@ -4,11 +4,13 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
     Admission,
-    /// A node's report. It uses admission's pool. On SQLite it uses the normal queue, since admission's would interrupt a slow effect.
+    /// A node's report. It uses admission's pool.
+    /// On SQLite it uses the normal queue, since admission's would interrupt a slow effect.
     Report,
     Normal,
     /// The normal pool. On SQLite, a read has its own connection and waits in no queue.
     Read,
-    /// A user's query for secrets, which has a pool of its own. On SQLite it is a read like any other.
+    /// A user's query for secrets, which has a pool of its own.
+    /// On SQLite it is a read like any other.
     ReadOnlyQuery,
 }

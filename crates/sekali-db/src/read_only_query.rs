@@ -1,7 +1,8 @@
 //! Runs a user's query whose result is secret. It cannot write, and has a deadline.
 //!
-//! A database quotes values in its messages, as in `invalid input syntax for type integer: "whsec_…"`. So the message of an error
-//! never leaves this module. A [`QueryFailure`] has only its code.
+//! A database quotes values in its messages, as in
+//! `invalid input syntax for type integer: "whsec_…"`. So the message of an error never leaves this
+//! module. A [`QueryFailure`] has only its code.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -60,7 +61,8 @@ pub enum QueryFailure {
 }
 
 impl Store {
-    /// Runs a query on a connection that serves only such queries. It neither waits for a worker nor delays admission.
+    /// Runs a query on a connection that serves only such queries.
+    /// It neither waits for a worker nor delays admission.
     #[doc(hidden)]
     pub async fn query_read_only(
         &self,
@@ -91,13 +93,15 @@ impl Transaction for RunReadOnlyQuery {
 
 impl ReadOnlyQuery {
     async fn rows(&self, conn: &mut Conn<'_>) -> Result<Vec<BytesRow>, DbError> {
-        // The text may have a second statement in this database's syntax, which could allow writes again.
+        // The text may have a second statement in this database's syntax, which could allow writes
+        // again.
         if self.sql.problem(conn).is_some() {
             return Err(DbError::OtherStore);
         }
 
-        // Only these queries use the session, so it may stay read-only. Behind a pooler, other clients use it after this transaction.
-        // PostgreSQL's notices are turned off, because the driver logs them, and a function may quote a secret in one.
+        // Only these queries use the session, so it may stay read-only. Behind a pooler, other
+        // clients use it after this transaction. PostgreSQL's notices are turned off, because the
+        // driver logs them, and a function may quote a secret in one.
         match conn {
             Conn::Sqlite { db, .. } => self.sqlite_rows(db),
             Conn::Postgres { db, wire, .. } => {
@@ -139,7 +143,8 @@ impl ReadOnlyQuery {
         Ok(rows)
     }
 
-    /// Runs the query on a reader's connection, which was opened read-only. Other reads use it too, so the deadline is removed again.
+    /// Runs the query on a reader's connection, which was opened read-only.
+    /// Other reads use it too, so the deadline is removed again.
     fn sqlite_rows(&self, db: &rusqlite::Connection) -> Result<Vec<BytesRow>, DbError> {
         let read = || {
             let mut statement = db.prepare(self.sql.text())?;
@@ -160,8 +165,8 @@ impl ReadOnlyQuery {
     }
 }
 
-/// The codes with which PostgreSQL, MySQL and SQLite refuse a write. Elsewhere they show an outage, such as a failover.
-/// Here they mean that the query tries to write.
+/// The codes with which PostgreSQL, MySQL and SQLite refuse a write.
+/// Elsewhere they show an outage, such as a failover. Here they mean that the query tries to write.
 const READ_ONLY_CODES: [&str; 3] = ["25006", "1792", "8"];
 /// MySQL's code for a missing privilege on a function.
 const MAY_NOT_EXECUTE: &str = "1370";

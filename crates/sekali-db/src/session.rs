@@ -20,7 +20,8 @@ use server_traits::ServerTraits;
 pub(crate) struct SessionSettings {
     /// How long a statement waits for a lock.
     pub(crate) lock_wait: Duration,
-    /// How long a transaction may idle before the database ends it. A frozen node keeps its locks until then.
+    /// How long a transaction may idle before the database ends it.
+    /// A frozen node keeps its locks until then.
     pub(crate) idle: Duration,
     /// Whether the connection belongs to admission's pool.
     pub(crate) is_admission: bool,
@@ -28,13 +29,15 @@ pub(crate) struct SessionSettings {
     pub(crate) is_pooled: bool,
     /// The durability that the server must provide.
     pub(crate) durability: Durability,
-    /// The traits of this connection's server. After a fail-over, they may differ between the connections of a pool.
+    /// The traits of this connection's server.
+    /// After a fail-over, they may differ between the connections of a pool.
     pub(crate) server: ServerTraits,
     /// How statements find Sekali's tables, if `store.schema` is set.
     pub(crate) search_path: Option<Arc<SearchPath>>,
 }
 
-/// The functions that a session has tried to install, by name. The value says whether that succeeded.
+/// The functions that a session has tried to install, by name.
+/// The value says whether that succeeded.
 pub(crate) type SessionFunctions = HashMap<String, bool>;
 
 /// How the statements of a transaction commit.
@@ -42,8 +45,8 @@ pub(crate) type SessionFunctions = HashMap<String, bool>;
 pub(crate) enum CommitMode {
     /// They commit or roll back as a whole.
     Atomic,
-    /// Like `Atomic`, for a transaction that cannot end without an error. On MySQL, it skips the savepoint that detects such an end.
-    /// PostgreSQL treats both modes alike.
+    /// Like `Atomic`, for a transaction that cannot end without an error. On MySQL, it skips the
+    /// savepoint that detects such an end. PostgreSQL treats both modes alike.
     Plain,
     /// Each commits separately. Used for single statements and for reads.
     Autocommit,

@@ -24,12 +24,13 @@ pub struct StoreSettings {
     pub schema: Schema,
     /// How long to wait for a database that is not reachable yet.
     pub connect_within: Duration,
-    /// How long a transaction may idle before the database ends it. This is the lease duration, because work that
-    /// finishes later may not commit.
+    /// How long a transaction may idle before the database ends it.
+    /// This is the lease duration, because work that finishes later may not commit.
     pub lease: Duration,
     /// Whether to accept a server that may lose commits if its machine crashes.
     pub allow_unsafe_durability: bool,
-    /// Safeguards that the server does not need, because its storage protects commits in another way.
+    /// Safeguards that the server does not need, because its storage protects commits in another
+    /// way.
     pub durable_without: Vec<Safeguard>,
     /// How a pooler in front of the database shares its connections.
     pub pooler: Pooler,
@@ -37,7 +38,8 @@ pub struct StoreSettings {
     pub direct: Option<Database>,
     /// How the bodies of new events are stored.
     pub compression: Compression,
-    /// The PostgreSQL schema that holds Sekali's tables. By default, the role's search path decides.
+    /// The PostgreSQL schema that holds Sekali's tables.
+    /// By default, the role's search path decides.
     pub postgres_schema: Option<String>,
     /// What to do if Sekali's tables are in another PostgreSQL schema.
     #[doc(hidden)]

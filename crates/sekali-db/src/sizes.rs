@@ -8,7 +8,8 @@ use crate::migrations;
 use crate::transaction::Transaction;
 use crate::value::Value;
 
-/// SQLite keeps no sizes, and has to read a table to measure it. The tables of a larger file than this are not measured.
+/// SQLite keeps no sizes, and has to read a table to measure it.
+/// The tables of a larger file than this are not measured.
 const MAX_MEASURED_FILE_BYTES: i64 = 4 << 30;
 
 const ON_POSTGRES: &str = "select name, pg_total_relation_size(to_regclass(name)) as bytes \

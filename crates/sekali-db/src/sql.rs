@@ -1,10 +1,12 @@
 //! User-written statements with named parameters, such as `:order`. Values are always bound.
 //!
-//! A statement is parsed once for each kind of database, since the configuration does not say which one it will run on. String
-//! literals, quoted names, comments and casts (`::date`) are left unchanged.
+//! A statement is parsed once for each kind of database, since the configuration does not say which
+//! one it will run on. String literals, quoted names, comments and casts (`::date`) are left
+//! unchanged.
 //!
-//! A parameter is not converted by a column's type, as the values of other effects are. Its declared [`ParameterKind`] determines its
-//! SQL type on every database, so an amount never goes through a float.
+//! A parameter is not converted by a column's type, as the values of other effects are. Its
+//! declared [`ParameterKind`] determines its SQL type on every database, so an amount never goes
+//! through a float.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +43,8 @@ pub struct Sql {
     in_function: String,
     /// The indexes of the decimal parameters.
     decimals: Vec<usize>,
-    /// The number parameters that are compared with a column. That is risky on MySQL if the column holds text.
+    /// The number parameters that are compared with a column.
+    /// That is risky on MySQL if the column holds text.
     comparisons: Vec<ParameterComparison>,
     /// See [`Self::finds_rows_by`].
     compared: Vec<String>,
@@ -65,15 +68,18 @@ struct RenderedSql {
 }
 
 impl Sql {
-    /// Parses a statement with the given parameters. The error message is meant to follow the name of the statement's configuration key.
+    /// Parses a statement with the given parameters.
+    /// The error message is meant to follow the name of the statement's configuration key.
     ///
-    /// A statement that is invalid only on some databases is accepted here, and refused when it is checked on such a database.
+    /// A statement that is invalid only on some databases is accepted here, and refused when it is
+    /// checked on such a database.
     pub fn parse(text: &str, parameters: &[(String, ParameterKind)]) -> Result<Self, String> {
         Self::parse_like(text, parameters, &[])
     }
 
-    /// Parses a statement in which some parameters have the type of a column. `like` has a table and a column at the index of
-    /// each such parameter. Only PostgreSQL needs that, since the other databases convert text by themselves.
+    /// Parses a statement in which some parameters have the type of a column. `like` has a table
+    /// and a column at the index of each such parameter. Only PostgreSQL needs that, since the
+    /// other databases convert text by themselves.
     pub fn parse_like(
         text: &str,
         parameters: &[(String, ParameterKind)],
@@ -108,7 +114,8 @@ impl Sql {
             })
         };
 
-        // The row choices and the check for an adding merge use one syntax tree: the first that the parser could build.
+        // The row choices and the check for an adding merge use one syntax tree: the first that the
+        // parser could build.
         let parsed = [postgres, mysql, sqlite]
             .into_iter()
             .flatten()
@@ -151,29 +158,32 @@ impl Sql {
         &self.text
     }
 
-    /// Returns what the statement writes, or `None` if that is unknown, as for a `call` or for syntax that the parser lacks.
+    /// Returns what the statement writes, or `None` if that is unknown, as for a `call` or for
+    /// syntax that the parser lacks.
     pub fn changes(&self) -> Option<&[TableChange]> {
         self.changes.as_deref()
     }
 
-    /// Lists how the statement chooses the rows that it overwrites or deletes, as far as that is known.
+    /// Lists how the statement chooses the rows that it overwrites or deletes, as far as that is
+    /// known.
     pub fn row_choices(&self) -> &[RowChoice] {
         &self.row_choices
     }
 
-    /// Lists, for each insert that can overwrite a row, the indexes of the parameters in its `on conflict (…)`. An insert that
-    /// names no such columns has none.
+    /// Lists, for each insert that can overwrite a row, the indexes of the parameters in its
+    /// `on conflict (…)`. An insert that names no such columns has none.
     pub fn conflict_keys(&self) -> &[BTreeSet<usize>] {
         &self.conflict_keys
     }
 
-    /// Returns whether the statement is a merge that computes a column's new value from its old one.
+    /// Returns whether the statement is a merge that computes a column's new value from its old
+    /// one.
     pub fn has_adding_merge(&self) -> bool {
         self.has_adding_merge
     }
 
-    /// Lists the tables that the statement probably uses: those that it writes, and the words after `from` and `join`. A few of those
-    /// words may be something else, as in `extract(day from at)`.
+    /// Lists the tables that the statement probably uses: those that it writes, and the words after
+    /// `from` and `join`. A few of those words may be something else, as in `extract(day from at)`.
     pub(crate) fn likely_tables(&self) -> Vec<String> {
         let words: Vec<&str> = self
             .text
@@ -206,12 +216,14 @@ impl Sql {
             .collect()
     }
 
-    /// Returns whether the statement has `= :parameter` after a `where`. Such a parameter is probably the key of its rows.
+    /// Returns whether the statement has `= :parameter` after a `where`.
+    /// Such a parameter is probably the key of its rows.
     pub fn finds_rows_by(&self, parameter: &str) -> bool {
         self.compared.iter().any(|name| name == parameter)
     }
 
-    /// Returns whether the statement only updates or deletes, so that it does nothing unless its rows exist.
+    /// Returns whether the statement only updates or deletes, so that it does nothing unless its
+    /// rows exist.
     pub fn needs_existing_rows(&self) -> bool {
         match self.changes() {
             Some(changes) => {
@@ -237,7 +249,8 @@ impl Sql {
             .any(|word| word.eq_ignore_ascii_case(name))
     }
 
-    /// Returns whether the statement may end the transaction on MySQL. A statement that only reads or writes rows never does.
+    /// Returns whether the statement may end the transaction on MySQL.
+    /// A statement that only reads or writes rows never does.
     pub(crate) fn may_commit(&self) -> bool {
         !self.starts_with(&["select", "insert", "update", "delete", "replace", "with"])
     }
@@ -255,7 +268,8 @@ impl Sql {
         Some(self.postgres.as_ref().ok()?.sql.clone())
     }
 
-    /// Returns the SQL for the body of a PostgreSQL function that takes all parameters of the effect.
+    /// Returns the SQL for the body of a PostgreSQL function that takes all parameters of the
+    /// effect.
     pub(crate) fn in_function(&self) -> &str {
         &self.in_function
     }
@@ -316,7 +330,8 @@ impl Sql {
             Conn::MySql { db, wire } => {
                 let mut sql = sql.clone();
                 let mut cells: Vec<Cell> = values.map(to_cell).collect();
-                // The last comparison is rewritten first, so that the spans of the earlier ones stay valid.
+                // The last comparison is rewritten first, so that the spans of the earlier ones
+                // stay valid.
                 for comparison in self.comparisons.iter().rev() {
                     comparison.keep_exact(&mut sql, &mut cells);
                 }
@@ -347,7 +362,8 @@ impl Sql {
         Ok(())
     }
 
-    /// Warns if the statement cannot be parsed, and about each number that MySQL would compare with a text column.
+    /// Warns if the statement cannot be parsed, and about each number that MySQL would compare with
+    /// a text column.
     pub(crate) async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let mut warnings = Vec::new();
         if !self.is_parsed {

@@ -1,16 +1,18 @@
 //! SQLite: one writer on its own thread, and connections for readers.
 //!
-//! A transaction is a value ([`Transaction`](crate::Transaction)) that is sent to the writer's thread. So it costs one thread switch,
-//! however many statements it has.
+//! A transaction is a value ([`Transaction`](crate::Transaction)) that is sent to the writer's
+//! thread. So it costs one thread switch, however many statements it has.
 //!
-//! The thread takes transactions from two queues. Admission's queue has priority, but one transaction from the other
-//! queue may run after each admission. So a flood of deliveries cannot starve the worker.
+//! The thread takes transactions from two queues. Admission's queue has priority, but one
+//! transaction from the other queue may run after each admission. So a flood of deliveries cannot
+//! starve the worker.
 //!
-//! The worker must not keep deliveries waiting either. An apply transaction ends after `Limits::apply_len` events, or once
-//! `Limits::apply_budget` has passed. If a single statement takes longer while deliveries wait, the [`StatementGuard`] interrupts it,
-//! and it is retried.
+//! The worker must not keep deliveries waiting either. An apply transaction ends after
+//! `Limits::apply_len` events, or once `Limits::apply_budget` has passed. If a single statement
+//! takes longer while deliveries wait, the [`StatementGuard`] interrupts it, and it is retried.
 //!
-//! Only one `serve` process may hold a file. Commands write to the same file beside it, in short transactions.
+//! Only one `serve` process may hold a file.
+//! Commands write to the same file beside it, in short transactions.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -51,25 +53,29 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of SQLite virtual machine steps between calls to the guard.
 pub(crate) const GUARD_STEPS: i32 = 4000;
 
-/// The size of the page cache. SQLite reads a negative value as KiB. With 32 MiB, random ids caused cache misses.
+/// The size of the page cache. SQLite reads a negative value as KiB.
+/// With 32 MiB, random ids caused cache misses.
 const CACHE_KIB: i64 = -64_000;
 
-/// The page size of a new file. An event changes some twenty pages, and each page is written to the log in full. Compared with
-/// SQLite's default of 4096 bytes, this size writes half as much to disk, and costs about a tenth of the maximum throughput.
+/// The page size of a new file. An event changes some twenty pages, and each page is written to the
+/// log in full. Compared with SQLite's default of 4096 bytes, this size writes half as much to
+/// disk, and costs about a tenth of the maximum throughput.
 const PAGE_BYTES: i64 = 1024;
 
 type WriterJob = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
 
 /// The writer, and the connections of readers.
 pub(crate) struct SqliteStore {
-    // This field is dropped before `writer`. The last connection to close removes the log, and a reader cannot do that.
+    // This field is dropped before `writer`.
+    // The last connection to close removes the log, and a reader cannot do that.
     readers: Arc<Mutex<Vec<Connection>>>,
     free_readers: Arc<Semaphore>,
     writer: WriterThread,
     path: PathBuf,
     clock: Clock,
     pub(crate) migration: Option<Migration>,
-    // The lock is held as long as the store exists. The operating system releases it when the process ends, even in a crash.
+    // The lock is held as long as the store exists.
+    // The operating system releases it when the process ends, even in a crash.
     _lock: Option<ServeLock>,
 }
 
@@ -77,8 +83,8 @@ pub(crate) struct SqliteStore {
 struct ServeLock(File);
 
 impl Drop for ServeLock {
-    /// Updates the lock file's modification time. The next start compares it with the database's, to detect whether the database has
-    /// changed since it was last served.
+    /// Updates the lock file's modification time. The next start compares it with the database's,
+    /// to detect whether the database has changed since it was last served.
     fn drop(&mut self) {
         let _ = self.0.set_len(0);
     }
@@ -170,8 +176,8 @@ impl WriterThread {
 
         let checkpoints = Arc::new(CheckpointState::default());
         let mut threads = Vec::new();
-        // Only a server needs a checkpoint thread. A short command relies on the server's thread, or on SQLite's
-        // automatic checkpoints.
+        // Only a server needs a checkpoint thread.
+        // A short command relies on the server's thread, or on SQLite's automatic checkpoints.
         if options.exclusive {
             let checkpoint_db = open_writer(path).step("open the database")?;
             threads.push(checkpoint::start(&db, checkpoint_db, &checkpoints).map_err(no_thread)?);
@@ -195,8 +201,8 @@ impl WriterThread {
 
         let files = self.files.clone();
         let job: WriterJob = Box::new(move |conn| {
-            // The files are checked both before and after the transaction. Without the first check, the log would carry the changes
-            // into a file that has replaced the database.
+            // The files are checked both before and after the transaction. Without the first check,
+            // the log would carry the changes into a file that has replaced the database.
             let check = || files.check().step(transaction.step);
             let output = check().and_then(|()| transact(conn, &transaction));
             // If the caller has gone away, the transaction still stays committed.
@@ -214,7 +220,8 @@ impl Drop for WriterThread {
         self.queues.arrived.notify_all();
         self.checkpoints.end();
 
-        // A job may hold the last handle of the store, so this can run on one of these threads. A thread cannot join itself.
+        // A job may hold the last handle of the store, so this can run on one of these threads.
+        // A thread cannot join itself.
         let current = std::thread::current().id();
         for thread in self.threads.drain(..) {
             if thread.thread().id() != current {
@@ -396,7 +403,8 @@ fn open_writer(path: &Path) -> Result<Connection, DbError> {
         );
     }
 
-    // Without a write-ahead log, a commit is durable only once the removal of its journal is on disk. That needs `extra`.
+    // Without a write-ahead log, a commit is durable only once the removal of its journal is on
+    // disk. That needs `extra`.
     db.pragma_update(
         None,
         "synchronous",
@@ -421,7 +429,8 @@ fn open_reader(path: &Path) -> Result<Connection, DbError> {
     Ok(db)
 }
 
-/// Migrates the schema, and returns the version that it had. Fails if the schema is newer than this program.
+/// Migrates the schema, and returns the version that it had.
+/// Fails if the schema is newer than this program.
 pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
     const STEP: &str = "bring the schema up to date";
     let transaction = db

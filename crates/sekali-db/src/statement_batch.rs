@@ -1,12 +1,12 @@
 //! Runs the statements of an effect as one batch, for one or many events.
 //!
-//! Sent separately, each statement costs a round trip while other transactions wait for the locked rows. On PostgreSQL
-//! the statements therefore become a temporary function, which is private to the session. One call runs them for all
-//! events in order, and each statement sees the changes of the earlier ones. The function is created before the first
-//! transaction that needs it.
+//! Sent separately, each statement costs a round trip while other transactions wait for the locked
+//! rows. On PostgreSQL the statements therefore become a temporary function, which is private to
+//! the session. One call runs them for all events in order, and each statement sees the changes of
+//! the earlier ones. The function is created before the first transaction that needs it.
 //!
-//! The statements run one by one on other databases, if the role cannot create temporary objects, or if a statement
-//! returns rows.
+//! The statements run one by one on other databases, if the role cannot create temporary objects,
+//! or if a statement returns rows.
 
 use std::fmt::Write as _;
 
@@ -57,7 +57,8 @@ impl StatementBatch {
         self.only_if_changed
     }
 
-    /// Returns whether the batch is installed in the session, so that many events take one round trip.
+    /// Returns whether the batch is installed in the session, so that many events take one round
+    /// trip.
     pub fn is_kept(&self, conn: &Conn<'_>) -> bool {
         match conn {
             Conn::Postgres { wire, .. } => wire.functions.get(&self.function.name) == Some(&true),
@@ -65,7 +66,8 @@ impl StatementBatch {
         }
     }
 
-    /// Runs the statements for each row of values. Returns, for each row, how many rows each statement that ran has changed.
+    /// Runs the statements for each row of values.
+    /// Returns, for each row, how many rows each statement that ran has changed.
     pub async fn run(
         &self,
         conn: &mut Conn<'_>,
@@ -84,7 +86,8 @@ impl StatementBatch {
         Ok(ran)
     }
 
-    /// Runs the statements one by one for one row of values. With `only_if_changed`, it stops if the first changes no row.
+    /// Runs the statements one by one for one row of values.
+    /// With `only_if_changed`, it stops if the first changes no row.
     pub async fn run_one(
         &self,
         conn: &mut Conn<'_>,
@@ -104,8 +107,8 @@ impl StatementBatch {
         Ok(changed)
     }
 
-    /// Installs the function in a PostgreSQL session, unless that was already tried. Call it outside a transaction,
-    /// because a rollback would remove the function.
+    /// Installs the function in a PostgreSQL session, unless that was already tried.
+    /// Call it outside a transaction, because a rollback would remove the function.
     pub(crate) async fn install(
         &self,
         db: &mut PgConnection,
@@ -135,7 +138,8 @@ impl StatementBatch {
         Ok(())
     }
 
-    /// Creates the function. Returns `false` if a statement is invalid on PostgreSQL or returns rows.
+    /// Creates the function. Returns `false` if a statement is invalid on PostgreSQL or returns
+    /// rows.
     async fn create_function(&self, db: &mut PgConnection) -> sqlx::Result<bool> {
         for sql in &self.statements {
             let Some(sql) = sql.on_postgres() else {
@@ -152,7 +156,8 @@ impl StatementBatch {
     }
 }
 
-/// Returns whether a SQLSTATE may be temporary, such as a lock timeout or a table that does not exist yet.
+/// Returns whether a SQLSTATE may be temporary, such as a lock timeout or a table that does not
+/// exist yet.
 fn is_transient(code: &str) -> bool {
     ["40", "42P01", "42703", "53", "55", "57"]
         .iter()
@@ -161,7 +166,8 @@ fn is_transient(code: &str) -> bool {
 
 impl TemporaryFunction {
     fn new(statements: &[Sql], parameters: usize, only_if_changed: bool) -> Self {
-        // The length of the parameter arrays determines the number of calls, so there must be at least one.
+        // The length of the parameter arrays determines the number of calls, so there must be at
+        // least one.
         let parameters = parameters.max(1);
 
         let mut body = String::new();
@@ -178,7 +184,8 @@ impl TemporaryFunction {
         // Two effects may have the same statements but different numbers of parameters.
         let hash = hex::encode(&Sha256::digest(format!("{parameters} {body}"))[..12]);
         let name = format!("pg_temp.sekali_{hash}");
-        // The quote tag contains the body's hash, so the user's SQL cannot contain the tag and end the quote.
+        // The quote tag contains the body's hash, so the user's SQL cannot contain the tag and end
+        // the quote.
         let create = format!(
             "create function {name}({}) returns bigint[] language plpgsql as $sekali_{hash}$\n\
              #variable_conflict use_column\ndeclare sekali_changed bigint; sekali_all bigint[];\nbegin\n{body}return sekali_all;\nend\n$sekali_{hash}$",

@@ -1,4 +1,5 @@
-//! Lets tests follow a store's transactions by their names, the [`STEP`](crate::Transaction::STEP)s.
+//! Lets tests follow a store's transactions by their names, the
+//! [`STEP`](crate::Transaction::STEP)s.
 //!
 //! Much of a node's work leaves no trace if it finds nothing to do: a poll, a claim, a check for
 //! alerts. A test that expects nothing to happen waits for the end of such a transaction, instead

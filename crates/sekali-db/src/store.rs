@@ -1,4 +1,5 @@
-//! The handle on an open database. It passes each transaction to its backend, and runs no SQL itself.
+//! The handle on an open database.
+//! It passes each transaction to its backend, and runs no SQL itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,7 +47,8 @@ enum Backend {
 }
 
 impl Store {
-    /// Opens the database. Depending on the settings, also migrates the schema and takes SQLite's serving lock.
+    /// Opens the database. Depending on the settings, also migrates the schema and takes SQLite's
+    /// serving lock.
     pub async fn open(settings: impl Into<StoreSettings>) -> Result<Self> {
         let options = settings.into();
         if options.pooler == Pooler::Transaction
@@ -108,9 +110,11 @@ impl Store {
             .map(unboxed)
     }
 
-    /// Runs a transaction that writes. If it has to wait long for another session's lock, it is rolled back and that lock is returned.
+    /// Runs a transaction that writes. If it has to wait long for another session's lock, it is
+    /// rolled back and that lock is returned.
     ///
-    /// A long wait is one of about a second for a table, or any wait that ends in a timeout. Locks on Sekali's own tables do not count.
+    /// A long wait is one of about a second for a table, or any wait that ends in a timeout.
+    /// Locks on Sekali's own tables do not count.
     #[doc(hidden)]
     pub async fn write_unless_locked<T: Transaction>(
         &self,
@@ -171,7 +175,8 @@ impl Store {
 
     /// Runs a transaction on the store's backend.
     ///
-    /// The future is boxed, because the future of an `async fn` is compiled again in each crate that awaits it.
+    /// The future is boxed, because the future of an `async fn` is compiled again in each crate
+    /// that awaits it.
     pub(crate) fn run_boxed(
         &self,
         transaction: BoxedTransaction,
@@ -209,7 +214,8 @@ impl Store {
         matches!(&self.inner.backend, Backend::MySql(store) if !store.is_cluster)
     }
 
-    /// Returns whether this node can notify other nodes. That also works behind a pooler, and reaches nodes that connect directly.
+    /// Returns whether this node can notify other nodes.
+    /// That also works behind a pooler, and reaches nodes that connect directly.
     #[doc(hidden)]
     pub fn can_notify(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))
@@ -230,7 +236,8 @@ impl Store {
         }
     }
 
-    /// Calls `on_event` for each notification. Returns immediately if the database has no notifications.
+    /// Calls `on_event` for each notification.
+    /// Returns immediately if the database has no notifications.
     #[doc(hidden)]
     pub async fn listen(&self, on_event: impl FnMut(ListenerEvent) + Send) {
         if let Backend::Postgres(store) = &self.inner.backend {
@@ -238,7 +245,8 @@ impl Store {
         }
     }
 
-    /// Returns the risks that were found in the connection and in the server's settings when the store was opened.
+    /// Returns the risks that were found in the connection and in the server's settings when the
+    /// store was opened.
     pub fn warnings(&self) -> &[Warning] {
         match &self.inner.backend {
             Backend::Sqlite(_) | Backend::Sandbox(_) => &[],
@@ -258,7 +266,8 @@ impl Store {
         }
     }
 
-    /// Returns the largest packet that the server accepts, in bytes. Only MySQL and MariaDB have such a limit.
+    /// Returns the largest packet that the server accepts, in bytes.
+    /// Only MySQL and MariaDB have such a limit.
     pub fn max_packet(&self) -> Option<usize> {
         match &self.inner.backend {
             Backend::MySql(store) => store.max_packet,

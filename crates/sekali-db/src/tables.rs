@@ -1,13 +1,17 @@
-//! Writes to the user's tables. Builds the statements of `upsert`, `update` and `delete` effects from their configuration.
+//! Writes to the user's tables. Builds the statements of `upsert`, `update` and `delete` effects
+//! from their configuration.
 //!
-//! With a version column, the statement has a guard that skips a row whose version is higher than the event's. The gate has already
-//! stopped older events, so this only happens if another program writes to the table. It is reported as a separate error.
+//! With a version column, the statement has a guard that skips a row whose version is higher than
+//! the event's. The gate has already stopped older events, so this only happens if another program
+//! writes to the table. It is reported as a separate error.
 //!
-//! SQLite writes row by row. The other databases write all rows at once. PostgreSQL receives values as text and casts
-//! them to the column types without length limits, so text that is too long is refused instead of truncated.
+//! SQLite writes row by row. The other databases write all rows at once. PostgreSQL receives values
+//! as text and casts them to the column types without length limits, so text that is too long is
+//! refused instead of truncated.
 //!
-//! A row may be partial, which means that it lacks values for some columns. Databases check `not null` before they look for a
-//! conflict, so a plain upsert could fail. Such a row is therefore updated first, and inserted only if it is absent.
+//! A row may be partial, which means that it lacks values for some columns. Databases check
+//! `not null` before they look for a conflict, so a plain upsert could fail. Such a row is
+//! therefore updated first, and inserted only if it is absent.
 //!
 //! This file and `mysql`, `postgres`, `single`, `sqlite` and `targets` use each other. They are the
 //! parts of one type: [`TableWriter`] owns their statements and caches, and they read its columns.
@@ -131,9 +135,11 @@ pub struct WrittenColumns {
     pub value_sources: Vec<String>,
     /// The columns for which an event may lack a value.
     pub optional: Vec<String>,
-    /// The policies that the configuration chooses for columns in `others`. Read them with [`Self::policy`].
+    /// The policies that the configuration chooses for columns in `others`.
+    /// Read them with [`Self::policy`].
     pub policies: BTreeMap<String, WritePolicy>,
-    /// The columns that get a Unix time converted to text on SQLite, if they are declared as dates or times.
+    /// The columns that get a Unix time converted to text on SQLite, if they are declared as dates
+    /// or times.
     pub spelled_times: Vec<String>,
 }
 
@@ -191,9 +197,11 @@ impl TableWriter {
         }
     }
 
-    /// Writes rows with distinct keys. Returns which rows were absent, or that the version guard blocked a row.
+    /// Writes rows with distinct keys.
+    /// Returns which rows were absent, or that the version guard blocked a row.
     ///
-    /// The values of a row are those of the keys, then of the other columns (upsert) or of the version (delete).
+    /// The values of a row are those of the keys, then of the other columns (upsert) or of the
+    /// version (delete).
     pub async fn run(
         &self,
         conn: &mut Conn<'_>,
@@ -207,9 +215,11 @@ impl TableWriter {
         outcome.inspect_err(|error| self.forget_types_after(error))
     }
 
-    /// Inserts rows that this transaction has found absent. It never changes a row that another transaction has created since.
+    /// Inserts rows that this transaction has found absent.
+    /// It never changes a row that another transaction has created since.
     ///
-    /// Returns `false` if such a row exists. Some of the other rows may have been inserted in that case.
+    /// Returns `false` if such a row exists.
+    /// Some of the other rows may have been inserted in that case.
     pub async fn insert_absent(
         &self,
         conn: &mut Conn<'_>,
@@ -237,7 +247,8 @@ impl TableWriter {
         inserted.inspect_err(|error| self.forget_types_after(error))
     }
 
-    /// Forgets the columns' types if an error may mean that the table was altered since they were read.
+    /// Forgets the columns' types if an error may mean that the table was altered since they were
+    /// read.
     fn forget_types_after(&self, error: &DbError) {
         if error.is_about_value() || !error.kind().refuses_row() {
             self.targets.forget();
@@ -355,7 +366,8 @@ impl TableWriter {
 }
 
 impl Table {
-    /// Returns whether a list's rows are unique only together with their parent's columns, which `with_parent` has in its key.
+    /// Returns whether a list's rows are unique only together with their parent's columns, which
+    /// `with_parent` has in its key.
     #[doc(hidden)]
     pub fn needs_parent_in_key(&self, plain: &TableWriter, with_parent: &TableWriter) -> bool {
         !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)

@@ -9,8 +9,8 @@ use crate::statement_batch::StatementBatch;
 
 /// One unit of work against the database; it commits or rolls back as a whole.
 ///
-/// It may run more than once. After a conflict with another transaction, it is rolled back and retried. That is why [`Self::run`]
-/// takes `&self`.
+/// It may run more than once. After a conflict with another transaction, it is rolled back and
+/// retried. That is why [`Self::run`] takes `&self`.
 pub trait Transaction: Send + Sync + 'static {
     /// The result of the transaction.
     type Output: Send + 'static;
@@ -22,21 +22,25 @@ pub trait Transaction: Send + Sync + 'static {
         Duration::from_secs(120)
     }
 
-    /// Returns how long one of its statements may run. Behind a transaction pooler the server enforces this limit.
+    /// Returns how long one of its statements may run.
+    /// Behind a transaction pooler the server enforces this limit.
     fn statement_timeout(&self) -> Duration {
         self.within()
     }
 
-    /// Returns whether all statements are Sekali's own, and the transaction stops at the first one that fails.
+    /// Returns whether all statements are Sekali's own, and the transaction stops at the first one
+    /// that fails.
     ///
-    /// On a MySQL server that is not in a cluster, such a transaction cannot end unnoticed. It therefore skips the savepoint that
-    /// detects an early end, and takes fewer statements to begin and to commit.
+    /// On a MySQL server that is not in a cluster, such a transaction cannot end unnoticed. It
+    /// therefore skips the savepoint that detects an early end, and takes fewer statements to begin
+    /// and to commit.
     #[doc(hidden)]
     fn runs_only_own_statements(&self) -> bool {
         false
     }
 
-    /// Returns the user's statement batches that the transaction runs, so that the session can install them first.
+    /// Returns the user's statement batches that the transaction runs, so that the session can
+    /// install them first.
     fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         #[expect(deprecated, reason = "an older program may override it")]
         self.routines()

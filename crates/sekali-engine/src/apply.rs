@@ -2,16 +2,19 @@
 //!
 //! # The way of an event
 //!
-//! A claim leases a fair share of each source's due events (`queue::claims`). The leases are renewed during the work, so a live
-//! worker keeps its events. Before any transaction, `prepare` checks each event's payload and plans its effects. The `worker`
-//! then chooses which events share a transaction, and a `batch` takes those through three steps:
+//! A claim leases a fair share of each source's due events (`queue::claims`). The leases are
+//! renewed during the work, so a live worker keeps its events. Before any transaction, `prepare`
+//! checks each event's payload and plans its effects. The `worker` then chooses which events share
+//! a transaction, and a `batch` takes those through three steps:
 //!
-//! 1. `load` locks what the whole batch is likely to need, with a fixed number of statements. Later it reads any fact that a
-//!    decision finds missing.
-//! 2. `decide` calls `sekali_order::decide`, which does no I/O, until no fact is missing. It turns the answer into the event's status.
+//! 1. `load` locks what the whole batch is likely to need, with a fixed number of statements.
+//!    Later it reads any fact that a decision finds missing.
+//! 2. `decide` calls `sekali_order::decide`, which does no I/O, until no fact is missing.
+//!    It turns the answer into the event's status.
 //! 3. `write` gives the decided writes their values, and runs those of the whole batch together.
 //!
-//! An event that was taken over from a dead worker gets a transaction of its own, since it may be what killed that worker.
+//! An event that was taken over from a dead worker gets a transaction of its own, since it may be
+//! what killed that worker.
 //!
 //! # If an event cannot be applied
 //!
@@ -62,11 +65,13 @@ pub(crate) use worker::Worker;
 use worker::filtering::{PreparedEvents, RunningFilters, WorkerTurn};
 pub(crate) use worker::watchdog::Watchdog;
 
-/// How many claims of a source may wait for its provider. They occupy no worker, so nothing else would limit them.
+/// How many claims of a source may wait for its provider.
+/// They occupy no worker, so nothing else would limit them.
 const FETCHING_CLAIMS: u32 = 3;
 
-/// How many notices a claim may always take. A claim usually grows when its effects prove to be cheap, but notices have no
-/// effects to measure. And notices share a read of the provider's API only if they are in the same claim.
+/// How many notices a claim may always take. A claim usually grows when its effects prove to be
+/// cheap, but notices have no effects to measure. And notices share a read of the provider's API
+/// only if they are in the same claim.
 const FETCHING_CLAIM_LEN: usize = 64;
 
 /// Returns a queue for each source, including retired ones.
@@ -113,7 +118,8 @@ impl Worker {
         self
     }
 
-    /// Claims and applies events until the stop signal. Events that are leased by then are finished or released.
+    /// Claims and applies events until the stop signal.
+    /// Events that are leased by then are finished or released.
     pub(crate) async fn run(self) {
         let worker = Arc::new(self);
         let mut detached = JoinSet::new();
@@ -123,7 +129,8 @@ impl Worker {
             // Free the background tasks that have ended.
             while detached.try_join_next().is_some() {}
 
-            // A job that reports itself as slow goes on in a background task, so that this worker can take the next job.
+            // A job that reports itself as slow goes on in a background task, so that this worker
+            // can take the next job.
             let is_slow = Arc::new(Notify::new());
             let mut work = Box::pin(worker.clone().work(job, is_slow.clone()));
             tokio::select! {
@@ -138,9 +145,11 @@ impl Worker {
         while detached.join_next().await.is_some() {}
     }
 
-    /// Applies the events of a job while it renews their leases. Then it releases the events that are not finished.
+    /// Applies the events of a job while it renews their leases.
+    /// Then it releases the events that are not finished.
     pub(crate) async fn work(self: Arc<Self>, job: LeasedJob, is_slow: Arc<Notify>) {
-        // If a claim has emptied the queue of several chunks, events are streaming in, and more are likely to follow.
+        // If a claim has emptied the queue of several chunks, events are streaming in, and more are
+        // likely to follow.
         if job.leases.chunks.len() > 1 && !job.leases.has_more_work {
             self.claims.scheduler.record_stream();
         }
@@ -175,7 +184,8 @@ impl Worker {
 
     /// Applies events that the caller has admitted under these leases, however long they take.
     ///
-    /// One pass may run out of time, so passes are repeated as long as each finishes an event. The rest is released.
+    /// One pass may run out of time, so passes are repeated as long as each finishes an event.
+    /// The rest is released.
     pub(crate) async fn apply_own(&self, mut events: Vec<ClaimedEvent>, leases: Leases) {
         let leases = Mutex::new(leases);
         let apply = async {
@@ -200,8 +210,9 @@ impl Worker {
 
     /// Reads the leased events and applies those that are visible.
     async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<&mut WorkerTurn>) {
-        // A recent event may still be in memory, but it may have been erased in the database since. A rollback then undoes its
-        // writes, but not an HTTP request. So the copy in memory is used only if a rollback can undo all that the source does.
+        // A recent event may still be in memory, but it may have been erased in the database since.
+        // A rollback then undoes its writes, but not an HTTP request. So the copy in memory is used
+        // only if a rollback can undo all that the source does.
         let can_be_undone = |id: &str| {
             self.sources
                 .get(id)
@@ -217,7 +228,8 @@ impl Worker {
         }
     }
 
-    /// Prepares and applies leased events. `turn` is `None` unless they come from a worker's claim or a hand-over.
+    /// Prepares and applies leased events.
+    /// `turn` is `None` unless they come from a worker's claim or a hand-over.
     async fn apply_events(
         &self,
         events: LeasedRows<ClaimedEvent>,
@@ -230,7 +242,8 @@ impl Worker {
                 .claimed(&event.source, event.waited_ms as f64 / 1000.0);
         }
 
-        // The claim holds a slot of each source that it has asked for. Free the slots of sources without events for other workers.
+        // The claim holds a slot of each source that it has asked for.
+        // Free the slots of sources without events for other workers.
         if let Some(turn) = &mut turn {
             let sources: BTreeSet<&str> =
                 events.leased.iter().map(|event| &*event.source).collect();
@@ -244,7 +257,8 @@ impl Worker {
             leased.extract_if(.., |event| event.allowed_effects == AllowedEffects::None),
         );
 
-        // jq filters run on other threads. Meanwhile, the events of sources without filters are applied.
+        // jq filters run on other threads.
+        // Meanwhile, the events of sources without filters are applied.
         let (unfiltered, mut filtering) = RunningFilters::start(self, leased);
         self.apply_prepared(
             PreparedEvents::of(&self.sources, unfiltered, Duration::MAX),
@@ -270,7 +284,8 @@ impl Worker {
         }
     }
 
-    /// Fails or holds the events that must not be tried. It forwards the others if their source has a forward, and applies them.
+    /// Fails or holds the events that must not be tried.
+    /// It forwards the others if their source has a forward, and applies them.
     async fn apply_prepared(&self, events: PreparedEvents, leases: &Mutex<Leases>) {
         for (event, failure) in &events.unusable {
             self.fail(event, leases, failure, events.took).await;
@@ -296,7 +311,8 @@ impl Worker {
             }
         }
 
-        // Events without a forward go first, so that they do not wait for another source's application.
+        // Events without a forward go first, so that they do not wait for another source's
+        // application.
         let is_forwarded = |matched: &MatchedEvent| {
             matched.source.forward.is_some()
                 || matched.event.stored_answer.is_some()
@@ -308,8 +324,9 @@ impl Worker {
         self.apply_usable(usable, leases).await;
         let mut answered = self.forward_all(forwarded, leases).await;
 
-        // The single event of a synchronous request shares its transaction with those of other requests. A retry does not,
-        // because it is likely to fail again, and would roll back the others.
+        // The single event of a synchronous request shares its transaction with those of other
+        // requests. A retry does not, because it is likely to fail again, and would roll back the
+        // others.
         let is_waited_for = |matched: &MatchedEvent| {
             lock_leases(leases)
                 .waiting_deliveries
@@ -324,7 +341,8 @@ impl Worker {
         }
     }
 
-    /// Applies the event of a synchronous request together with those of other requests whose forwards have ended.
+    /// Applies the event of a synchronous request together with those of other requests whose
+    /// forwards have ended.
     async fn commit_together(&self, matched: MatchedEvent, leases: &Mutex<Leases>) {
         let source = matched.source.id.clone();
         let Some(groups) = self.forward_groups.get(&source) else {

@@ -1,7 +1,9 @@
-//! What earlier releases made public and the engine no longer uses: former names, and types that cannot grow.
+//! What earlier releases made public and the engine no longer uses: former names, and types that
+//! cannot grow.
 //!
-//! Only the crate that defines a type can give it methods. So these methods, and the types that they take or return,
-//! cannot live in the facade crate `sekali`. They only convert and delegate, and only the facade imports them.
+//! Only the crate that defines a type can give it methods. So these methods, and the types that
+//! they take or return, cannot live in the facade crate `sekali`. They only convert and delegate,
+//! and only the facade imports them.
 
 use bytes::Bytes;
 use sekali_db::error::Result;

@@ -1,13 +1,16 @@
-//! The relay sends messages from the outbox, and retries each until it is accepted or becomes a dead letter.
+//! The relay sends messages from the outbox, and retries each until it is accepted or becomes a
+//! dead letter.
 //!
-//! Destinations are served independently, so one that hangs delays no other. An unreachable destination is paused and then
-//! probed with single messages, so that an outage uses up the attempts of only a few.
+//! Destinations are served independently, so one that hangs delays no other. An unreachable
+//! destination is paused and then probed with single messages, so that an outage uses up the
+//! attempts of only a few.
 //!
-//! If a destination asks for order, a message is sent only after the result of its entity's previous message is committed. A
-//! crash can then repeat the latest message, but never an earlier one.
+//! If a destination asks for order, a message is sent only after the result of its entity's
+//! previous message is committed. A crash can then repeat the latest message, but never an earlier
+//! one.
 //!
-//! Example: an entity has the messages 1 and 2, and the process dies just after it has sent 2. The result of 1 was committed
-//! before that, so the destination sees 1, 2, 2 and never 1, 2, 1.
+//! Example: an entity has the messages 1 and 2, and the process dies just after it has sent 2.
+//! The result of 1 was committed before that, so the destination sees 1, 2, 2 and never 1, 2, 1.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -52,7 +55,8 @@ pub use side_paths::pull::{Pull, PullOptions, PulledMessage};
 /// How many claims of one destination are worked on at once.
 const CLAIMS_AT_ONCE: u32 = 4;
 
-/// Sends the messages that this process claims, or that its workers hand over. Clones share their state.
+/// Sends the messages that this process claims, or that its workers hand over.
+/// Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Relay {
     claims: QueueConsumer,
@@ -90,7 +94,8 @@ pub(crate) fn destination_queues(
         id,
         concurrency: Some(CLAIMS_AT_ONCE),
         weight: 1,
-        // Together, the concurrent claims hold enough messages to use all of the destination's concurrency.
+        // Together, the concurrent claims hold enough messages to use all of the destination's
+        // concurrency.
         min_claim_len: concurrency.div_ceil(CLAIMS_AT_ONCE as usize),
         forward_cost: Duration::ZERO,
     };
@@ -223,14 +228,16 @@ impl Relay {
         while tasks.join_next().await.is_some() {}
     }
 
-    /// Sends the messages that workers hand over, until the engine stops and every reservation has ended.
+    /// Sends the messages that workers hand over, until the engine stops and every reservation has
+    /// ended.
     async fn serve_handed(&self) {
         let mut tasks = JoinSet::new();
         let mut stop = self.claims.stop.clone();
         let mut handed = self.handed_jobs.lock().await;
         let mut is_open = true;
 
-        // Closing the channel prevents new reservations. The jobs of existing ones still arrive, and their leases are released.
+        // Closing the channel prevents new reservations.
+        // The jobs of existing ones still arrive, and their leases are released.
         loop {
             let next = tokio::select! {
                 next = handed.recv() => next,
@@ -268,7 +275,8 @@ impl Relay {
         }
     }
 
-    /// Reads a job's messages, and starts a task for each destination. Releases the leases that no task takes.
+    /// Reads a job's messages, and starts a task for each destination.
+    /// Releases the leases that no task takes.
     async fn read_and_start(&self, job: LeasedJob, tasks: &mut JoinSet<()>) {
         let leases = Mutex::new(job.leases);
         let mut slots = job.slots;
@@ -282,7 +290,8 @@ impl Relay {
                 }
             };
 
-        // Each task gets its destination's part of the leases and its slot, so that it can finish independently of the others.
+        // Each task gets its destination's part of the leases and its slot, so that it can finish
+        // independently of the others.
         let mut leases = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
         for (destination, messages) in messages_by_destination {
             let is_for_destination = |seq: i64| messages.iter().any(|message| message.seq == seq);
@@ -291,12 +300,14 @@ impl Relay {
             let relay = self.clone();
             tasks.spawn(async move {
                 relay.serve(messages, task_leases, slot).await;
-                // A result may have made a successor due. Or another node has queued more, and its notification is late.
+                // A result may have made a successor due.
+                // Or another node has queued more, and its notification is late.
                 relay.claims.wake.notify_one();
             });
         }
 
-        // Released messages are due again at once. Without a pause, the relay would claim unreadable ones in a tight loop.
+        // Released messages are due again at once.
+        // Without a pause, the relay would claim unreadable ones in a tight loop.
         self.claims.release(leases).await;
         if !is_all_read {
             tokio::time::sleep(ERROR_BACKOFF).await;
@@ -315,8 +326,8 @@ impl Relay {
     async fn watch_pauses(&self, pause_wake: &WakeSignal) {
         let mut stop = self.claims.stop.clone();
 
-        // The poller reports that a destination is paused, but not that the last one was resumed. So while any may be paused,
-        // this task polls for itself.
+        // The poller reports that a destination is paused, but not that the last one was resumed.
+        // So while any may be paused, this task polls for itself.
         let mut may_be_paused = true;
         loop {
             tokio::select! {
@@ -345,7 +356,8 @@ impl Relay {
         Some(paused.len())
     }
 
-    /// Sends messages to one destination while their leases are renewed. Then releases those that were not sent.
+    /// Sends messages to one destination while their leases are renewed.
+    /// Then releases those that were not sent.
     async fn serve(&self, messages: Vec<LeasedMessage>, leases: Leases, slot: SlotGuard) {
         let leases = Mutex::new(leases);
         let mut slot = Some(slot);
@@ -369,9 +381,11 @@ impl Relay {
         }
     }
 
-    /// Sends one claim's messages to their destination, and records the results. Chains run concurrently, and each chain in order.
+    /// Sends one claim's messages to their destination, and records the results.
+    /// Chains run concurrently, and each chain in order.
     ///
-    /// If nothing waits for the last results, they are returned unrecorded, so that they can share a transaction with other claims.
+    /// If nothing waits for the last results, they are returned unrecorded, so that they can share
+    /// a transaction with other claims.
     async fn send_all(
         &self,
         messages: Vec<LeasedMessage>,

@@ -45,7 +45,8 @@ pub use stepper::Stepper;
 pub struct EngineOptions {
     /// The sources.
     pub sources: Sources,
-    /// Sources and destinations that are no longer configured, but may still have pending events or messages.
+    /// Sources and destinations that are no longer configured, but may still have pending events or
+    /// messages.
     pub retired: Vec<String>,
     /// The limits.
     pub limits: Limits,
@@ -106,7 +107,8 @@ pub struct Engine {
 impl Engine {
     /// Checks the configuration against the store, and starts the engine's tasks.
     ///
-    /// Another engine may still be running on the same store, for example during a configuration reload.
+    /// Another engine may still be running on the same store, for example during a configuration
+    /// reload.
     pub async fn start(store: Store, options: EngineOptions) -> Result<Self> {
         if let Some(source) = options
             .sources
@@ -139,8 +141,9 @@ impl Engine {
         let schema_checks = Arc::new(check_config(&store, &options).await?);
         let grants = store.write(ReadGrants).await?;
 
-        // Only one process serves a SQLite file. So the first engine of this process knows that any lease is a dead process's.
-        // A later engine, as after a reload, must leave the leases of the running one alone.
+        // Only one process serves a SQLite file. So the first engine of this process knows that any
+        // lease is a dead process's. A later engine, as after a reload, must leave the leases of
+        // the running one alone.
         let is_first_engine = store.mark_used();
         if is_first_engine && store.is_alone() {
             store.write(ExpireAllLeases).await?;
@@ -161,7 +164,8 @@ impl Engine {
         }
         let notification_tasks = wake.start_notifications(&store, receivers);
 
-        // The relay is built from the worker's queue consumer, and the worker then needs the relay's end of the hand-over.
+        // The relay is built from the worker's queue consumer, and the worker then needs the
+        // relay's end of the hand-over.
         let worker = new_worker(&store, &options, &wake, &delivery, stopped);
         let (relay, handover) = if options.relays {
             let (relay, handover) = delivery.new_relay(&worker, &options, paused.clone());
@@ -177,7 +181,8 @@ impl Engine {
             ..worker
         };
 
-        // Synchronous requests are served until the engine stops. Claims already end when it is paused.
+        // Synchronous requests are served until the engine stops.
+        // Claims already end when it is paused.
         let (applier, applier_tasks) = Applier::start(&worker);
         let worker = worker.until(paused);
         let (admission, admission_tasks) =
@@ -261,15 +266,17 @@ impl Engine {
         self.wake.notify_all();
     }
 
-    /// Stops claiming work. Work in flight is finished, and pull workers get no more messages. Deliveries are still
-    /// admitted, for another engine to apply.
+    /// Stops claiming work. Work in flight is finished, and pull workers get no more messages.
+    /// Deliveries are still admitted, for another engine to apply.
     pub fn pause(&self) {
         self.pause.send();
     }
 
-    /// Stops the engine. It admits queued deliveries, finishes the events in flight, and releases its other leases.
+    /// Stops the engine. It admits queued deliveries, finishes the events in flight, and releases
+    /// its other leases.
     ///
-    /// This takes at most `drain`. Drop every clone of [`Admission`] and [`Applier`] first, or it takes all of `drain`.
+    /// This takes at most `drain`. Drop every clone of [`Admission`] and [`Applier`] first, or it
+    /// takes all of `drain`.
     pub async fn stop(self, drain: Duration) {
         drop(self.admission);
         self.pause.send();
@@ -291,7 +298,8 @@ impl Engine {
     }
 }
 
-/// Signals tasks to stop. Dropping it does so too, so that no task keeps working for a dropped engine.
+/// Signals tasks to stop. Dropping it does so too, so that no task keeps working for a dropped
+/// engine.
 struct StopSignal(watch::Sender<bool>);
 
 impl StopSignal {
@@ -461,7 +469,8 @@ fn start_tasks(
     (tasks, pull)
 }
 
-/// Creates the worker that every worker task clones. It has no schema checks, grants, fetchers or relay yet.
+/// Creates the worker that every worker task clones.
+/// It has no schema checks, grants, fetchers or relay yet.
 fn new_worker(
     store: &Store,
     options: &EngineOptions,
@@ -542,7 +551,8 @@ fn runs_effects(sources: &Sources, workers: usize) -> bool {
     workers > 0 || sources.iter().any(|source| source.is_synchronous())
 }
 
-/// Fails if an effect that is new or changed in `next`, compared with the `running` sources, does not match its table.
+/// Fails if an effect that is new or changed in `next`, compared with the `running` sources, does
+/// not match its table.
 pub async fn check_new_effects(
     store: &Store,
     next: &Sources,
@@ -555,7 +565,8 @@ pub async fn check_new_effects(
     Ok(())
 }
 
-/// Fails if a source or destination has pending work, but is neither configured nor listed as retired.
+/// Fails if a source or destination has pending work, but is neither configured nor listed as
+/// retired.
 pub async fn check_retired(
     store: &Store,
     sources: &Sources,

@@ -1,4 +1,5 @@
-//! Decides which worker takes which event or message, and when. `docs/understand/scheduler.md` lists the rules.
+//! Decides which worker takes which event or message, and when.
+//! `docs/understand/scheduler.md` lists the rules.
 
 pub(crate) mod claims;
 pub(crate) mod congestion;

@@ -1,6 +1,8 @@
-//! The engine's SQL: the inbox and its queue, the outbox, entities, and the history of deliveries and attempts.
+//! The engine's SQL: the inbox and its queue, the outbox, entities, and the history of deliveries
+//! and attempts.
 //!
-//! Each module covers one table, or one operation on several tables. A webhook passes through them in this order:
+//! Each module covers one table, or one operation on several tables.
+//! A webhook passes through them in this order:
 //!
 //! | step | modules |
 //! | --- | --- |
@@ -10,18 +12,22 @@
 //! | the worker saves the result | `settle`, `attempts`, `positions` |
 //! | the relay sends the event's messages | `outbox` |
 //!
-//! `seq` is the sequence number of an event in the inbox, or of a message in the outbox. The column `scope` holds the tenant.
+//! `seq` is the sequence number of an event in the inbox, or of a message in the outbox.
+//! The column `scope` holds the tenant.
 //!
 //! # Rules for all modules
 //!
-//! - A state change is a statement whose condition names the expected state and whose row count is checked.
-//! - Entities are locked first, then the origins of shared rows, each in key order. Two workers that took these locks in different
-//!   orders could deadlock.
-//! - Leases and due times use the database's clock ([`Conn::now_ms`](sekali_db::Conn::now_ms)). So all nodes agree on when a
-//!   lease ends, even if their own clocks differ. SQLite has only one node, and uses the clock of the process.
-//! - Only [`payloads`] knows how a body is compressed, and every read of `webhook_payloads.body` goes through it.
-//! - A new fact about an event gets a column or a detail code ([`details`]). It is never hidden in a field with another purpose.
-//!   Version 0.1.1 did that, and only [`markers`] knows where.
+//! - A state change is a statement whose condition names the expected state and whose row count is
+//!   checked.
+//! - Entities are locked first, then the origins of shared rows, each in key order.
+//!   Two workers that took these locks in different orders could deadlock.
+//! - Leases and due times use the database's clock ([`Conn::now_ms`](sekali_db::Conn::now_ms)). So
+//!   all nodes agree on when a lease ends, even if their own clocks differ. SQLite has only one
+//!   node, and uses the clock of the process.
+//! - Only [`payloads`] knows how a body is compressed, and every read of `webhook_payloads.body`
+//!   goes through it.
+//! - A new fact about an event gets a column or a detail code ([`details`]). It is never hidden in
+//!   a field with another purpose. Version 0.1.1 did that, and only [`markers`] knows where.
 //! - Nothing here calls a higher layer, and the files have no import cycle. A file imports a name
 //!   from the file that defines it, not from the re-exports below.
 //! - No state in memory matters after a crash.

@@ -1,7 +1,7 @@
 //! The HTTP client that sends events to the user's applications.
 //!
-//! The URL comes from the configuration. A host name other than `localhost` that resolves to a private address needs
-//! `allow_private`. Redirects are not followed.
+//! The URL comes from the configuration. A host name other than `localhost` that resolves to a
+//! private address needs `allow_private`. Redirects are not followed.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -60,7 +60,8 @@ impl Applications {
         let authority = uri.authority().map_or(host, http::uri::Authority::as_str);
         let policy = FetchPolicy::hosts([authority])?.allow_http();
 
-        // A literal IP address or `localhost` is the operator's explicit choice, so it may be private.
+        // A literal IP address or `localhost` is the operator's explicit choice, so it may be
+        // private.
         let is_literal =
             host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         let policy = if call.allow_private || is_literal {

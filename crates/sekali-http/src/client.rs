@@ -1,10 +1,12 @@
 //! Outgoing HTTP requests, protected against server-side request forgery.
 //!
-//! The receiver fetches key documents and confirms subscriptions. The URL may come from an unverified delivery, so
-//! every request has a [`FetchPolicy`] that lists the allowed hosts. The resolved address is checked too. Redirects are
-//! not followed, and time, size and concurrency are limited. The caller interprets the response.
+//! The receiver fetches key documents and confirms subscriptions. The URL may come from an
+//! unverified delivery, so every request has a [`FetchPolicy`] that lists the allowed hosts. The
+//! resolved address is checked too. Redirects are not followed, and time, size and concurrency are
+//! limited. The caller interprets the response.
 //!
-//! [`FetchClient`] applies the policy and the limits. [`Transport`] sends the request, and [`Connector`] checks addresses.
+//! [`FetchClient`] applies the policy and the limits.
+//! [`Transport`] sends the request, and [`Connector`] checks addresses.
 
 use std::fmt;
 use std::future::Future;

@@ -5,13 +5,15 @@
 //! 1. It finds the source by the path, and the sender's address behind proxies.
 //! 2. It reads the raw body, within limits on size, time and memory.
 //! 3. It answers the request at once if that is a handshake.
-//! 4. `sekali-verify` checks the signature with every active secret, and then the signed time. If a verification key is missing,
-//!    this module fetches it and verifies again. A correctly signed request whose time has expired is accepted only as a duplicate
-//!    of a stored event. With `secrets_query`, the secrets are those of the tenant in the URL, which `tenants` keeps.
-//! 5. The engine identifies the request's events, and stores them. The sender is answered only after that commit.
+//! 4. `sekali-verify` checks the signature with every active secret, and then the signed time. If a
+//!    verification key is missing, this module fetches it and verifies again. A correctly signed
+//!    request whose time has expired is accepted only as a duplicate of a stored event. With
+//!    `secrets_query`, the secrets are those of the tenant in the URL, which `tenants` keeps.
+//! 5. The engine identifies the request's events, and stores them.
+//!    The sender is answered only after that commit.
 //!
-//! `hooks` has these steps. `idempotency` is a second entry point, for the routes of a Rust application. The `sekali` crate's module
-//! `receive` has an example.
+//! `hooks` has these steps. `idempotency` is a second entry point, for the routes of a Rust
+//! application. The `sekali` crate's module `receive` has an example.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -79,7 +81,8 @@ pub struct ReceiverOptions {
     pub max_in_flight: usize,
     /// How long a sender waits for the store, or for its event to be applied.
     pub answer_within: Duration,
-    /// The per-address limit on deliveries with a wrong signature. Above it, they are answered with 429.
+    /// The per-address limit on deliveries with a wrong signature.
+    /// Above it, they are answered with 429.
     pub unverified_rate: RateLimit,
     /// How verification keys are fetched.
     pub keys: KeyOptions,
@@ -165,7 +168,8 @@ struct ReceiverState {
     throttle: Throttle,
     store_health: StoreHealth,
     stopping: AtomicBool,
-    /// Nothing is sent on this channel. It closes when this state is dropped and the tasks of `tenants` have ended, which completes [`Receiver::gone`].
+    /// Nothing is sent on this channel. It closes when this state is dropped and the tasks of
+    /// `tenants` have ended, which completes [`Receiver::gone`].
     drop_signal: watch::Sender<()>,
 }
 
@@ -217,11 +221,12 @@ impl Receiver {
             .with_state(self.state.clone())
     }
 
-    /// Returns a layer that makes a route idempotent. `source` is the id of a source created by [`Source::route`].
+    /// Returns a layer that makes a route idempotent.
+    /// `source` is the id of a source created by [`Source::route`].
     ///
-    /// Idempotency keys are scoped to the id that `client` returns. Use an id that is stable across retries, such as an
-    /// account id, and not a token or cookie. Any request with the same client id and key gets the stored answer, so
-    /// authenticate the client before this layer.
+    /// Idempotency keys are scoped to the id that `client` returns. Use an id that is stable across
+    /// retries, such as an account id, and not a token or cookie. Any request with the same client
+    /// id and key gets the stored answer, so authenticate the client before this layer.
     ///
     /// ```no_run
     /// # fn build(webhooks: sekali_http::receive::Receiver) -> sekali_db::error::Result<()> {
@@ -280,9 +285,9 @@ impl Receiver {
 
     /// Checks that deliveries can be accepted now. The error says why not.
     ///
-    /// The receiver is ready if the database responds and accepts writes. Only a real write reveals a full disk. So after a
-    /// delivery could not be stored, the receiver is not ready until another delivery is stored, or until senders have had time
-    /// to retry.
+    /// The receiver is ready if the database responds and accepts writes. Only a real write reveals
+    /// a full disk. So after a delivery could not be stored, the receiver is not ready until
+    /// another delivery is stored, or until senders have had time to retry.
     pub async fn ready(&self) -> std::result::Result<(), &'static str> {
         if self.state.is_stopping() {
             return Err("stopping");
@@ -303,11 +308,13 @@ impl Receiver {
     /// Returns a future that completes when all clones are dropped and all requests have ended.
     pub fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut drop_signal = self.state.drop_signal.subscribe();
-        // Nothing is ever sent, so `changed` returns only with the error that the channel is closed.
+        // Nothing is ever sent, so `changed` returns only with the error that the channel is
+        // closed.
         async move { while drop_signal.changed().await.is_ok() {} }
     }
 
-    /// Answers all further deliveries with 503, so that senders and load balancers notice the shutdown.
+    /// Answers all further deliveries with 503, so that senders and load balancers notice the
+    /// shutdown.
     pub fn stop(&self) {
         self.state.stopping.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,5 @@
-//! A source's HTTP answers: status codes by outcome, custom bodies, and the stored answers of synchronous events.
+//! A source's HTTP answers: status codes by outcome, custom bodies, and the stored answers of
+//! synchronous events.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -36,7 +37,8 @@ impl Answers {
     pub fn of(config: &AnswerRules, preset: &AnswerRules) -> Self {
         let status = config.status.or(preset.status);
 
-        // A preset's status is the one that its provider demands, so known events get it too. Otherwise they get 200.
+        // A preset's status is the one that its provider demands, so known events get it too.
+        // Otherwise they get 200.
         let known = if preset.status.is_some() {
             status.unwrap_or(200)
         } else {
@@ -111,7 +113,8 @@ pub struct AnswerText<'a, O> {
     /// The reason for the outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// The event's id. Only verified senders get it, so that others cannot learn which events exist.
+    /// The event's id. Only verified senders get it, so that others cannot learn which events
+    /// exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_id: Option<&'a str>,
     /// A human-readable explanation.
@@ -231,8 +234,8 @@ impl StoredAnswer {
 
     /// Encodes an application's refusal that is stored before the event's effects have run.
     ///
-    /// An answer in the usual form says that the effects have run. So this form has a prefix that [`Self::from_bytes`] cannot
-    /// read, and an older node asks the application again.
+    /// An answer in the usual form says that the effects have run. So this form has a prefix that
+    /// [`Self::from_bytes`] cannot read, and an older node asks the application again.
     #[doc(hidden)]
     pub fn to_early_bytes(&self) -> Vec<u8> {
         [Self::EARLY, &self.to_bytes()].concat()

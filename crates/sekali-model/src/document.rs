@@ -40,7 +40,8 @@ impl Document {
         self.parsed.borrow_dependent()
     }
 
-    /// Returns the memory that the parsed arrays and objects take. For a usual webhook, that is three times the body's length.
+    /// Returns the memory that the parsed arrays and objects take.
+    /// For a usual webhook, that is three times the body's length.
     pub fn tree_bytes(&self) -> usize {
         self.tree_bytes
     }

@@ -1,4 +1,5 @@
-//! Editions. A configuration opts into newer defaults with one line, so that existing files keep their behavior.
+//! Editions. A configuration opts into newer defaults with one line, so that existing files keep
+//! their behavior.
 
 use serde::Deserialize;
 

@@ -21,7 +21,8 @@ pub fn is_word(text: &str, part: Range<usize>) -> bool {
         && !text[part.end..].starts_with(char::is_alphanumeric)
 }
 
-/// The shortest id, or part of an id, that can identify a person. A shorter one such as `12` may also be a count or an event's number.
+/// The shortest id, or part of an id, that can identify a person.
+/// A shorter one such as `12` may also be a count or an event's number.
 pub const MIN_NAME_LEN: usize = 5;
 
 /// Splits an id that a mapping has joined from several values, such as a message and its recipient.
@@ -29,7 +30,8 @@ pub fn parts(id: &str) -> impl Iterator<Item = &str> {
     id.split(':').filter(|part| !part.is_empty())
 }
 
-/// Returns whether a text contains an id as a word, or a part of the id that is long enough to identify a person.
+/// Returns whether a text contains an id as a word, or a part of the id that is long enough to
+/// identify a person.
 pub fn mentions(text: &str, id: &str) -> bool {
     parts(id)
         .filter(|part| part.len() >= MIN_NAME_LEN)

@@ -1,4 +1,5 @@
-//! Why an effect failed, and how errors are formatted. The error types that can wrap a database driver's error are in `sekali_db`.
+//! Why an effect failed, and how errors are formatted.
+//! The error types that can wrap a database driver's error are in `sekali_db`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -31,7 +32,8 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Replaces NULs and truncates a message so that every database can store it. Messages may quote a sender's input.
+/// Replaces NULs and truncates a message so that every database can store it.
+/// Messages may quote a sender's input.
 pub fn storable(message: &str) -> String {
     let mut message = message.replace('\0', "\u{fffd}");
     message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));

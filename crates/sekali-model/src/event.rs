@@ -35,8 +35,9 @@ pub struct EntityKey {
 impl EntityKey {
     /// Returns the parts that are compared, with `None` for an empty part.
     ///
-    /// This is for speed. The tenant and the type are often empty. With AVX-512, glibc's `memcmp` is very slow for an empty `String`,
-    /// because its pointer is in an unmapped page. Comparing `None` does not call `memcmp`.
+    /// This is for speed. The tenant and the type are often empty. With AVX-512, glibc's `memcmp`
+    /// is very slow for an empty `String`, because its pointer is in an unmapped page. Comparing
+    /// `None` does not call `memcmp`.
     fn parts(&self) -> [Option<&str>; 4] {
         [
             &*self.source,
@@ -129,7 +130,8 @@ pub struct NewEvent {
     pub entity_type: String,
     /// The entity's id, or `""` if the source maps none.
     pub entity_id: String,
-    /// The customer's id, or `""` if the event has none. `None` if that is unknown, as when the source maps none.
+    /// The customer's id, or `""` if the event has none.
+    /// `None` if that is unknown, as when the source maps none.
     pub customer_id: Option<String>,
     /// Its position among the entity's events.
     pub position: Position,
@@ -188,10 +190,12 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Returns the parts of an event id before and after its code, if the same event can also have another code.
+    /// Returns the parts of an event id before and after its code, if the same event can also have
+    /// another code.
     ///
-    /// Example: `tx:expire:202@suffix` has the code `202`, and its parts are `tx:expire` and `@suffix`. Ids with equal parts name
-    /// the same event. Returns `None` if the source's ids have no codes, or if the code tells events of this type apart.
+    /// Example: `tx:expire:202@suffix` has the code `202`, and its parts are `tx:expire` and
+    /// `@suffix`. Ids with equal parts name the same event. Returns `None` if the source's ids have
+    /// no codes, or if the code tells events of this type apart.
     #[doc(hidden)]
     pub fn around_code<'i>(&self, event_type: &str, id: &'i str) -> Option<(&'i str, &'i str)> {
         let coded_types = self.fingerprinter.coded_types.as_ref()?;
@@ -222,10 +226,11 @@ pub fn webhook_id(id: &str) -> String {
     )
 }
 
-/// Appends a suffix that distinguishes events with the same id. The id stays in front, because stored events are looked
-/// up by it.
+/// Appends a suffix that distinguishes events with the same id.
+/// The id stays in front, because stored events are looked up by it.
 ///
-/// A suffix that is too long, or has an `@` or a control character, is replaced by the start of its hash.
+/// A suffix that is too long, or has an `@` or a control character, is replaced by the start of its
+/// hash.
 pub fn with_suffix(id: String, suffix: &str) -> String {
     let room = MAX_KEY_BYTES.saturating_sub(id.len() + 1).min(64);
     if suffix.len() <= room
@@ -255,12 +260,14 @@ pub struct Delivery {
     pub started: std::time::Instant,
     /// The sender's address.
     pub remote_address: Option<String>,
-    /// Set if the signed time is outside the window. Then only a known event with the same content is accepted.
+    /// Set if the signed time is outside the window.
+    /// Then only a known event with the same content is accepted.
     pub only_if_known: Option<Reason>,
 }
 
 impl Delivery {
-    /// Returns the event id without its last suffix, if the preset adds suffixes. An earlier release stored the event under that id.
+    /// Returns the event id without its last suffix, if the preset adds suffixes.
+    /// An earlier release stored the event under that id.
     pub fn former_id(&self) -> Option<&str> {
         let has_suffixes = self
             .source
@@ -320,7 +327,8 @@ pub struct ClaimedEvent {
     pub was_taken_over: bool,
     /// The reason for its previous wait, if any.
     pub waited_for: Option<Reason>,
-    /// Whether it is a variant that an operator accepted, to which the equal-version rule does not apply.
+    /// Whether it is a variant that an operator accepted, to which the equal-version rule does not
+    /// apply.
     pub bypasses_equal_version: bool,
     /// Which effects it may run.
     pub allowed_effects: AllowedEffects,
@@ -344,7 +352,8 @@ pub struct ClaimedEvent {
     pub private: Private,
     /// The answer that an earlier attempt stored.
     pub stored_answer: Option<StoredAnswer>,
-    /// The application's final refusal, if it was stored while the event's effects were still to run.
+    /// The application's final refusal, if it was stored while the event's effects were still to
+    /// run.
     #[doc(hidden)]
     pub early_refusal: Option<StoredAnswer>,
     /// Whether an answer is stored that cannot be decoded.
@@ -393,7 +402,8 @@ impl ClaimedEvent {
         }
     }
 
-    /// Returns the event id as effects read it. If admission has stored the event under [`webhook_id`], this is the sender's id.
+    /// Returns the event id as effects read it.
+    /// If admission has stored the event under [`webhook_id`], this is the sender's id.
     pub fn id_for_effects(&self) -> &str {
         let id = &self.position.event_id;
         if self.bypasses_equal_version {
@@ -402,7 +412,8 @@ impl ClaimedEvent {
         id.strip_suffix(WEBHOOK_SUFFIX).unwrap_or(id)
     }
 
-    /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and not erased it.
+    /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and
+    /// not erased it.
     #[doc(hidden)]
     pub fn accepted(delivery: &Delivery, receipt: &Receipt) -> Option<Self> {
         let seq = receipt.seq?;
@@ -436,7 +447,8 @@ impl ClaimedEvent {
 pub struct RequestLease {
     /// Its token.
     pub token: String,
-    /// Whether this is the event's first delivery, so that the request's copy equals the stored one.
+    /// Whether this is the event's first delivery, so that the request's copy equals the stored
+    /// one.
     pub is_new: bool,
     /// Whether the previous holder's lease had expired.
     pub was_taken_over: bool,

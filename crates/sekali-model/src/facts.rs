@@ -1,6 +1,8 @@
-//! The facts about an event that admission fixes permanently: its origin, the effects that it may run, and the form of its idempotency key.
+//! The facts about an event that admission fixes permanently: its origin, the effects that it may
+//! run, and the form of its idempotency key.
 //!
-//! Each fact has a column in the inbox. The usual value is stored as null, so that an ordinary webhook needs no wider row.
+//! Each fact has a column in the inbox.
+//! The usual value is stored as null, so that an ordinary webhook needs no wider row.
 
 /// Declares how a fact's unusual values are spelled in its column.
 macro_rules! column_codes {
@@ -34,7 +36,8 @@ macro_rules! column_codes {
 pub enum EventOrigin {
     /// The sender delivered it.
     Webhook,
-    /// It was read from the provider's API. It is trusted because of TLS and the API key, not a signature.
+    /// It was read from the provider's API.
+    /// It is trusted because of TLS and the API key, not a signature.
     Reconciled,
     /// Only its id is known, from the table of an earlier handler.
     Imported,
@@ -51,9 +54,11 @@ column_codes!(EventOrigin { Webhook, Reconciled = "reconciled", Imported = "impo
 pub enum AllowedEffects {
     /// All effects that match the event.
     All,
-    /// Only the effects whose writes are protected by the order. The event is an imported object, or was reconciled without an id.
+    /// Only the effects whose writes are protected by the order.
+    /// The event is an imported object, or was reconciled without an id.
     Rows,
-    /// The effects of `Rows`, and the `latest` handlers of applications. The event is an imported object.
+    /// The effects of `Rows`, and the `latest` handlers of applications.
+    /// The event is an imported object.
     RowsAndLatest,
     /// No effects. The event is a notice, for which an object is fetched.
     None,
@@ -63,8 +68,8 @@ column_codes!(AllowedEffects { All, Rows = "rows", RowsAndLatest = "rows_and_lat
 
 /// The form of a forwarded event's `Idempotency-Key`.
 ///
-/// An event keeps its form even if the settings change later. An application that has committed its work under one key would do
-/// that work again under another.
+/// An event keeps its form even if the settings change later.
+/// An application that has committed its work under one key would do that work again under another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdempotencyKeyForm {
     /// The event id.

@@ -1,14 +1,16 @@
-//! Fingerprints show whether two deliveries of one event id have the same content although their bytes differ.
+//! Fingerprints show whether two deliveries of one event id have the same content although their
+//! bytes differ.
 //!
-//! A fingerprint is the SHA-256 of the canonical JSON without the source's volatile paths, which are the fields that a sender
-//! changes between retries. Keys are sorted bytewise and strings are decoded. Numbers never pass through a float, so `1` and
-//! `1.0` differ.
+//! A fingerprint is the SHA-256 of the canonical JSON without the source's volatile paths, which
+//! are the fields that a sender changes between retries. Keys are sorted bytewise and strings are
+//! decoded. Numbers never pass through a float, so `1` and `1.0` differ.
 //!
-//! Example: `/attempt` is volatile, and `{"id":7,"total":5,"attempt":1}` is stored. A retry with `{"attempt":2, "total":5, "id":7}`
-//! has the same fingerprint, so it is a duplicate. A delivery with `"total":6` has another one, so it is a variant.
+//! Example: `/attempt` is volatile, and `{"id":7,"total":5,"attempt":1}` is stored. A retry with
+//! `{"attempt":2, "total":5, "id":7}` has the same fingerprint, so it is a duplicate. A delivery
+//! with `"total":6` has another one, so it is a variant.
 //!
-//! A fingerprint includes a revision, which identifies the rule and the volatile paths. If a stored fingerprint has another
-//! revision than the source, it is recomputed from the stored payload.
+//! A fingerprint includes a revision, which identifies the rule and the volatile paths. If a stored
+//! fingerprint has another revision than the source, it is recomputed from the stored payload.
 
 use ring::digest::{Context, Digest, SHA256, digest};
 use sekali_verify::{Json, Pointer, Text};
@@ -17,7 +19,8 @@ use serde::Deserialize;
 /// A SHA-256 digest.
 pub type Hash = [u8; 32];
 
-/// Computes the SHA-256 of a body. On processors without SHA instructions, `ring` does that faster than `sha2`.
+/// Computes the SHA-256 of a body.
+/// On processors without SHA instructions, `ring` does that faster than `sha2`.
 pub fn payload_hash(body: &[u8]) -> Hash {
     to_hash(digest(&SHA256, body))
 }
@@ -73,8 +76,9 @@ pub struct Fingerprinter {
     rule: FingerprintRule,
     volatile: Vec<Pointer>,
     revision: [u8; 4],
-    /// Set if the source's event ids end in `:CODE`, and one event can have different codes, as in its webhook and in the provider's
-    /// API. It lists the exceptions: the event types for which another code means another event.
+    /// Set if the source's event ids end in `:CODE`, and one event can have different codes, as in
+    /// its webhook and in the provider's API. It lists the exceptions: the event types for which
+    /// another code means another event.
     ///
     /// This belongs to `Sender`, but that type is released and cannot get another field.
     #[doc(hidden)]
@@ -84,7 +88,8 @@ pub struct Fingerprinter {
 impl Fingerprinter {
     /// Creates a fingerprinter that ignores the `volatile` fields.
     pub fn new(rule: FingerprintRule, volatile: Vec<Pointer>) -> Self {
-        // The last bit of the revision is the rule, so that a raw fingerprint is never compared with a canonical one.
+        // The last bit of the revision is the rule, so that a raw fingerprint is never compared
+        // with a canonical one.
         let mut revision = volatile_revision(&volatile);
         revision[3] = (revision[3] & 0xfe) | u8::from(rule == FingerprintRule::Raw);
 
@@ -138,18 +143,20 @@ fn volatile_revision(paths: &[Pointer]) -> [u8; 4] {
 /// The encoding is hashed in pieces of this size, which stay in the processor's cache.
 const FLUSH_BYTES: usize = 2048;
 
-/// Hashes the canonical encoding of a JSON value. Fingerprints are stored, so that encoding must not change.
+/// Hashes the canonical encoding of a JSON value.
+/// Fingerprints are stored, so that encoding must not change.
 struct CanonicalHasher {
     sha: Context,
     /// The part of the encoding that is not hashed yet.
     buffer: Vec<u8>,
-    /// The members of all open objects, each as the [`sort_prefix`] of its key and its index. Nested objects share this stack, so
-    /// that they need no allocation each.
+    /// The members of all open objects, each as the [`sort_prefix`] of its key and its index.
+    /// Nested objects share this stack, so that they need no allocation each.
     sorted_members: Vec<(u64, usize)>,
 }
 
 impl CanonicalHasher {
-    /// Encodes a value unambiguously: every part has a tag and a length. The `volatile` paths start at this value.
+    /// Encodes a value unambiguously: every part has a tag and a length.
+    /// The `volatile` paths start at this value.
     fn write(&mut self, json: &Json<'_>, volatile: &[&[String]]) {
         match json {
             Json::Null => self.put(b'z', b""),
@@ -162,7 +169,8 @@ impl CanonicalHasher {
         }
     }
 
-    /// Encodes an array. A volatile item is replaced by a placeholder, so that the other items keep their indexes.
+    /// Encodes an array. A volatile item is replaced by a placeholder, so that the other items keep
+    /// their indexes.
     fn write_array(&mut self, items: &[Json<'_>], volatile: &[&[String]]) {
         self.put(b'a', &items.len().to_le_bytes());
         for (index, item) in items.iter().enumerate() {
@@ -176,7 +184,8 @@ impl CanonicalHasher {
         }
     }
 
-    /// Encodes an object with its members sorted by key. A volatile member is left out, so it may also be absent.
+    /// Encodes an object with its members sorted by key.
+    /// A volatile member is left out, so it may also be absent.
     fn write_object(&mut self, members: &[(Text<'_>, Json<'_>)], volatile: &[&[String]]) {
         // The sort is stable, so members with the same key keep their order.
         let start = self.sorted_members.len();
@@ -237,7 +246,8 @@ fn sort_prefix(key: &[u8]) -> u64 {
     padded.fold(0, |number, byte| number << 8 | u64::from(byte))
 }
 
-/// Returns the remainders of the volatile paths that start with a key. An empty one means that the key itself is volatile.
+/// Returns the remainders of the volatile paths that start with a key.
+/// An empty one means that the key itself is volatile.
 ///
 /// Example: of `/meta/sent` and `/attempt`, `/sent` remains below the key `meta`.
 fn paths_below<'a>(volatile: &[&'a [String]], is_key: impl Fn(&str) -> bool) -> Vec<&'a [String]> {

@@ -1,4 +1,5 @@
-//! What an application says about its handlers. `docs/reference/app-protocol.md` specifies each field.
+//! What an application says about its handlers.
+//! `docs/reference/app-protocol.md` specifies each field.
 
 use std::fmt;
 
@@ -18,9 +19,11 @@ pub struct HandlerReport {
     pub late: Vec<String>,
     /// The matching handlers whose `when` was false.
     pub skipped: Vec<String>,
-    /// The matching handlers that are not in the event's receipt, if that receipt names other handlers.
+    /// The matching handlers that are not in the event's receipt, if that receipt names other
+    /// handlers.
     pub missed: Vec<String>,
-    /// The matching handlers that did not get a fetched object, because its effect does not allow that.
+    /// The matching handlers that did not get a fetched object, because its effect does not allow
+    /// that.
     pub withheld: Vec<String>,
     /// The task's name for each call that this request has finished.
     pub tasks: Vec<String>,
@@ -41,7 +44,8 @@ pub struct HandlerReport {
 }
 
 impl HandlerReport {
-    /// Lists the handlers that are done with the event: those that ran, and those for which it was late.
+    /// Lists the handlers that are done with the event: those that ran, and those for which it was
+    /// late.
     pub fn finished(&self) -> impl Iterator<Item = &String> {
         self.ran.iter().chain(&self.late)
     }
@@ -52,7 +56,8 @@ impl HandlerReport {
     }
 }
 
-/// A handler and the events that it handles. One handler may be registered several times, for further types.
+/// A handler and the events that it handles.
+/// One handler may be registered several times, for further types.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The handler's name, which no other handler of its source has.
@@ -83,7 +88,8 @@ pub enum HandlerKind {
     Latest,
     /// After the commit.
     After,
-    /// A kind that only a newer library knows. Without this variant, that library's answers could not be parsed.
+    /// A kind that only a newer library knows.
+    /// Without this variant, that library's answers could not be parsed.
     #[serde(other)]
     Other,
 }

@@ -1,11 +1,13 @@
-//! Stores the allow-listed headers of a delivery as a JSON object. Credentials are stored only as digests.
+//! Stores the allow-listed headers of a delivery as a JSON object.
+//! Credentials are stored only as digests.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_verify::{Json, Text};
 use sha2::{Digest as _, Sha256};
 
-/// Longer values are truncated, because every event of a batch stores a copy of the delivery's headers.
+/// Longer values are truncated, because every event of a batch stores a copy of the delivery's
+/// headers.
 const MAX_VALUE_BYTES: usize = 4096;
 
 /// The headers to store, and which of them are credentials.
@@ -63,7 +65,8 @@ impl KeptHeaders {
         String::from_utf8(text).unwrap_or_default()
     }
 
-    /// Decodes stored headers like [`decode`], with fewer allocations: the names of the kept headers are shared, not copied.
+    /// Decodes stored headers like [`decode`], with fewer allocations: the names of the kept
+    /// headers are shared, not copied.
     #[doc(hidden)]
     pub fn decode(&self, text: &str) -> Option<HeaderMap> {
         let bytes = Bytes::copy_from_slice(text.as_bytes());
@@ -97,7 +100,8 @@ impl KeptHeaders {
     }
 }
 
-/// Decodes stored headers, and returns no headers if they are damaged. Code that acts on an event must check with [`decode`] first.
+/// Decodes stored headers, and returns no headers if they are damaged.
+/// Code that acts on an event must check with [`decode`] first.
 pub fn read(text: &str) -> HeaderMap {
     decode(text).unwrap_or_default()
 }

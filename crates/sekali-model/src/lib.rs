@@ -1,7 +1,7 @@
 //! The types and rules that all stages share. Nothing here talks to a database or a network.
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may
+//! change any item. Programs depend on `sekali`.
 
 pub mod answers;
 pub mod backoff;

@@ -24,7 +24,8 @@ pub const MAX_HOLD_MS: i64 = 24 * 3600 * 1000;
 /// Bounds on queues, batches and times of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests that may wait for admission, however many events each has. Further requests get a 503.
+    /// Requests that may wait for admission, however many events each has.
+    /// Further requests get a 503.
     pub admission_queue_len: usize,
     /// Events per admission transaction. A larger request gets its own transaction.
     pub admission_batch_len: usize,
@@ -34,7 +35,8 @@ pub struct Limits {
     pub admission_batches_at_once: usize,
     /// Rejected deliveries that may wait to be written; more are only counted.
     pub rejected_queue_len: usize,
-    /// Rejected deliveries that get a row of their own per source and minute; more are only counted.
+    /// Rejected deliveries that get a row of their own per source and minute; more are only
+    /// counted.
     pub rejected_rows_per_minute: u32,
     /// Events that a worker claims at once.
     pub claim_len: usize,
@@ -48,7 +50,8 @@ pub struct Limits {
     pub apply_budget: Duration,
     /// The timeout for the statements of one event.
     pub effect_timeout: Duration,
-    /// How often to poll for work that came without a notification. An idle node on a database server polls less often.
+    /// How often to poll for work that came without a notification.
+    /// An idle node on a database server polls less often.
     pub poll: Duration,
 }
 

@@ -1,8 +1,8 @@
 //! State machines: the transitions that an entity may take from each state. No I/O.
 //!
-//! Events arrive in any order, so there are three reasons not to allow a transition: the state is already reached, it
-//! is not reachable yet, or it is no longer reachable. A late event must never restore a state that the entity has left
-//! permanently.
+//! Events arrive in any order, so there are three reasons not to allow a transition: the state is
+//! already reached, it is not reachable yet, or it is no longer reachable. A late event must never
+//! restore a state that the entity has left permanently.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -39,7 +39,8 @@ pub struct Race {
 }
 
 impl Machine {
-    /// Validates the transitions and creates the machine. The error is meant to be printed after the setting's name.
+    /// Validates the transitions and creates the machine.
+    /// The error is meant to be printed after the setting's name.
     pub fn new(initial: &str, steps: &BTreeMap<String, Vec<String>>) -> Result<Self, String> {
         // A final state is only named as a target, but needs an entry too.
         let mut next: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -98,9 +99,11 @@ impl Machine {
 
     /// Decides whether an entity in the state `from` may go to the state `to`.
     ///
-    /// Example: the transitions are `pending` → `paid`, `pending` → `expired` and `paid` → `refunded`.
+    /// Example: the transitions are `pending` → `paid`, `pending` → `expired` and `paid` →
+    /// `refunded`.
     ///
-    /// - The refund of a `pending` order is [`Step::Early`]. Its payment's event may still be on the way.
+    /// - The refund of a `pending` order is [`Step::Early`].
+    ///   Its payment's event may still be on the way.
     /// - A second payment event of a `paid` order is [`Step::Reached`].
     /// - The payment event of a `refunded` order is [`Step::Closed`], so the order stays refunded.
     pub fn judge(&self, from: &str, to: &str) -> Step {
@@ -146,16 +149,18 @@ impl Machine {
         false
     }
 
-    /// Finds the pairs of events whose order of arrival decides the final state. Each pair is listed once, for the
-    /// state closest to the initial one.
+    /// Finds the pairs of events whose order of arrival decides the final state.
+    /// Each pair is listed once, for the state closest to the initial one.
     ///
-    /// Example: a `pending` order can become `paid` or `expired`, and no transition leads from either to the other. If the provider
-    /// sends both events, the one that arrives first wins. That is a race.
+    /// Example: a `pending` order can become `paid` or `expired`, and no transition leads from
+    /// either to the other. If the provider sends both events, the one that arrives first wins.
+    /// That is a race.
     pub fn races(&self) -> Vec<Race> {
         let mut races = Vec::new();
         let mut reported_pairs = BTreeSet::new();
 
-        // The search is breadth-first, so that it meets each pair first in the state closest to the initial one.
+        // The search is breadth-first, so that it meets each pair first in the state closest to the
+        // initial one.
         let mut seen = BTreeSet::from([self.initial.as_str()]);
         let mut to_visit = VecDeque::from([self.initial.as_str()]);
         while let Some(from) = to_visit.pop_front() {
@@ -189,8 +194,8 @@ impl Machine {
         races
     }
 
-    /// Returns the final state after two events, given by their target states in the order of arrival. An early event waits for
-    /// the other.
+    /// Returns the final state after two events, given by their target states in the order of
+    /// arrival. An early event waits for the other.
     fn final_state<'m>(&self, from: &'m str, events: [&'m str; 2]) -> &'m str {
         let mut state = from;
         let mut waiting = Vec::from(events);

@@ -105,7 +105,8 @@ pub trait Observer: Send + Sync {
     }
     /// A delivery was answered.
     fn received(&self, _received: Received<'_>) {}
-    /// A request had an unknown source or a method that is not allowed. The argument is `source` or `method`.
+    /// A request had an unknown source or a method that is not allowed.
+    /// The argument is `source` or `method`.
     fn unknown(&self, _what: &'static str) {}
     /// A request to an unknown path had the valid signature of a source.
     #[doc(hidden)]

@@ -1,10 +1,12 @@
-//! An event's position, and the settings that say how positions are compared. `sekali-order` has the rules.
+//! An event's position, and the settings that say how positions are compared.
+//! `sekali-order` has the rules.
 
 use serde::{Deserialize, Serialize};
 
 /// The start of an imported object's event id.
 ///
-/// The stored order has only positions, and cannot ask the inbox where an event came from. So the id itself has to show it.
+/// The stored order has only positions, and cannot ask the inbox where an event came from.
+/// So the id itself has to show it.
 pub const IMPORT_PREFIX: &str = "(import)";
 
 /// An event's position in its entity's order.
@@ -14,7 +16,8 @@ pub struct Position {
     pub version: Option<i64>,
     /// When it happened, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// The rank of the event's type. Of two events with the same version and time, the one with the higher rank is newer.
+    /// The rank of the event's type. Of two events with the same version and time, the one with the
+    /// higher rank is newer.
     pub rank: i64,
     /// The event's id.
     pub event_id: String,
@@ -33,10 +36,11 @@ impl Position {
         self.version.is_some() || self.occurred_at.is_some()
     }
 
-    /// Returns the position that this event gets if it is ordered directly after `last`. It takes the version and time of `last`.
+    /// Returns the position that this event gets if it is ordered directly after `last`.
+    /// It takes the version and time of `last`.
     ///
-    /// Example: an update has the time 10:00. Then a deletion arrives that has no time. The entity's position stays at 10:00, so
-    /// a late update of 09:59 is still older.
+    /// Example: an update has the time 10:00. Then a deletion arrives that has no time.
+    /// The entity's position stays at 10:00, so a late update of 09:59 is still older.
     #[doc(hidden)]
     pub fn behind(&self, last: &Self) -> Self {
         Self {
@@ -59,7 +63,8 @@ pub enum EqualVersion {
     TieBreak,
 }
 
-/// The tie-breaker for events with the same version, time and rank, if the sender provides no sequence.
+/// The tie-breaker for events with the same version, time and rank, if the sender provides no
+/// sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tie {

@@ -12,7 +12,8 @@ pub fn matches_pattern(pattern: &str, text: &str) -> bool {
         return prefix_len == pattern.len() && prefix_len == text.len();
     }
 
-    // The parts between the stars must follow in order, and the part after the last star must end the text.
+    // The parts between the stars must follow in order, and the part after the last star must end
+    // the text.
     let mut parts = pattern[prefix_len + 1..].split('*');
     let mut rest = &text[prefix_len..];
     let last = parts.next_back().unwrap_or_default();
@@ -31,7 +32,8 @@ pub fn patterns_overlap(one: &str, other: &str) -> bool {
         Some((pattern.split_once('*')?.0, pattern.rsplit_once('*')?.1))
     }
 
-    // If both have a `*`, their middles can be hidden in each other's wildcards. So only the starts and the ends can conflict.
+    // If both have a `*`, their middles can be hidden in each other's wildcards.
+    // So only the starts and the ends can conflict.
     match ends(one).zip(ends(other)) {
         Some(((head, tail), (other_head, other_tail))) => {
             (head.starts_with(other_head) || other_head.starts_with(head))
@@ -41,7 +43,8 @@ pub fn patterns_overlap(one: &str, other: &str) -> bool {
     }
 }
 
-/// Returns whether two names may refer to the same table. A name without a schema matches any schema.
+/// Returns whether two names may refer to the same table.
+/// A name without a schema matches any schema.
 pub fn is_same_table(one: &str, other: &str) -> bool {
     let mut parts = one.rsplit('.').zip(other.rsplit('.'));
     parts.all(|(one, other)| one.eq_ignore_ascii_case(other))

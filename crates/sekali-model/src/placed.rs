@@ -1,6 +1,7 @@
 //! The extra fields of a message that goes to an application's handlers.
 
-/// An event's position as an application's handlers get it, and why the event is sent again, if it is.
+/// An event's position as an application's handlers get it, and why the event is sent again, if it
+/// is.
 #[derive(Clone, Debug, Default)]
 pub struct HandlerPosition {
     /// The text of its sort key.
@@ -11,10 +12,11 @@ pub struct HandlerPosition {
     pub is_latest_only: bool,
 }
 
-/// The stored sort key of an event that is ordered together with the events of other entities, such as the payment attempts of
-/// one order. Its text is `position~id~time`.
+/// The stored sort key of an event that is ordered together with the events of other entities, such
+/// as the payment attempts of one order. Its text is `position~id~time`.
 ///
-/// A node of 0.1.2 does not know this form. It sends the whole text as the position within the event's own entity.
+/// A node of 0.1.2 does not know this form.
+/// It sends the whole text as the position within the event's own entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedOrder<'k> {
     /// The event's position within the shared order.

@@ -1,4 +1,5 @@
-//! Finds the private values and the secret in a body, hides them there, and redacts them from messages.
+//! Finds the private values and the secret in a body, hides them there, and redacts them from
+//! messages.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -17,13 +18,15 @@ mod inner;
 /// The placeholder for a private value.
 pub const HIDDEN: &str = "•••";
 
-/// Values of at least this length are redacted even inside a word, because they are unlikely to match by chance.
+/// Values of at least this length are redacted even inside a word, because they are unlikely to
+/// match by chance.
 const DISTINCTIVE_BYTES: usize = 8;
 
 /// A long value is recognized by a prefix of this many bytes.
 const PREFIX_BYTES: usize = 24;
 
-/// Limits on the cost of redaction: the length of a message, and the number of values to search for.
+/// Limits on the cost of redaction: the length of a message, and the number of values to search
+/// for.
 const MAX_SEARCHED_BYTES: usize = 16 << 10;
 const MAX_VALUES: usize = 1_000;
 
@@ -41,9 +44,11 @@ fn steps_of(paths: &[Pointer]) -> Vec<Steps<'_>> {
     paths.iter().map(Pointer::tokens).collect()
 }
 
-/// Like [`at_each`], but also calls `change` where a provider repeats the former values of a changed object.
+/// Like [`at_each`], but also calls `change` where a provider repeats the former values of a
+/// changed object.
 ///
-/// For the path `/data/object/email`, those are `/data/previous_attributes/email` and `/data/object/old_email`, among others.
+/// For the path `/data/object/email`, those are `/data/previous_attributes/email` and
+/// `/data/object/old_email`, among others.
 #[doc(hidden)]
 pub fn at_each_and_former<'j>(
     json: &mut Json<'j>,
@@ -68,8 +73,8 @@ fn visit_with_former<'j>(
     }
 }
 
-/// Calls `change` on the copies of a value in those members of `parent` that hold former values. `rest` is the value's path from
-/// `parent`, and `name` is the first step of that path.
+/// Calls `change` on the copies of a value in those members of `parent` that hold former values.
+/// `rest` is the value's path from `parent`, and `name` is the first step of that path.
 fn visit_former_values<'j>(
     parent: &mut Json<'j>,
     name: &str,
@@ -107,7 +112,8 @@ pub fn holds_former_values(name: &str) -> bool {
             .any(|start| name.starts_with(start))
 }
 
-/// Hides the values at private paths and their former values. If such a value is a distinctive string, its copies elsewhere are hidden too.
+/// Hides the values at private paths and their former values.
+/// If such a value is a distinctive string, its copies elsewhere are hidden too.
 #[doc(hidden)]
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
     const PLACEHOLDER: Json<'static> = Json::String(Text::Borrowed(HIDDEN));
@@ -116,7 +122,8 @@ pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
     let mut texts = BTreeSet::new();
     each_document(json, &paths, &mut |document, paths| {
         visit_with_former(document, paths, |value| {
-            // Only strings are searched for elsewhere. The parts of a private object, such as its country, reveal nothing by themselves.
+            // Only strings are searched for elsewhere.
+            // The parts of a private object, such as its country, reveal nothing by themselves.
             if let Json::String(text) = std::mem::replace(value, PLACEHOLDER)
                 && text.as_bytes().len() >= DISTINCTIVE_BYTES
             {
@@ -155,7 +162,8 @@ fn walk<'j>(json: &mut Json<'j>, visit: &mut impl FnMut(Option<&str>, &mut Json<
     }
 }
 
-/// Returns a body without the secret that its sender put into a JSON member or a form field with one of these names.
+/// Returns a body without the secret that its sender put into a JSON member or a form field with
+/// one of these names.
 #[doc(hidden)]
 pub fn without_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
     if names.is_empty() {
@@ -206,7 +214,8 @@ fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> 
         })
         .collect();
 
-    // If no field was found, the body is neither JSON nor a plain form. The secret may then be anywhere in it.
+    // If no field was found, the body is neither JSON nor a plain form.
+    // The secret may then be anywhere in it.
     if found.is_empty() {
         HIDDEN.into()
     } else {
@@ -214,7 +223,8 @@ fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> 
     }
 }
 
-/// Calls `change` on the values at one path, in which `*` matches every member and item, and `-1` the last item.
+/// Calls `change` on the values at one path, in which `*` matches every member and item, and `-1`
+/// the last item.
 fn visit_path<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut Json<'j>)) {
     let Some((first, rest)) = tokens.split_first() else {
         return change(json);
@@ -336,7 +346,8 @@ impl Private {
     }
 }
 
-/// Adds the strings and numbers in a value to `found`. A string is added both with its JSON escapes and without them.
+/// Adds the strings and numbers in a value to `found`.
+/// A string is added both with its JSON escapes and without them.
 fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
     match json {
         Json::Null | Json::Bool(_) => {}
@@ -360,7 +371,8 @@ fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
     }
 }
 
-/// Finds the occurrences of a value in a message. A prefix counts too, because long values are often truncated.
+/// Finds the occurrences of a value in a message.
+/// A prefix counts too, because long values are often truncated.
 fn quotes<'s>(message: &'s str, value: &'s str) -> impl Iterator<Item = Range<usize>> + 's {
     let head = &value[..value.floor_char_boundary(PREFIX_BYTES)];
     let is_letter = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);

@@ -1,8 +1,8 @@
 //! Every code that explains a decision: one spelling in SQL, JSON, metrics, logs and answers.
 //!
-//! [`Outcome`] is the result of a delivery, [`Status`] is the state of an event, and [`Reason`] explains either.
-//! [`Detail`] tells apart the cases that share a reason. A code never changes its meaning and is never reused.
-//! Its sentence is shown to users and may be improved at any time.
+//! [`Outcome`] is the result of a delivery, [`Status`] is the state of an event, and [`Reason`]
+//! explains either. [`Detail`] tells apart the cases that share a reason. A code never changes its
+//! meaning and is never reused. Its sentence is shown to users and may be improved at any time.
 
 /// Declares a closed set of codes, each with its spelling and its sentence.
 macro_rules! codes {
@@ -110,7 +110,8 @@ impl Status {
         matches!(self, Self::Received | Self::Processing | Self::Failed)
     }
 
-    /// Returns whether the last attempt failed and another follows. That includes an event that is held until its effect matches its table again.
+    /// Returns whether the last attempt failed and another follows.
+    /// That includes an event that is held until its effect matches its table again.
     #[doc(hidden)]
     pub fn awaits_retry(self, reason: Option<Reason>) -> bool {
         self == Self::Failed || (self == Self::Received && reason == Some(Reason::EffectFailed))
@@ -249,7 +250,8 @@ codes! {
 }
 
 codes! {
-    /// Why an event or message has its status, if the [`Reason`] is too coarse. Later releases add codes.
+    /// Why an event or message has its status, if the [`Reason`] is too coarse.
+    /// Later releases add codes.
     #[non_exhaustive]
     Detail {
         WaitingForTable = "waiting_for_table", "An effect no longer fits its table, for example \
@@ -314,7 +316,8 @@ impl Reason {
 
     /// Returns whether only waiting events, failed events and dead letters can have this reason.
     ///
-    /// Leaving a reason out of this list only slows down searches for it. They still find every event.
+    /// Leaving a reason out of this list only slows down searches for it.
+    /// They still find every event.
     #[doc(hidden)]
     pub fn is_only_for_unfinished(self) -> bool {
         matches!(

@@ -1,7 +1,7 @@
 //! The stored error of a request that an application did not accept.
 //!
-//! The health checks parse these errors to name a cause, including the errors that earlier releases have stored. So each one is
-//! formatted and parsed here, and its wording must not change.
+//! The health checks parse these errors to name a cause, including the errors that earlier releases
+//! have stored. So each one is formatted and parsed here, and its wording must not change.
 
 use std::fmt;
 
@@ -26,8 +26,9 @@ const CLOCK: &str = "; the application's clock is ";
 /// Follows a handler's error if other handlers have committed. Their names come next.
 pub const ALREADY_RAN: &str = "; already ran";
 
-/// Adds the names of the handlers that have committed to an error. If the result is too long to store, the error is cut, and not the
-/// names. Support needs those to know that a payment was credited.
+/// Adds the names of the handlers that have committed to an error. If the result is too long to
+/// store, the error is cut, and not the names. Support needs those to know that a payment was
+/// credited.
 pub fn with_committed(mut error: String, handlers: &[String]) -> String {
     /// Hiding a short private value makes a text longer.
     const SPARE_BYTES: usize = 50;
@@ -98,8 +99,8 @@ pub enum RequestError<'t> {
 impl<'t> RequestError<'t> {
     /// Parses an error that is stored with this reason.
     ///
-    /// The text alone can be ambiguous, because users name their handlers. Only the reason shows whether "connection failed" is
-    /// about the network or about a handler called `connection`.
+    /// The text alone can be ambiguous, because users name their handlers. Only the reason shows
+    /// whether "connection failed" is about the network or about a handler called `connection`.
     pub fn parse(reason: Reason, error: &'t str) -> Option<Self> {
         let named = |handler: &'t str| Some(handler).filter(|name| *name != APPLICATION);
 
@@ -132,7 +133,8 @@ impl<'t> RequestError<'t> {
         }
     }
 
-    /// Parses the rest of an error that starts with [`ANSWERED`]. That rest starts with the status code.
+    /// Parses the rest of an error that starts with [`ANSWERED`].
+    /// That rest starts with the status code.
     fn parse_answer(answer: &'t str) -> Option<Self> {
         let (status, rest) = answer.split_at_checked(3)?;
         let status = status.parse().ok()?;
@@ -198,7 +200,8 @@ impl fmt::Display for RequestError<'_> {
     }
 }
 
-/// How many seconds an application's clock is ahead. Sekali and the libraries both append it to an error's text.
+/// How many seconds an application's clock is ahead.
+/// Sekali and the libraries both append it to an error's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockOffset(pub i64);
 

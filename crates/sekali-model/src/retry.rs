@@ -1,4 +1,5 @@
-//! Retry delays: capped exponential backoff with full jitter. The caller supplies the random number, so all functions are pure.
+//! Retry delays: capped exponential backoff with full jitter.
+//! The caller supplies the random number, so all functions are pure.
 
 use std::time::Duration;
 
@@ -29,13 +30,14 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Returns the delay after the `attempt`-th failure (from 1), or `None` when attempts are used up.
+    /// Returns the delay after the `attempt`-th failure (from 1), or `None` when attempts are used
+    /// up.
     ///
-    /// `jitter` is a random number from 0 to 1. The delay is spread evenly from 100 ms to min(cap, base × 2^(attempt − 1)), so
-    /// that events which failed together are not all retried together.
+    /// `jitter` is a random number from 0 to 1. The delay is spread evenly from 100 ms to min(cap,
+    /// base × 2^(attempt − 1)), so that events which failed together are not all retried together.
     ///
-    /// Example: with the defaults, the first failure is retried after at most 1 s, and the third after at most 4 s. The twelfth is
-    /// not retried.
+    /// Example: with the defaults, the first failure is retried after at most 1 s, and the third
+    /// after at most 4 s. The twelfth is not retried.
     pub fn after(&self, attempt: u32, jitter: f64) -> Option<Duration> {
         if attempt >= self.max_attempts {
             return None;
@@ -59,11 +61,14 @@ impl Retry {
 /// How long an event waits for a row that it needs, unless its source says otherwise.
 pub const WAIT_FOR_ROW: Duration = Duration::from_hours(24);
 
-/// Returns the pause before a missing row is looked for again, or `None` once the event has waited for `limit`.
+/// Returns the pause before a missing row is looked for again, or `None` once the event has waited
+/// for `limit`.
 ///
-/// Each pause is one second longer than the whole wait so far. So the pauses roughly double, without a count of attempts.
+/// Each pause is one second longer than the whole wait so far.
+/// So the pauses roughly double, without a count of attempts.
 ///
-/// Example: the row is looked for at 0 s, 1 s, 3 s and 7 s, and later once a minute. The last pause ends at `limit`.
+/// Example: the row is looked for at 0 s, 1 s, 3 s and 7 s, and later once a minute.
+/// The last pause ends at `limit`.
 pub fn pause_before_next_check(waited: Duration, limit: Duration) -> Option<Duration> {
     const FIRST_PAUSE: Duration = Duration::from_secs(1);
     const LONGEST_PAUSE: Duration = Duration::from_secs(60);

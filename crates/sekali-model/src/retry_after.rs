@@ -19,8 +19,8 @@ pub enum Syntax {
 
 /// Parses the value of `Retry-After` or a similar header. A time in the past means no delay.
 ///
-/// The value may be a point in time on the server's clock. It is therefore compared with the response's `date` header, and with
-/// `now_ms` only if that header is missing or invalid.
+/// The value may be a point in time on the server's clock. It is therefore compared with the
+/// response's `date` header, and with `now_ms` only if that header is missing or invalid.
 pub fn parse(value: &str, date: Option<&str>, now_ms: i64, syntax: Syntax) -> Option<Duration> {
     let value = value.trim();
     let is_seconds = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,7 +1,8 @@
 //! Keeps long-lived tasks running.
 //!
-//! Every loop that the process needs runs under a supervisor. A task that returns is done, and a task that panics is started again.
-//! A task for a single request or batch needs no supervisor, because the sender retries or the lease expires.
+//! Every loop that the process needs runs under a supervisor. A task that returns is done, and a
+//! task that panics is started again. A task for a single request or batch needs no supervisor,
+//! because the sender retries or the lease expires.
 
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
@@ -30,7 +31,8 @@ pub struct Supervisor {
 impl Supervisor {
     /// Returns a supervisor for the tasks that are needed to accept deliveries.
     ///
-    /// Only those count for readiness. Otherwise an event that crashes workers would take every node out of service.
+    /// Only those count for readiness.
+    /// Otherwise an event that crashes workers would take every node out of service.
     #[must_use]
     pub fn vital(&self) -> Self {
         Self {

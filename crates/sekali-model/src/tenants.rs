@@ -1,6 +1,7 @@
 //! What a node reports about the tenants of a source with `secrets_query`.
 //!
-//! A report has only names that the query has returned. A name that merely occurs in a URL could be anything, and is never kept.
+//! A report has only names that the query has returned.
+//! A name that merely occurs in a URL could be anything, and is never kept.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,10 +31,12 @@ pub struct TenantReport {
     pub refused_count: usize,
     /// The most recent of those tenants, newest first.
     pub refused: Vec<RefusedTenant>,
-    /// The time of the newest accepted request, in milliseconds UTC, rounded down to a multiple of 10 seconds. A tenant counts only
-    /// if it was not refused since, and still has the same secrets.
+    /// The time of the newest accepted request, in milliseconds UTC, rounded down to a multiple of
+    /// 10 seconds. A tenant counts only if it was not refused since, and still has the same
+    /// secrets.
     pub accepted_at: Option<i64>,
-    /// When a signed request last named none of the tenants, within the last day and rounded likewise.
+    /// When a signed request last named none of the tenants, within the last day and rounded
+    /// likewise.
     pub unknown_at: Option<i64>,
 }
 

@@ -1,7 +1,8 @@
 //! How long a fault must last until Sekali reports it, and how often Sekali checks for faults.
 //!
-//! These times depend on each other, so a test of the binary can only shorten all of them by one factor. They affect
-//! what is reported, never what is stored or applied. Leases, timeouts and retries do not belong among them.
+//! These times depend on each other, so a test of the binary can only shorten all of them by one
+//! factor. They affect what is reported, never what is stored or applied. Leases, timeouts and
+//! retries do not belong among them.
 //!
 //! A [`Timeout`] is the opposite: a test makes it so long that it cannot fire.
 
@@ -14,13 +15,16 @@ use crate::clock::millis;
 
 /// The time between two heartbeats of a node.
 pub const HEARTBEAT: Timing = Timing::seconds(10);
-/// A node is gone after two missed heartbeats. A shorter time without a server is a restart, and not an outage.
+/// A node is gone after two missed heartbeats.
+/// A shorter time without a server is a restart, and not an outage.
 pub const GONE_AFTER: Timing = Timing::seconds(25);
-/// How long an event must remain the oldest of its source before the workers' error is recorded on it.
+/// How long an event must remain the oldest of its source before the workers' error is recorded on
+/// it.
 pub const STUCK_AFTER: Timing = Timing::seconds(15);
 /// How long events may be due without any attempt finishing, before that counts as a stall.
 pub const STALLED_AFTER: Timing = Timing::seconds(20);
-/// The age from which an event or message counts as failing. With the default delays, it has had five attempts by then.
+/// The age from which an event or message counts as failing.
+/// With the default delays, it has had five attempts by then.
 pub const FAILING_AFTER: Timing = Timing::seconds(20);
 /// A destination that has failed for this long is a problem.
 pub const UNREACHABLE_AFTER: Timing = Timing::seconds(20);
@@ -28,13 +32,15 @@ pub const UNREACHABLE_AFTER: Timing = Timing::seconds(20);
 pub const CALM_AFTER: Timing = Timing::seconds(5);
 /// The shortest outage of the store that is recorded although no delivery was refused.
 pub const MIN_OUTAGE: Timing = Timing::seconds(10);
-/// After an outage of the store has lasted this long, a node alerts without the queue. It is also the time between its tries.
+/// After an outage of the store has lasted this long, a node alerts without the queue.
+/// It is also the time between its tries.
 pub const ALERT_DIRECTLY_AFTER: Timing = Timing::seconds(30);
 /// The shortest time between two requests that ask one application for its handlers.
 pub const LIST_HANDLERS: Timing = Timing::seconds(5);
 /// The time between two writes of what a node has learned about handlers.
 pub const RECORD_HANDLERS: Timing = Timing::seconds(2);
-/// A handler is missing once no answer has named it for this long. During a rolling deploy, some answers still do.
+/// A handler is missing once no answer has named it for this long.
+/// During a rolling deploy, some answers still do.
 pub const HANDLER_MISSING_AFTER: Timing = Timing::seconds(15);
 /// The time between two checks of the units of the amounts that a node has written.
 pub const CHECK_UNITS: Timing = Timing::seconds(10);

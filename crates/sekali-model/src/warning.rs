@@ -1,7 +1,7 @@
 //! Warnings: settings that can be used but carry a risk.
 //!
-//! Each kind is declared once, in `codes`. That declaration decides which searches a command runs, and which warnings it shows.
-//! `CONTRIBUTING.md` has the steps to add one.
+//! Each kind is declared once, in `codes`. That declaration decides which searches a command runs,
+//! and which warnings it shows. `CONTRIBUTING.md` has the steps to add one.
 
 use std::fmt;
 
@@ -21,7 +21,8 @@ pub struct Warning {
     pub code: WarningCode,
     /// What may go wrong and what to do about it.
     pub message: String,
-    /// The name of the effect that the warning is about. With it, `check.accept` can accept the warning for this effect only.
+    /// The name of the effect that the warning is about.
+    /// With it, `check.accept` can accept the warning for this effect only.
     pub effect: Option<String>,
 }
 
@@ -62,7 +63,8 @@ impl fmt::Display for Warning {
 }
 
 impl WarningCode {
-    /// Returns whether `check.accept` has to name the effect. Accepting the code alone would also hide the next effect's warning.
+    /// Returns whether `check.accept` has to name the effect.
+    /// Accepting the code alone would also hide the next effect's warning.
     #[doc(hidden)]
     pub fn is_accepted_by_effect(self) -> bool {
         self == Self::UncheckedTenant
@@ -85,7 +87,8 @@ impl WarningCommand {
         code.spec().shown_by.contains(&self)
     }
 
-    /// Returns whether this command runs a search. It does if it shows any of the warnings that the search finds.
+    /// Returns whether this command runs a search.
+    /// It does if it shows any of the warnings that the search finds.
     pub fn runs(self, search: WarningSearch) -> bool {
         WarningCode::ALL
             .iter()
@@ -102,7 +105,8 @@ impl WarningCommand {
 mod tests {
     use super::*;
 
-    /// Each command can call only some searches. It would silently miss a warning that another search finds.
+    /// Each command can call only some searches.
+    /// It would silently miss a warning that another search finds.
     #[test]
     fn each_command_is_able_to_run_its_searches() {
         use WarningCommand::{Check, Doctor, Reload, Serve};

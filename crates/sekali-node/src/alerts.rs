@@ -1,11 +1,13 @@
 //! Checks alert conditions, and emits alerts as events of the built-in source `sekali`.
 //!
-//! Each condition, such as one source having dead letters, is an entity. Each alert says that the condition began, continues or
-//! ended, and is the entity's next version. The version is part of the event id. So if several nodes see the same condition, their
-//! alerts are duplicates and only one is stored, and no node has to keep any state.
+//! Each condition, such as one source having dead letters, is an entity. Each alert says that the
+//! condition began, continues or ended, and is the entity's next version. The version is part of
+//! the event id. So if several nodes see the same condition, their alerts are duplicates and only
+//! one is stored, and no node has to keep any state.
 //!
-//! An alert is then handled like any event: it is stored, applied by the effects in `[[alerts.effect]]`, and delivered with retries.
-//! The one alert that cannot wait for the database is in [`direct`].
+//! An alert is then handled like any event: it is stored, applied by the effects in
+//! `[[alerts.effect]]`, and delivered with retries. The one alert that cannot wait for the database
+//! is in [`direct`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +58,8 @@ struct AlertData {
     state: AlertState,
     /// The number of affected events or messages.
     count: i64,
-    /// When the latest of them was affected. For a backlog, when the oldest arrived. For a secret, when it expires.
+    /// When the latest of them was affected. For a backlog, when the oldest arrived.
+    /// For a secret, when it expires.
     at: Timestamp,
 }
 
@@ -96,8 +99,8 @@ type ActiveConditions = BTreeMap<ConditionKey, HealthProblem>;
 /// The number and content of the latest alert, by kind and subject.
 type SentAlerts = BTreeMap<ConditionKey, (i64, Option<Alert>)>;
 
-/// The pause after a check is at least this many times as long as the check took, up to `alerts.every`. Counting a long queue is
-/// expensive.
+/// The pause after a check is at least this many times as long as the check took, up to
+/// `alerts.every`. Counting a long queue is expensive.
 const PAUSE_FACTOR: u32 = 10;
 
 /// What a check has found out about the next [`MAX_REST`].
@@ -143,8 +146,8 @@ impl Alerts {
             )
             .await;
 
-            // An active node checks after every pause, so that it alerts quickly. An idle node checks only at `alerts.every`, and
-            // only if something may have changed.
+            // An active node checks after every pause, so that it alerts quickly.
+            // An idle node checks only at `alerts.every`, and only if something may have changed.
             let is_active = self.node.is_active();
             if checked_at.elapsed() < every && !is_active {
                 continue;
@@ -190,7 +193,8 @@ impl Alerts {
         let (health, forecast) =
             Health::read_with_forecast(&self.store, &self.health, &is_alerted, MAX_REST).await?;
 
-        // An outage may have ended before any node could store an alert about it. It counts as active for this one check.
+        // An outage may have ended before any node could store an alert about it.
+        // It counts as active for this one check.
         let unreported = health
             .facts
             .ended_outages()
@@ -205,7 +209,8 @@ impl Alerts {
             now_ms + millis(MAX_REST),
             again_ms,
         );
-        // Pending work can stall or keep failing without a trace in the database, which the forecast would miss.
+        // Pending work can stall or keep failing without a trace in the database, which the
+        // forecast would miss.
         let may_rest =
             due_now.is_empty() && due_later.is_empty() && !health.facts.depth.has_pending();
 
@@ -214,7 +219,8 @@ impl Alerts {
                 continue;
             }
 
-            // If another node has emitted the same alert first, this one is a duplicate and is not logged.
+            // If another node has emitted the same alert first, this one is a duplicate and is not
+            // logged.
             if self.emitter.emit(&alert.body()).await?.outcome == Outcome::Accepted {
                 tracing::info!(
                     target: "sekali::alerts",
@@ -232,9 +238,11 @@ impl Alerts {
         })
     }
 
-    /// Returns whether an alert would report failures as resolved although their retry has not succeeded yet.
+    /// Returns whether an alert would report failures as resolved although their retry has not
+    /// succeeded yet.
     ///
-    /// That happens after a redrive: the events or messages no longer count as failing, but still wait for their next attempt.
+    /// That happens after a redrive: the events or messages no longer count as failing, but still
+    /// wait for their next attempt.
     async fn is_premature(&self, alert: &AlertData, health: &Health) -> Result<bool> {
         let id = alert.subject.clone();
         let is_paused = health.facts.is_paused(&id);
@@ -254,7 +262,8 @@ fn by_condition(problems: impl IntoIterator<Item = HealthProblem>) -> ActiveCond
     problems.into_iter().map(with_key).collect()
 }
 
-/// Returns whether an outage that has ended still needs an alert, because it is newer than the last alert of its kind.
+/// Returns whether an outage that has ended still needs an alert, because it is newer than the last
+/// alert of its kind.
 fn is_unreported(outage: &HealthProblem, sent: &SentAlerts) -> bool {
     match sent.get(&(outage.kind, outage.subject.clone())) {
         Some((_, Some(last))) => {
@@ -266,8 +275,9 @@ fn is_unreported(outage: &HealthProblem, sent: &SentAlerts) -> bool {
 
 /// Returns the entity type of a kind's alerts, if it is not the kind's name.
 ///
-/// Nodes of 0.1.1 know the names of these two kinds, but do not check for them. They would find the conditions inactive and resolve
-/// the alerts. Under another entity type, those nodes ignore the alerts.
+/// Nodes of 0.1.1 know the names of these two kinds, but do not check for them. They would find the
+/// conditions inactive and resolve the alerts. Under another entity type, those nodes ignore the
+/// alerts.
 fn entity_type(kind: ProblemKind) -> Option<&'static str> {
     match kind {
         ProblemKind::Stalled => Some("source_stalled"),
@@ -301,7 +311,8 @@ fn is_active(sent: &SentAlerts, key: &ConditionKey) -> bool {
 /// Returns the alerts to emit now.
 fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    // Resolutions go first. When a secret expires, "the warning is resolved" must come before "the secret has expired".
+    // Resolutions go first. When a secret expires, "the warning is resolved" must come before "the
+    // secret has expired".
     let is_resolved = |key: &&ConditionKey| is_active(sent, key) && !active.contains_key(key);
     for key in sent.keys().filter(is_resolved) {
         let nothing = HealthProblem::new(key.0, &key.1, 0, now_ms, String::new());

@@ -1,7 +1,8 @@
-//! Loads and validates the configuration: a TOML file, with secrets from the environment or from files.
+//! Loads and validates the configuration: a TOML file, with secrets from the environment or from
+//! files.
 //!
-//! This is the only module that reads the environment. An unknown key is an error that names its line and the closest
-//! known key, so a typo never silently disables a protection.
+//! This is the only module that reads the environment. An unknown key is an error that names its
+//! line and the closest known key, so a typo never silently disables a protection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -192,7 +193,8 @@ pub struct LogConfig {
 pub struct Config {
     /// The edition that the file has chosen, which selects its defaults.
     pub edition: Edition,
-    /// A `.env` file. It supplies the variables that the configuration refers to and the environment lacks.
+    /// A `.env` file. It supplies the variables that the configuration refers to and the
+    /// environment lacks.
     env_file: Option<PathBuf>,
     pub(crate) server: ServerConfig,
     /// The database.
@@ -315,8 +317,8 @@ impl Config {
         reload::shared_digest_of(&self.file.1)
     }
 
-    /// Prepares this configuration to replace `former` in a reload. Also returns the changed settings that need a
-    /// restart.
+    /// Prepares this configuration to replace `former` in a reload.
+    /// Also returns the changed settings that need a restart.
     pub(crate) fn replacing(mut self, former: &Self) -> (Self, Vec<&'static str>) {
         let startup = former
             .startup
@@ -325,7 +327,8 @@ impl Config {
         let needs_restart = reload::needs_restart(&self, &startup);
         self.startup = Some(startup);
 
-        // These settings keep their running values, because the database sessions and the listeners were opened with them.
+        // These settings keep their running values, because the database sessions and the listeners
+        // were opened with them.
         self.worker.lease = former.worker.lease;
         self.server.drain = former.server.drain;
         self.tls.clone_from(&former.tls);
@@ -336,7 +339,8 @@ impl Config {
     pub fn placed(&self, error: Error) -> Error {
         match error {
             Error::Config { field, problem } => {
-                // The built-in source of alerts is configured in `[alerts]`, so its errors name that table.
+                // The built-in source of alerts is configured in `[alerts]`, so its errors name
+                // that table.
                 let field = field
                     .strip_prefix(&format!("source.{ALERTS}."))
                     .filter(|_| self.alerts.is_some())
@@ -418,19 +422,22 @@ impl Config {
             .map_err(|error| self.placed(error).into())
     }
 
-    /// Sets the tenant of all events of a test, if their source has `secrets_query`. It applies to [`Self::sources_without_secrets`].
+    /// Sets the tenant of all events of a test, if their source has `secrets_query`.
+    /// It applies to [`Self::sources_without_secrets`].
     pub fn assume_tenant(&mut self, tenant: &str) {
         self.test_tenant = Some(tenant.to_owned());
     }
 
-    /// Builds a source for sending events as its provider would. It has no forward and no API URL, so needs none of their variables.
+    /// Builds a source for sending events as its provider would.
+    /// It has no forward and no API URL, so needs none of their variables.
     pub fn sender(&self, id: Option<&str>) -> anyhow::Result<Source> {
         let mut source = self.source_or_only(id)?.clone();
         source.forward = None;
         self.without_api(source)
     }
 
-    /// Builds a source for calling its forward. It has no API URL, so that URL's variable need not be set.
+    /// Builds a source for calling its forward.
+    /// It has no API URL, so that URL's variable need not be set.
     pub fn with_forward(&self, id: &str) -> anyhow::Result<Source> {
         self.without_api(self.source_or_only(Some(id))?.clone())
     }
@@ -476,7 +483,8 @@ impl Config {
         self.admin.as_ref().map_or(&[], |admin| &admin.private)
     }
 
-    /// Returns a function that takes a source's id and a body, and removes the private values and the sender's secret.
+    /// Returns a function that takes a source's id and a body, and removes the private values and
+    /// the sender's secret.
     pub fn redactor(&self) -> impl Fn(&str, &[u8]) -> Vec<u8> {
         let fields = |source: &SourceDefinition| (source.id.clone(), source.body_secrets());
         let secrets: HashMap<_, _> = self.source.iter().map(fields).collect();

@@ -1,4 +1,5 @@
-//! The publishers for brokers, files and standard output. The HTTP publisher is in `sekali_sources::outbox`.
+//! The publishers for brokers, files and standard output.
+//! The HTTP publisher is in `sekali_sources::outbox`.
 
 use std::path::PathBuf;
 use std::time::Duration;

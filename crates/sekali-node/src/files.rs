@@ -1,7 +1,8 @@
 //! Reads the config file and the files that it names.
 //!
-//! Any of them may be a pipe, as in `--config <(sops -d sekali.toml)`. Reading fails if a pipe has no writer, or if a device never
-//! ends. Once a pipe has a writer there is no timeout, since the writer may be asking for a password.
+//! Any of them may be a pipe, as in `--config <(sops -d sekali.toml)`. Reading fails if a pipe has
+//! no writer, or if a device never ends. Once a pipe has a writer there is no timeout, since the
+//! writer may be asking for a password.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
@@ -53,7 +54,8 @@ fn open_pipe(path: &Path) -> io::Result<File> {
     let owned = path.to_owned();
     std::thread::Builder::new().spawn(move || sender.send(File::open(owned)))?;
     opened.recv_timeout(WRITER_WITHIN.get()).unwrap_or_else(|_| {
-        // Unblock the thread by opening the writing end. Otherwise the thread would take the next writer away from a later reload.
+        // Unblock the thread by opening the writing end.
+        // Otherwise the thread would take the next writer away from a later reload.
         let _ = rustix::fs::open(path, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty());
         Err(io::Error::new(
             ErrorKind::TimedOut,

@@ -1,10 +1,11 @@
 //! One `sekali serve` process, and the file that configures it.
 //!
-//! [`config`] reads the file. [`run`] starts and stops what it describes: the listeners in `http`, the publishers in
-//! [`destination`], `alerts` and [`telemetry`]. `node` writes the process's report to the database, where `sekali status` and
-//! `sekali reload` read it.
+//! [`config`] reads the file. [`run`] starts and stops what it describes: the listeners in `http`,
+//! the publishers in [`destination`], `alerts` and [`telemetry`]. `node` writes the process's
+//! report to the database, where `sekali status` and `sekali reload` read it.
 //!
-//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
+//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release
+//! may change any item.
 //!
 //! # Layers
 //!

@@ -1,13 +1,16 @@
 //! This process as a node: its report, its heartbeat, and its records of outages and handlers.
 //!
-//! **Reports.** Each `serve` process writes a report to its row in `webhook_nodes`. It sends this heartbeat every ten seconds, and
-//! within a second if the report changes. `sekali_status::health` checks the reports of all nodes for problems.
+//! **Reports.** Each `serve` process writes a report to its row in `webhook_nodes`. It sends this
+//! heartbeat every ten seconds, and within a second if the report changes. `sekali_status::health`
+//! checks the reports of all nodes for problems.
 //!
-//! **Reloads.** `sekali reload` uses the same rows. It writes a request number there, which the node reads with its next heartbeat.
-//! The node answers in its report, as `run::reload` describes. The [`LocalNode`] itself outlives reloads.
+//! **Reloads.** `sekali reload` uses the same rows. It writes a request number there, which the
+//! node reads with its next heartbeat. The node answers in its report, as `run::reload` describes.
+//! The [`LocalNode`] itself outlives reloads.
 //!
-//! **Outages.** While the database is down, the node cannot record that it refuses deliveries. What it cannot write stays in memory
-//! until the database is back. These records are evidence for people, and no event depends on them.
+//! **Outages.** While the database is down, the node cannot record that it refuses deliveries. What
+//! it cannot write stays in memory until the database is back. These records are evidence for
+//! people, and no event depends on them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,7 +41,8 @@ use crate::tls::Tls;
 /// How often the node checks whether it has something new to report.
 const TICK: Duration = Duration::from_secs(1);
 
-/// A sender's clock offset is reported again only if it changes by more than this. Each change causes a heartbeat.
+/// A sender's clock offset is reported again only if it changes by more than this.
+/// Each change causes a heartbeat.
 const SAME_OFFSET_SECONDS: u64 = 5;
 
 const NO_ANSWER: &str = "the database did not answer in time";
@@ -84,7 +88,8 @@ fn outage(kind: OutageKind, subject: &str, now_ms: i64) -> Outage {
 }
 
 impl UnrecordedOutages {
-    /// Notes a failed write, which begins or extends the outage of the database. Without a `cause`, the previous one is kept.
+    /// Notes a failed write, which begins or extends the outage of the database.
+    /// Without a `cause`, the previous one is kept.
     fn store_failed(&mut self, cause: Option<String>) -> &mut Outage {
         let now_ms = Clock::System.now_ms();
         let failure = self
@@ -183,12 +188,14 @@ impl LocalNode {
         *lock(&self.tenants) = tenants;
     }
 
-    /// Makes the next tick send a heartbeat, so that a reload request is seen without waiting for the regular heartbeat.
+    /// Makes the next tick send a heartbeat, so that a reload request is seen without waiting for
+    /// the regular heartbeat.
     pub(crate) fn expect_reload_request(&self) {
         self.is_heartbeat_wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the node had traffic, or a change in its report, within [`timings::ACTIVE_FOR`].
+    /// Returns whether the node had traffic, or a change in its report, within
+    /// [`timings::ACTIVE_FOR`].
     pub(crate) fn is_active(&self) -> bool {
         lock(&self.active_at).elapsed() < timings::ACTIVE_FOR.get()
     }
@@ -215,7 +222,8 @@ impl LocalNode {
 
     /// Periodically records what handlers have done, and the webhooks that came to an unknown path.
     ///
-    /// This is separate from [`Self::keep_reporting`], so that a failure here does not count as an outage that refuses deliveries.
+    /// This is separate from [`Self::keep_reporting`], so that a failure here does not count as an
+    /// outage that refuses deliveries.
     async fn keep_recording(&self, store: &Store) {
         loop {
             tokio::time::sleep(timings::RECORD_HANDLERS.get()).await;
@@ -249,7 +257,8 @@ impl LocalNode {
                 *lock(&self.active_at) = Instant::now();
             }
 
-            // During an outage every tick sends a heartbeat, so that the node soon notices when the database is back.
+            // During an outage every tick sends a heartbeat, so that the node soon notices when the
+            // database is back.
             let is_wanted = self.is_heartbeat_wanted.swap(false, Ordering::Relaxed)
                 || report.store_failure.is_some();
             let mut written = Ok(());
@@ -262,8 +271,9 @@ impl LocalNode {
                 written = within_timeout(self.record_outages(store, false)).await;
             }
 
-            // On SQLite, a timeout may only mean that the single writer is busy with a slow effect, which is not an outage. If
-            // deliveries really fail, the observer's methods record that.
+            // On SQLite, a timeout may only mean that the single writer is busy with a slow effect,
+            // which is not an outage. If deliveries really fail, the observer's methods record
+            // that.
             let is_only_slow = store.is_alone()
                 && matches!(written, Err(Error::Unreachable { .. } | Error::Busy { .. }));
             if let Err(error) = written
@@ -281,7 +291,8 @@ impl LocalNode {
         }
     }
 
-    /// Records the outages and handler runs that are still in memory, and that the node has stopped.
+    /// Records the outages and handler runs that are still in memory, and that the node has
+    /// stopped.
     pub(crate) async fn leave(&self, store: &Store) {
         let left = async {
             self.record_outages(store, true).await?;
@@ -328,14 +339,16 @@ impl LocalNode {
         self.report.send_modify(|report| report.tenants = tenants);
     }
 
-    /// Copies the expiry of the certificate into the report. That also loads a renewed certificate if no sender connects.
+    /// Copies the expiry of the certificate into the report.
+    /// That also loads a renewed certificate if no sender connects.
     fn publish_certificate(&self) {
         let expires_at = self.tls.as_deref().and_then(Tls::expires_at_ms);
         self.report
             .send_modify(|report| report.certificate_expires_at = expires_at);
     }
 
-    /// Records the lost deliveries. Also records the outage of the database, once it is over or the node stops.
+    /// Records the lost deliveries. Also records the outage of the database, once it is over or the
+    /// node stops.
     async fn record_outages(&self, store: &Store, is_stopping: bool) -> Result<()> {
         let node_id = self.report.borrow().id.clone();
         let record = async |outage: &Outage| {
@@ -353,8 +366,9 @@ impl LocalNode {
         for lost in all_lost {
             let is_recorded = record(&lost).await?.is_some();
 
-            // The entry stays in memory until the refusals have stopped, so that later ones are added to the same row. It also
-            // stays if a delivery was refused during the write above.
+            // The entry stays in memory until the refusals have stopped, so that later ones are
+            // added to the same row. It also stays if a delivery was refused during the write
+            // above.
             let is_done = |_: &String, current: &mut Outage| {
                 current.subject == lost.subject
                     && current.refused == lost.refused
@@ -365,8 +379,9 @@ impl LocalNode {
             }
         }
 
-        // The outage is over once nothing has failed for a while and a probe succeeds. A heartbeat does not prove that
-        // deliveries can be stored, because a heartbeat needs no free disk space and uses different privileges.
+        // The outage is over once nothing has failed for a while and a probe succeeds. A heartbeat
+        // does not prove that deliveries can be stored, because a heartbeat needs no free disk
+        // space and uses different privileges.
         let Some(failure) = self.unrecorded().store.clone().filter(is_calm) else {
             return Ok(());
         };
@@ -447,7 +462,8 @@ impl Observer for LocalNode {
 
 /// Fails if deliveries still cannot be stored.
 ///
-/// The probe is skipped if the database role may not read the nodes' reports. A missing privilege on the inbox then goes unnoticed too.
+/// The probe is skipped if the database role may not read the nodes' reports.
+/// A missing privilege on the inbox then goes unnoticed too.
 async fn probe(store: &Store, node_id: &str) -> Result<()> {
     if if_granted(store.read(sekali_status::nodes::ReadNodes).await)?.is_some() {
         probe_store(store, node_id).await?;

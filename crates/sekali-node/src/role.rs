@@ -29,7 +29,8 @@ impl Role {
         self != Self::Ingest
     }
 
-    /// Fails if the role would do nothing, or if the database cannot be shared with other processes.
+    /// Fails if the role would do nothing, or if the database cannot be shared with other
+    /// processes.
     pub fn check(self, config: &Config) -> anyhow::Result<()> {
         if self == Self::Worker && config.worker.count == Some(0) {
             bail!("worker.count: must be at least 1 with --role worker");

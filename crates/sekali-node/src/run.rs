@@ -35,7 +35,8 @@ pub use reload::Reload;
 use reload::Reloader;
 use serving::{ProcessState, RunningServices};
 
-/// How long a shutdown keeps accepting connections and answering 503, so that a load balancer notices it.
+/// How long a shutdown keeps accepting connections and answering 503, so that a load balancer
+/// notices it.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The server's listening sockets.
@@ -66,8 +67,8 @@ impl Listeners {
         })
     }
 
-    /// Returns the configured addresses that are in use, as they are if the server is already running. Any other
-    /// failure to bind is an error.
+    /// Returns the configured addresses that are in use, as they are if the server is already
+    /// running. Any other failure to bind is an error.
     pub async fn in_use(config: &Config) -> anyhow::Result<Vec<SocketAddr>> {
         let always = [config.internal_listen()?, config.listen()?];
         let mut in_use = Vec::new();
@@ -111,7 +112,8 @@ impl Listeners {
 
 /// Opens the store for a command. Does not create a missing database.
 pub async fn open_store(config: &Config) -> anyhow::Result<Store> {
-    // This comes before the check for the file, because its error about an interrupted restore explains a missing file better.
+    // This comes before the check for the file, because its error about an interrupted restore
+    // explains a missing file better.
     let settings = config.store_settings(StoreSettings::beside)?;
     if let Database::Sqlite(path) = &settings.database
         && !path.exists()
@@ -164,7 +166,8 @@ pub async fn migrate_store_with(
 
 /// Opens the store, and reports it if that has migrated the schema.
 ///
-/// Otherwise, an operator who has rolled back to an earlier release would not notice that the rollback was undone.
+/// Otherwise, an operator who has rolled back to an earlier release would not notice that the
+/// rollback was undone.
 async fn open(settings: StoreSettings) -> anyhow::Result<Store> {
     let is_serving = settings.exclusive;
     let store = Store::open(settings).await?;
@@ -214,7 +217,8 @@ pub async fn run(
     let mut reloader = Reloader::new(reload, config.clone(), &process).await;
     process.node.join(&process.store).await;
 
-    // There are two stop signals, because metrics and the console stay available until the public listener has drained.
+    // There are two stop signals, because metrics and the console stay available until the public
+    // listener has drained.
     let (stop_public, public_stopping) = watch::channel(false);
     let (stop_internal, internal_stopping) = watch::channel(false);
     let limits = ConnectionLimits::of_process(config.server.max_connections);
@@ -270,7 +274,8 @@ pub async fn run(
         async |(node, store)| node.run(&store).await,
     );
 
-    // Serve until the stop signal. After each reload, the previous engine finishes its work in the background.
+    // Serve until the stop signal. After each reload, the previous engine finishes its work in the
+    // background.
     tokio::pin!(stop);
     let mut stopping_engines = JoinSet::new();
     loop {
@@ -313,13 +318,14 @@ pub async fn run(
 
 /// Returns a future that completes on SIGINT or SIGTERM.
 ///
-/// The handlers are installed by this call, not by the first poll, so that a signal cannot kill the process halfway
-/// through startup.
+/// The handlers are installed by this call, not by the first poll, so that a signal cannot kill the
+/// process halfway through startup.
 pub fn shutdown_signal() -> anyhow::Result<impl Future<Output = ()>> {
     let listen = |kind| signal(kind).context("could not listen for signals");
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
-    // SIGXFSZ would kill the process at the file size limit. With a handler, the write fails as on a full disk.
+    // SIGXFSZ would kill the process at the file size limit.
+    // With a handler, the write fails as on a full disk.
     drop(listen(SignalKind::from_raw(
         rustix::process::Signal::XFSZ.as_raw(),
     ))?);

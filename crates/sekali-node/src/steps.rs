@@ -1,7 +1,8 @@
-//! Prints the name of each transaction that has ended, so that a test of the binary can wait for it.
+//! Prints the name of each transaction that has ended, so that a test of the binary can wait for
+//! it.
 //!
-//! Only a debug build does this, and only if `SEKALI_TEST_STEPS` is set. Each line on standard output
-//! has the time at which the transaction began, its kind and its name:
+//! Only a debug build does this, and only if `SEKALI_TEST_STEPS` is set.
+//! Each line on standard output has the time at which the transaction began, its kind and its name:
 //!
 //! ```text
 //! 1796083200000 write apply events

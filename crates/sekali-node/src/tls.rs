@@ -1,7 +1,8 @@
 //! TLS termination, for deployments without a proxy.
 //!
-//! New connections and the node's heartbeat trigger a check of the certificate files, so a renewal needs no restart. If the new files
-//! are unusable, that is logged and the previous certificate stays.
+//! New connections and the node's heartbeat trigger a check of the certificate files, so a renewal
+//! needs no restart. If the new files are unusable, that is logged and the previous certificate
+//! stays.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -82,7 +83,8 @@ impl Tls {
                         current.modified = modified;
                         tracing::info!(target: "sekali::http::tls", event = "tls.reloaded", "TLS certificate reloaded");
                     }
-                    // Only one of the files may have been replaced so far. The next check tries again.
+                    // Only one of the files may have been replaced so far.
+                    // The next check tries again.
                     Err(error) => tracing::warn!(
                         target: "sekali::http::tls",
                         event = "tls.reload_failed",
@@ -122,7 +124,8 @@ fn read(certificate: &Path, key: &Path) -> anyhow::Result<LoadedCertificate> {
     })
 }
 
-/// Reads when the server's own certificate expires. The rest of its chain does not count, because a client may know another path.
+/// Reads when the server's own certificate expires.
+/// The rest of its chain does not count, because a client may know another path.
 fn expires_at_ms(certificate: &CertificateDer<'_>) -> Option<i64> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let not_after = certificate.tbs_certificate().validity().not_after;

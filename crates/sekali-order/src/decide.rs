@@ -1,4 +1,5 @@
-//! Decides what one event writes, whether it waits, and why. [`decide()`] runs these steps in order:
+//! Decides what one event writes, whether it waits, and why.
+//! [`decide()`] runs these steps in order:
 //!
 //! | step         | decides                                                                       |
 //! | ------------ | ----------------------------------------------------------------------------- |
@@ -8,8 +9,9 @@
 //! | `successors` | whether the event shows that tied events were applied in the wrong order      |
 //! | `state_keys` | the event's sort key for handlers that follow states                          |
 //!
-//! Nothing here does I/O. If a step needs a fact that the snapshot lacks, `?` ends the call with the name of that fact. The caller
-//! loads it and calls again from the start. Each fact costs a query, so the steps ask for a fact only after their cheap conditions.
+//! Nothing here does I/O. If a step needs a fact that the snapshot lacks, `?` ends the call with
+//! the name of that fact. The caller loads it and calls again from the start. Each fact costs a
+//! query, so the steps ask for a fact only after their cheap conditions.
 
 use std::borrow::Cow;
 
@@ -56,7 +58,8 @@ pub fn decide<'s>(
         successors: Vec::new(),
     };
 
-    // A stale event never waits for earlier versions, because its entity has already moved past them.
+    // A stale event never waits for earlier versions, because its entity has already moved past
+    // them.
     if let DecisionMode::Apply(options) = mode
         && let Some(entity) = &entity
         && decision.comparison.freshness == Freshness::Newer
@@ -86,7 +89,8 @@ pub fn decide<'s>(
         state_keys::place(event, entity.as_ref(), mode, snapshot, &mut decision)?;
     }
 
-    // State that the entity has inherited from an earlier preset revision is saved even if the event changes nothing.
+    // State that the entity has inherited from an earlier preset revision is saved even if the
+    // event changes nothing.
     if let Some(entity) = entity
         && let Cow::Owned(inherited) = entity.state
         && decision.changes.entity.is_none()
@@ -96,7 +100,8 @@ pub fn decide<'s>(
     Ok(decision)
 }
 
-/// Adds the writes of an event's effects to its decision, and what those writes change in the stored order.
+/// Adds the writes of an event's effects to its decision, and what those writes change in the
+/// stored order.
 fn decide_effects<'s>(
     event: &OrderEvent<'s>,
     entity: Option<&EntityBefore<'_, 's>>,
@@ -108,8 +113,9 @@ fn decide_effects<'s>(
     let mut decider = EffectDecider::new(event, entity, comparison, mode, snapshot)?;
     let result = decider.decide_all();
 
-    // An event that waits or fails still reports the writes that were decided until then. The caller checks their values, so
-    // a value that does not fit its column fails the event at once, and not after the wait.
+    // An event that waits or fails still reports the writes that were decided until then. The
+    // caller checks their values, so a value that does not fit its column fails the event at once,
+    // and not after the wait.
     decision.writes = decider.take_writes();
     match result {
         Ok(effects) => decision.effects = effects,

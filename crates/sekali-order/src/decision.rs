@@ -29,15 +29,17 @@ pub struct Decision<'s> {
     pub effects: Vec<EffectDecision<'s>>,
     /// The writes to run, in this order, each with the index of its plan.
     ///
-    /// If the event waits or fails, this has the writes that were decided up to that point. They do not run. But if one of them has a
-    /// value that its column cannot hold, the event fails at once.
+    /// If the event waits or fails, this has the writes that were decided up to that point. They do
+    /// not run. But if one of them has a value that its column cannot hold, the event fails at
+    /// once.
     pub writes: Vec<(usize, PlannedWrite<'s>)>,
-    /// What the caller has to [record](crate::Snapshot::record) in the snapshot once the writes have run.
+    /// What the caller has to [record](crate::Snapshot::record) in the snapshot once the writes
+    /// have run.
     pub changes: OrderChanges,
     /// The event's sort key, if it needs one.
     pub placement: Option<Placement>,
-    /// The events whose rows have to be [written again](crate::DecisionMode::Rewrite), because this event shows that a tie was
-    /// applied in the wrong order.
+    /// The events whose rows have to be [written again](crate::DecisionMode::Rewrite), because this
+    /// event shows that a tie was applied in the wrong order.
     pub successors: Vec<Successor>,
 }
 
@@ -50,16 +52,19 @@ pub enum Disposition {
     Wait(Reason, i64),
     /// The event cannot be applied as it is, and becomes a dead letter.
     Refuse(Failure),
-    /// Sekali's database role may not use a table that an effect needs. The event becomes a dead letter with this message.
+    /// Sekali's database role may not use a table that an effect needs.
+    /// The event becomes a dead letter with this message.
     LacksGrant(String),
 }
 
 /// The result of comparing an event with its entity, and any anomalies found.
 #[derive(Clone, Copy, Debug)]
 pub struct Comparison {
-    /// Whether the event is newer than the entity's last event. An imported object does not make a sender's event stale.
+    /// Whether the event is newer than the entity's last event.
+    /// An imported object does not make a sender's event stale.
     pub freshness: Freshness,
-    /// Whether the event is newer for the purpose of writing rows. Imported objects count here, because they write rows too.
+    /// Whether the event is newer for the purpose of writing rows.
+    /// Imported objects count here, because they write rows too.
     pub row_freshness: Freshness,
     /// Whether another event has the same version and different content.
     pub has_version_conflict: bool,
@@ -67,10 +72,11 @@ pub struct Comparison {
     pub is_version_regressed: bool,
     /// Whether earlier versions did not arrive in time.
     pub gap_timed_out: bool,
-    /// Whether the event belongs to the time before its entity's reset. It is then older than every event after the reset, whatever
-    /// its position is.
+    /// Whether the event belongs to the time before its entity's reset.
+    /// It is then older than every event after the reset, whatever its position is.
     pub precedes_reset: bool,
-    /// The tie-breaker that was used, if the entity's last event has the same version, time and rank.
+    /// The tie-breaker that was used, if the entity's last event has the same version, time and
+    /// rank.
     pub tie: Option<TieRule>,
 }
 
@@ -88,7 +94,8 @@ impl Comparison {
         }
     }
 
-    /// Returns whether a newer event of the entity was applied. If the entity's last event is applied again, it is not late.
+    /// Returns whether a newer event of the entity was applied.
+    /// If the entity's last event is applied again, it is not late.
     pub fn is_late(&self) -> bool {
         !matches!(
             self.freshness,
@@ -96,7 +103,8 @@ impl Comparison {
         )
     }
 
-    /// Returns the reason to store with the event's status: an anomaly, or else why the event is stale.
+    /// Returns the reason to store with the event's status: an anomaly, or else why the event is
+    /// stale.
     pub fn reason(&self) -> Option<Reason> {
         match self.freshness {
             Freshness::Stale(reason) => self.anomaly().or(Some(reason)),
@@ -123,7 +131,8 @@ impl Comparison {
 pub enum PlannedWrite<'s> {
     /// Upserts, updates or deletes one of the plan's rows.
     Row(RowWrite<'s>),
-    /// Deletes a row that has left a list. That may be another list than the plan's, such as one under a deleted parent.
+    /// Deletes a row that has left a list.
+    /// That may be another list than the plan's, such as one under a deleted parent.
     Leave(ListId, RowId),
     /// Runs the plan's statements.
     Statements(StatementsWrite<'s>),
@@ -138,12 +147,13 @@ pub enum PlannedWrite<'s> {
 pub struct RowWrite<'s> {
     /// The index of the list element that has the row's values. It is 0 for a single row.
     pub element: usize,
-    /// Whether to run an upsert of the columns of all effects on the table, instead of the effect's own statement. A late delete
-    /// needs that to reset columns.
+    /// Whether to run an upsert of the columns of all effects on the table, instead of the effect's
+    /// own statement. A late delete needs that to reset columns.
     pub is_widened: bool,
     /// The columns that do not get the event's own value.
     pub replaced: Vec<(&'s str, Replacement)>,
-    /// What happens if the row is absent. `None` if the write does not need the row to exist, as an upsert that creates it.
+    /// What happens if the row is absent.
+    /// `None` if the write does not need the row to exist, as an upsert that creates it.
     pub if_absent: Option<IfAbsent>,
     /// Whether the value in the row's version column may block the write.
     pub is_guarded: bool,
@@ -171,7 +181,8 @@ pub enum Replacement {
 pub struct StatementsWrite<'s> {
     /// The parameters that get null, because the rows that they look up are deleted.
     pub nulls: Vec<&'s str>,
-    /// What happens if the first statement changes nothing, because the row that the statements name is absent.
+    /// What happens if the first statement changes nothing, because the row that the statements
+    /// name is absent.
     pub if_absent: IfAbsent,
 }
 
@@ -195,10 +206,11 @@ pub struct Placement {
     pub sort_key: SortKey,
     /// The other events that got a higher key.
     pub raised: Vec<(EventSummary, HandlerPosition)>,
-    /// If this event has no time: the events that were forwarded before it, although they arrived later. They need new keys too.
+    /// If this event has no time: the events that were forwarded before it, although they arrived
+    /// later. They need new keys too.
     ///
-    /// Example: a restore is forwarded before the deletion that it undoes. Without a new key, the restore would sort below the
-    /// deletion.
+    /// Example: a restore is forwarded before the deletion that it undoes.
+    /// Without a new key, the restore would sort below the deletion.
     pub forwarded_earlier: Vec<EventSummary>,
     /// The keys that replace `sort_key` and `raised` for the destinations with `follow_states`.
     pub by_states: Vec<StatePlacement>,
@@ -225,7 +237,8 @@ pub enum LatestResend {
         /// The event's new key.
         sort_key: String,
     },
-    /// The event with this id cannot be sent, because its body is gone or the effect no longer sends it.
+    /// The event with this id cannot be sent, because its body is gone or the effect no longer
+    /// sends it.
     Lost(String),
 }
 

@@ -1,6 +1,7 @@
 //! The input of a decision: an event and the plans of its effects.
 //!
-//! The engine builds these types from the configuration and the payload. They name rows and columns, and have hardly any values.
+//! The engine builds these types from the configuration and the payload.
+//! They name rows and columns, and have hardly any values.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ pub struct OrderEvent<'s> {
     pub entity: EntityKey,
     /// The event's number in the inbox.
     pub seq: i64,
-    /// The event's position among its entity's events. An untimed event has the time of its arrival.
+    /// The event's position among its entity's events.
+    /// An untimed event has the time of its arrival.
     pub position: Position,
     /// When the event arrived, in milliseconds UTC.
     pub received_at_ms: i64,
@@ -36,17 +38,20 @@ pub struct OrderEvent<'s> {
     pub sequence: Option<SequenceValue>,
     /// What the preset's rules say about the event.
     pub remapped: RemappedEvent,
-    /// Whether the event is a variant that an operator accepted. Such an event is never ignored for its equal version.
+    /// Whether the event is a variant that an operator accepted.
+    /// Such an event is never ignored for its equal version.
     pub is_accepted_variant: bool,
     /// Whether this is the first attempt to apply the event.
     pub is_first_attempt: bool,
     /// Whether the event's last attempt waited for a row.
     pub has_waited_for_row: bool,
-    /// Whether an application or a route has answered the event. It then counts as applied, whatever its effects do.
+    /// Whether an application or a route has answered the event.
+    /// It then counts as applied, whatever its effects do.
     pub is_answered: bool,
     /// Whether the event is sent to an application's handlers, which order it by its sort key.
     pub needs_sort_key: bool,
-    /// The event's payment update for each destination with `follow_states`. No destination appears twice.
+    /// The event's payment update for each destination with `follow_states`.
+    /// No destination appears twice.
     pub handler_states: Vec<HandlerStateUpdate>,
     /// The plans of the effects that handle the event, in their configured order.
     pub plans: Vec<Plan<'s>>,
@@ -67,10 +72,11 @@ impl OrderEvent<'_> {
         self.position.is_placed() && !self.remapped.is_untimed
     }
 
-    /// Returns the event's entity and the plan's key, if the plan's row could be that entity's own row.
+    /// Returns the event's entity and the plan's key, if the plan's row could be that entity's own
+    /// row.
     ///
-    /// An entity's origins describe one row in each table, and compare events by position. So they cannot order the rows of a list,
-    /// or a write that goes by arrival.
+    /// An entity's origins describe one row in each table, and compare events by position.
+    /// So they cannot order the rows of a list, or a write that goes by arrival.
     pub fn possible_owner<'e>(
         &'e self,
         plan: &'e Plan<'e>,
@@ -99,8 +105,8 @@ impl OrderEvent<'_> {
 pub struct RemappedEvent {
     /// Other keys under which earlier events of the same entity may be stored.
     pub former_entities: Vec<EntityKey>,
-    /// The key of the event's entity under the source's current revision, if that differs from the stored key. A source on revision 1
-    /// uses revision 2 here, so that it can switch later.
+    /// The key of the event's entity under the source's current revision, if that differs from the
+    /// stored key. A source on revision 1 uses revision 2 here, so that it can switch later.
     pub new_entity: Option<EntityKey>,
     /// Whether the event has no position of its own and is ordered after its entity's last event.
     pub is_untimed: bool,
@@ -121,11 +127,11 @@ pub struct Plan<'s> {
     pub order: EffectOrder,
     /// What the effect does.
     pub action: PlanAction<'s>,
-    /// Set if the effect's values cannot be read from the event. The action then names no row, and has every column that the
-    /// effect maps.
+    /// Set if the effect's values cannot be read from the event.
+    /// The action then names no row, and has every column that the effect maps.
     pub failure: Option<Failure>,
-    /// Whether an import has found that the plan's rows already have its values. The event then becomes their origin without
-    /// writing them.
+    /// Whether an import has found that the plan's rows already have its values.
+    /// The event then becomes their origin without writing them.
     pub is_found_right: bool,
 }
 
@@ -180,7 +186,8 @@ impl<'s> Plan<'s> {
         single_row.into_iter().chain(rows_of_list)
     }
 
-    /// Returns the row of the list element with this index. A plan that is not a list returns its single row.
+    /// Returns the row of the list element with this index.
+    /// A plan that is not a list returns its single row.
     pub fn row(&self, element: usize) -> Option<&RowId> {
         match &self.action {
             PlanAction::List(list) => list.values.as_ref()?.rows.get(element)?.id.as_ref(),
@@ -190,7 +197,8 @@ impl<'s> Plan<'s> {
 
     /// Returns the order in which the plan's writes replace others in a shared row or a list.
     ///
-    /// Only upserts, updates and deletes can go by arrival. All other writes are recorded by their event's position.
+    /// Only upserts, updates and deletes can go by arrival.
+    /// All other writes are recorded by their event's position.
     pub(crate) fn row_order(&self) -> EffectOrder {
         match self.action {
             PlanAction::Row(_) | PlanAction::List(_) => self.order,
@@ -208,7 +216,8 @@ pub struct EffectKey<'s> {
     pub shape: &'s KeyShape,
     /// The key's columns as the effect names them.
     pub columns: &'s [String],
-    /// For each column of the shape, whether its value is a literal. `None` if a column is looked up or comes from a list.
+    /// For each column of the shape, whether its value is a literal.
+    /// `None` if a column is looked up or comes from a list.
     pub constants: Option<&'s [bool]>,
 }
 
@@ -230,13 +239,15 @@ pub struct RowOperation<'s> {
 pub struct RowValues<'s> {
     /// The row. `None` if its whole key is null.
     pub id: Option<RowId>,
-    /// The ordered columns that get a value. For a delete, these are the columns that it resets if a newer upsert keeps the row.
+    /// The ordered columns that get a value.
+    /// For a delete, these are the columns that it resets if a newer upsert keeps the row.
     pub columns: Vec<&'s str>,
     /// The columns that get a value only in a new row.
     pub new_row_columns: Vec<&'s str>,
     /// The values that are looked up.
     pub lookups: Vec<Lookup<'s>>,
-    /// Each [guarded](RowPlan::guards) column that gets a text, with that text. This crate sees no other column values.
+    /// Each [guarded](RowPlan::guards) column that gets a text, with that text.
+    /// This crate sees no other column values.
     pub guarded: Vec<(&'s str, String)>,
 }
 
@@ -253,7 +264,8 @@ impl RowValues<'_> {
     }
 }
 
-/// A value that is found in another row, such as the primary key of the customer with a given Stripe id.
+/// A value that is found in another row, such as the primary key of the customer with a given
+/// Stripe id.
 #[derive(Clone, Debug)]
 pub struct Lookup<'s> {
     /// The column or parameter that gets the value.
@@ -282,17 +294,20 @@ pub struct RowPlan<'s> {
 }
 
 impl RowPlan<'_> {
-    /// Returns whether the decision may need the values that the user's row has in its guarded columns.
+    /// Returns whether the decision may need the values that the user's row has in its guarded
+    /// columns.
     pub fn may_be_guarded(&self) -> bool {
         self.guards
             .iter()
             .any(|guard| !guard.keep.is_empty() || self.reports_no_money())
     }
 
-    /// Returns whether `value` in a guard's column may change a decision that was made while the row was absent.
+    /// Returns whether `value` in a guard's column may change a decision that was made while the
+    /// row was absent.
     ///
-    /// Example: an "expired" event finds no row for its order, and so cannot lock one. Before the event inserts the row, the shop
-    /// creates it as PAID. The event has to be decided again, or it would overwrite that payment.
+    /// Example: an "expired" event finds no row for its order, and so cannot lock one. Before the
+    /// event inserts the row, the shop creates it as PAID. The event has to be decided again, or it
+    /// would overwrite that payment.
     pub fn may_be_stopped_by(&self, guard: &Guard, value: &str) -> bool {
         let writes_same_value = self.values.guarded_text(&guard.column) == Some(value);
         if writes_same_value {
@@ -383,7 +398,8 @@ pub struct ListValues<'s> {
 pub enum ParentReference<'s> {
     /// By values that are looked up.
     LookedUp(Vec<Lookup<'s>>),
-    /// By a foreign key to this row. The text is the name of the row's table, as the database spells it.
+    /// By a foreign key to this row. The text is the name of the row's table, as the database
+    /// spells it.
     ForeignKey(RowId, String),
     /// Nothing shows which table has the parent.
     Unknown,
@@ -396,7 +412,8 @@ pub struct StatementsPlan<'s> {
     pub row: Option<StatementRow<'s>>,
     /// What the statements do to each ordered table that they may write.
     pub writes: Vec<(&'s OrderedTable, TableWrite)>,
-    /// Whether `latest_wins` compares the columns that the statements write. Otherwise any newer event of the entity skips them.
+    /// Whether `latest_wins` compares the columns that the statements write.
+    /// Otherwise any newer event of the entity skips them.
     pub compares_columns: bool,
     /// How many columns are set, if the only statement is an update.
     pub only_sets: Option<usize>,
@@ -422,7 +439,8 @@ pub struct StatementRow<'s> {
 /// What statements do to one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableWrite {
-    /// The kind of change. It is [`RowChange::Replace`] if the statements insert, or if it is unknown what they do.
+    /// The kind of change. It is [`RowChange::Replace`] if the statements insert, or if it is
+    /// unknown what they do.
     pub change: RowChange,
     /// The columns that the `update` statements set, in lower case.
     pub columns: Vec<String>,
@@ -435,7 +453,8 @@ impl TableWrite {
         columns: Vec::new(),
     };
 
-    /// Lists those of a table's `columns` that the statements write. A delete or an insert counts as writing all of them.
+    /// Lists those of a table's `columns` that the statements write.
+    /// A delete or an insert counts as writing all of them.
     pub fn among<'c>(&self, columns: &'c [String]) -> Vec<&'c str> {
         let writes_whole_row = matches!(self.change, RowChange::Delete | RowChange::Replace);
         let is_written = |name: &&str| {

@@ -1,4 +1,5 @@
-//! The identities of rows, lists and events. Rows and lists are identified without a query, even if their keys have lookups.
+//! The identities of rows, lists and events.
+//! Rows and lists are identified without a query, even if their keys have lookups.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use sha2::{Digest as _, Sha256};
 pub struct KeyShape {
     /// The table, as [`table_identity`] names it.
     pub table: String,
-    /// The columns in alphabetical order, each with its lookup: `customer_id>customers.stripe_id,sku`.
+    /// The columns in alphabetical order, each with its lookup:
+    /// `customer_id>customers.stripe_id,sku`.
     pub columns: String,
 }
 
@@ -21,7 +23,8 @@ impl KeyShape {
         digest([Some(&*self.columns)])
     }
 
-    /// Returns the index of a column in the key. `signature` is the column's name with its lookup, as in [`Self::columns`].
+    /// Returns the index of a column in the key.
+    /// `signature` is the column's name with its lookup, as in [`Self::columns`].
     pub fn index_of(&self, signature: &str) -> Option<usize> {
         self.columns
             .split(',')
@@ -29,7 +32,8 @@ impl KeyShape {
     }
 }
 
-/// The values of a row's key. Each is normalized for its column's type, so that equal values have equal text.
+/// The values of a row's key. Each is normalized for its column's type, so that equal values have
+/// equal text.
 pub type KeyValues = Arc<[Option<String>]>;
 
 /// A row of a user's table.
@@ -37,7 +41,8 @@ pub type KeyValues = Arc<[Option<String>]>;
 pub struct RowId {
     /// The row's table and key columns.
     pub shape: Arc<KeyShape>,
-    /// The values of those columns. A column with a lookup has the value that is searched for, and not the result.
+    /// The values of those columns. A column with a lookup has the value that is searched for, and
+    /// not the result.
     pub values: KeyValues,
 }
 
@@ -48,7 +53,8 @@ impl Hash for RowId {
 }
 
 impl RowId {
-    /// Returns this id with its values in lower case, to compare rows as a case-insensitive table does.
+    /// Returns this id with its values in lower case, to compare rows as a case-insensitive table
+    /// does.
     pub fn in_lower_case(&self) -> Self {
         let values = self
             .values
@@ -60,14 +66,16 @@ impl RowId {
         }
     }
 
-    /// Returns the key under which the row's origins are stored. It is a digest, because a key may be long or hold personal data.
+    /// Returns the key under which the row's origins are stored.
+    /// It is a digest, because a key may be long or hold personal data.
     pub fn digest(&self) -> String {
         let values = self.values.iter().map(Option::as_deref);
         digest([Some(&*self.shape.columns)].into_iter().chain(values))
     }
 }
 
-/// A list: the rows that an effect with `each` keeps for one parent, such as the items of one order.
+/// A list: the rows that an effect with `each` keeps for one parent, such as the items of one
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListId {
     /// The identity of the rows' table.
@@ -112,7 +120,8 @@ impl EventRef {
     }
 }
 
-/// Hashes a sequence of values. Each value is preceded by its length, so `["ab", "c"]` and `["a", "bc"]` get different digests.
+/// Hashes a sequence of values. Each value is preceded by its length, so `["ab", "c"]` and
+/// `["a", "bc"]` get different digests.
 pub fn digest<'v>(values: impl IntoIterator<Item = Option<&'v str>>) -> String {
     let mut digest = Sha256::new();
     for value in values {
@@ -123,12 +132,14 @@ pub fn digest<'v>(values: impl IntoIterator<Item = Option<&'v str>>) -> String {
     hex::encode(&digest.finalize()[..16])
 }
 
-/// Returns the digest of a row's value in a column that names its parent. The stored order keeps this in place of the value.
+/// Returns the digest of a row's value in a column that names its parent.
+/// The stored order keeps this in place of the value.
 pub fn parent_digest(signature: &str, value: Option<&str>) -> String {
     digest([Some(signature), value])[..16].to_owned()
 }
 
-/// Normalizes a table's name, so that `Orders`, `orders` and `public.orders` all have the same order.
+/// Normalizes a table's name, so that `Orders`, `orders` and `public.orders` all have the same
+/// order.
 pub fn table_identity(name: &str) -> String {
     let plain = name.strip_prefix("public.").or(name.strip_prefix("main."));
     plain.unwrap_or(name).to_ascii_lowercase()

@@ -1,19 +1,23 @@
 //! Decides what an event may write, when it has to wait, and why. Nothing here does I/O.
 //!
-//! Providers send events in any order. The rule that makes up for it is: **each column has the newest value that any event gave
-//! it.** So for each column of a user's row, Sekali remembers the event that gave the column its value. That event is the column's
-//! *origin*. A late event may write only the columns whose origins are older than it.
+//! Providers send events in any order. The rule that makes up for it is: **each column has the
+//! newest value that any event gave it.** So for each column of a user's row, Sekali remembers the
+//! event that gave the column its value. That event is the column's *origin*. A late event may
+//! write only the columns whose origins are older than it.
 //!
-//! Example: three events happen in the order `e1`, `e2`, `e3`, and arrive as `e1`, `e3`, `e2`. `e3` has only a name, and the others
-//! have a name and an email address. The late `e2` leaves the name alone, and still writes the email address.
+//! Example: three events happen in the order `e1`, `e2`, `e3`, and arrive as `e1`, `e3`, `e2`. `e3`
+//! has only a name, and the others have a name and an email address. The late `e2` leaves the name
+//! alone, and still writes the email address.
 //!
-//! Apart from states, this crate never sees the values of a row. It only says which event gives each column its value.
+//! Apart from states, this crate never sees the values of a row.
+//! It only says which event gives each column its value.
 //!
 //! # Deciding one event
 //!
-//! Workers, synchronous requests, forwards and replays all call [`decide()`]. It takes an [`OrderEvent`] with the plans of its
-//! effects, and a [`Snapshot`] of what is known about its entity and rows. It returns a [`Decision`] with the writes, the waits, the
-//! reasons and the sort key. If the snapshot lacks a fact, it names what the caller has to load first:
+//! Workers, synchronous requests, forwards and replays all call [`decide()`]. It takes an
+//! [`OrderEvent`] with the plans of its effects, and a [`Snapshot`] of what is known about its
+//! entity and rows. It returns a [`Decision`] with the writes, the waits, the reasons and the sort
+//! key. If the snapshot lacks a fact, it names what the caller has to load first:
 //!
 //! ```text
 //! loop {
@@ -25,24 +29,28 @@
 //! }
 //! ```
 //!
-//! Each call starts from the beginning and changes nothing. After the writes have run, the caller passes the decision's changes to
-//! [`Snapshot::record`], so that the next event of the batch sees them.
+//! Each call starts from the beginning and changes nothing. After the writes have run, the caller
+//! passes the decision's changes to [`Snapshot::record`], so that the next event of the batch sees
+//! them.
 //!
-//! A rebuild must also order writes whose values are gone, so it cannot use [`decide()`]. It has a second entry point, [`rebuild`],
-//! which folds all events of a row by the same rules.
+//! A rebuild must also order writes whose values are gone, so it cannot use [`decide()`].
+//! It has a second entry point, [`rebuild`], which folds all events of a row by the same rules.
 //!
 //! # Two rules do not trust the stored order
 //!
-//! - The application may have written the column that holds a payment's state, and no origin shows that. So a [`Guard`] looks at the
-//!   value in the user's row, under the row's lock. An absent row cannot be locked, so its write only inserts.
-//! - The configuration may have changed since the origins were stored. So a late event is also compared with the newer events of its
-//!   entity themselves, as today's configuration reads them. See [`PastEvent`].
+//! - The application may have written the column that holds a payment's state, and no origin shows
+//!   that. So a [`Guard`] looks at the value in the user's row, under the row's lock. An absent row
+//!   cannot be locked, so its write only inserts.
+//! - The configuration may have changed since the origins were stored. So a late event is also
+//!   compared with the newer events of its entity themselves, as today's configuration reads them.
+//!   See [`PastEvent`].
 //!
 //! # Handlers
 //!
-//! Events reach an application's handlers concurrently, and the libraries that run them know nothing of providers. So [`decide()`]
-//! also turns its decision about the order into a [`SortKey`], which a library only has to compare as bytes. With `follow_states`,
-//! the key also depends on the payment history of the buyer's order. See [`HandlerStateUpdate`].
+//! Events reach an application's handlers concurrently, and the libraries that run them know
+//! nothing of providers. So [`decide()`] also turns its decision about the order into a
+//! [`SortKey`], which a library only has to compare as bytes. With `follow_states`, the key also
+//! depends on the payment history of the buyer's order. See [`HandlerStateUpdate`].
 //!
 //! # Modules
 //!
@@ -54,11 +62,11 @@
 //! | `decide`   | applies the rules to one event                                             |
 //! | `rebuild`  | applies the rules to all stored events of a row                            |
 //!
-//! To add a rule, write its case in `tests/it/cases.rs` first. If the rule needs a new fact, add a [`MissingFact`]. The compiler then
-//! shows where the engine and the tests have to load it.
+//! To add a rule, write its case in `tests/it/cases.rs` first. If the rule needs a new fact, add a
+//! [`MissingFact`]. The compiler then shows where the engine and the tests have to load it.
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may
+//! change any item. Programs depend on `sekali`.
 
 mod decide;
 mod decision;

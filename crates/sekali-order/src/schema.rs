@@ -1,4 +1,5 @@
-//! The parts of the configuration that this crate needs: how each source orders its events, and what effects do to each table.
+//! The parts of the configuration that this crate needs: how each source orders its events, and
+//! what effects do to each table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +44,8 @@ pub enum SenderSequence<'s> {
     RisingId,
     /// A later event has a higher value in some field of its payload.
     RisingValue,
-    /// Each event has the values that it replaces. It may also have a state that its entity passes in one direction only.
+    /// Each event has the values that it replaces.
+    /// It may also have a state that its entity passes in one direction only.
     Follows(&'s Change, Option<&'s Progress>),
 }
 
@@ -77,8 +79,8 @@ pub struct OrderedTable {
     pub columns: Vec<String>,
     /// Whether handlers, statements or transitions may write the table.
     pub has_opaque_writes: bool,
-    /// Whether the effects name rows by different keys, such as `id` and `email`. Two keys may then mean the same row, so the
-    /// entity's own origins keep ordering its events across those keys.
+    /// Whether the effects name rows by different keys, such as `id` and `email`. Two keys may then
+    /// mean the same row, so the entity's own origins keep ordering its events across those keys.
     pub has_several_keys: bool,
 }
 
@@ -115,7 +117,8 @@ pub struct ListRules {
     pub parent: Vec<(String, String)>,
     /// The two keys that the list's rows may have: without the parent's columns, and with them.
     pub keys: [Arc<KeyShape>; 2],
-    /// Whether a complete list also deletes the parent's rows that no event ever listed. The setting is `delete_unknown`.
+    /// Whether a complete list also deletes the parent's rows that no event ever listed.
+    /// The setting is `delete_unknown`.
     pub deletes_unknown: bool,
 }
 
@@ -126,22 +129,25 @@ pub struct ListParent<'s> {
     pub list: &'s ListRules,
     /// The key of a parent.
     pub shape: Arc<KeyShape>,
-    /// For each column that names the parent in the list's rows, the matching column of the parent's key.
+    /// For each column that names the parent in the list's rows, the matching column of the
+    /// parent's key.
     pub columns: Vec<String>,
 }
 
 impl OrderSchema {
-    /// Returns whether an effect may delete rows of a table. A foreign key may name it with a schema that the effect omits.
+    /// Returns whether an effect may delete rows of a table.
+    /// A foreign key may name it with a schema that the effect omits.
     pub fn has_deletes(&self, name: &str) -> bool {
         self.tables
             .iter()
             .any(|(identity, table)| table.has_deletes && is_same_table(identity, name))
     }
 
-    /// Returns whether rows of a table may vanish with a row that an effect deletes, because they look it up directly or indirectly.
+    /// Returns whether rows of a table may vanish with a row that an effect deletes, because they
+    /// look it up directly or indirectly.
     ///
-    /// Example: invoices look up subscriptions, and subscriptions look up customers. If an effect deletes customers, a cascade may
-    /// remove an invoice.
+    /// Example: invoices look up subscriptions, and subscriptions look up customers.
+    /// If an effect deletes customers, a cascade may remove an invoice.
     pub(crate) fn may_be_orphaned(&self, name: &str) -> bool {
         let mut ancestors = BTreeSet::new();
         let mut to_visit = vec![name];
@@ -166,7 +172,8 @@ impl OrderSchema {
         lists.iter().find(|list| list.name == name)
     }
 
-    /// Returns whether a list deletes unknown rows. If several effects write the list, it is enough that one of them asks for it.
+    /// Returns whether a list deletes unknown rows.
+    /// If several effects write the list, it is enough that one of them asks for it.
     pub fn deletes_unknown(&self, id: &ListId) -> bool {
         let Some(table) = self.tables.get(&*id.table) else {
             return false;
@@ -177,7 +184,8 @@ impl OrderSchema {
             .any(|list| list.deletes_unknown && list.name == *id.name)
     }
 
-    /// Returns the list that a row belongs to. That is the list of the row's current parent, for the effect that wrote the row.
+    /// Returns the list that a row belongs to.
+    /// That is the list of the row's current parent, for the effect that wrote the row.
     pub fn list_of(&self, table: &str, position: &ListPosition) -> Option<ListId> {
         let list = self.list(table, position.list.as_ref()?)?;
         list.of(&position.parents)
@@ -193,14 +201,16 @@ impl TableRules {
 
     /// Returns whether a list in the table has `delete_unknown`.
     ///
-    /// All rows of the table are then shared, because an event of their parent may delete any of them.
+    /// All rows of the table are then shared, because an event of their parent may delete any of
+    /// them.
     pub fn has_clearing_list(&self) -> bool {
         self.lists.iter().any(|list| list.deletes_unknown)
     }
 }
 
 impl ListRules {
-    /// Returns the list of the parent with these digests. Returns `None` if a column that names the parent has no digest.
+    /// Returns the list of the parent with these digests.
+    /// Returns `None` if a column that names the parent has no digest.
     pub fn of(&self, parents: &BTreeMap<String, String>) -> Option<ListId> {
         let digests: Vec<&str> = self
             .parent
@@ -217,7 +227,8 @@ impl ListRules {
 }
 
 impl ListParent<'_> {
-    /// Returns the list whose parent is `row`. Returns `None` if `row` has another table or key than the parents.
+    /// Returns the list whose parent is `row`.
+    /// Returns `None` if `row` has another table or key than the parents.
     pub(crate) fn list_under(&self, row: &RowId) -> Option<ListId> {
         if row.shape != self.shape {
             return None;

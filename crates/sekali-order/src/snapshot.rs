@@ -1,7 +1,8 @@
-//! What is known when an event is decided: the locked entities, rows and lists of a transaction, and the facts that were read.
+//! What is known when an event is decided: the locked entities, rows and lists of a transaction,
+//! and the facts that were read.
 //!
-//! A snapshot loads nothing itself. If it lacks something, its methods return a [`MissingFact`]. The caller loads that and asks
-//! again.
+//! A snapshot loads nothing itself. If it lacks something, its methods return a [`MissingFact`].
+//! The caller loads that and asks again.
 //!
 //! | module       | has                                                           |
 //! | ------------ | ------------------------------------------------------------- |
@@ -49,7 +50,8 @@ pub struct Snapshot<'s> {
     pub owners: Option<TableOwners>,
     /// See [`MissingFact::ListParents`].
     pub list_parents: Option<Vec<ListParent<'s>>>,
-    /// The status of each event that the transaction has finished, by its number. The inbox may not have it yet.
+    /// The status of each event that the transaction has finished, by its number.
+    /// The inbox may not have it yet.
     pub finished: HashMap<i64, Status>,
     /// What was read for the present event.
     pub facts: Facts<'s>,
@@ -63,8 +65,9 @@ pub struct OrderChanges {
     pub(crate) lists: HashMap<ListId, SharedList>,
 }
 
-/// The state that a decision sees for its event's entity. It takes precedence over the snapshot's, because the entity may just have
-/// inherited it from its key under an earlier revision of the preset.
+/// The state that a decision sees for its event's entity. It takes precedence over the snapshot's,
+/// because the entity may just have inherited it from its key under an earlier revision of the
+/// preset.
 pub(crate) type InheritedEntity<'a> = Option<(&'a EntityKey, &'a EntityState)>;
 
 impl<'s> Snapshot<'s> {
@@ -102,13 +105,15 @@ impl<'s> Snapshot<'s> {
         }
     }
 
-    /// Returns whether Sekali's database role may store the order of rows. If not, only each entity's own order holds.
+    /// Returns whether Sekali's database role may store the order of rows.
+    /// If not, only each entity's own order holds.
     pub(crate) fn stores_rows(&self) -> Result<bool> {
         let owners = self.owners.as_ref().ok_or(MissingFact::Grants)?;
         Ok(owners.is_stored)
     }
 
-    /// Returns the entity that owns a row, if one does. The owner of the row's table must be loaded.
+    /// Returns the entity that owns a row, if one does.
+    /// The owner of the row's table must be loaded.
     pub fn owner_of(&self, id: &RowId) -> Option<EntityKey> {
         let owner = self.owners.as_ref()?.entities(&id.shape)?;
         owner.of_row(&id.values)
@@ -129,7 +134,8 @@ impl<'s> Snapshot<'s> {
         self.any_row(id, None)
     }
 
-    /// Returns the same as [`Self::row`], for a decision that may have changed the state of its entity.
+    /// Returns the same as [`Self::row`], for a decision that may have changed the state of its
+    /// entity.
     pub(crate) fn locked_row(
         &self,
         id: &RowId,
@@ -142,7 +148,8 @@ impl<'s> Snapshot<'s> {
         self.with_entity_only_writes(id, row, inherited)
     }
 
-    /// Returns the same as [`Self::peek`], for a decision that may have changed the state of its entity.
+    /// Returns the same as [`Self::peek`], for a decision that may have changed the state of its
+    /// entity.
     pub(crate) fn any_row(&self, id: &RowId, inherited: InheritedEntity<'_>) -> Result<SharedRow> {
         let row = match self.entries.row(id) {
             Some(row) => row,
@@ -160,7 +167,8 @@ impl<'s> Snapshot<'s> {
 
     /// Lists the rows that a list has, and so may have to delete.
     ///
-    /// There are none if the list or its key is no longer configured, because the stored values could then not name a row.
+    /// There are none if the list or its key is no longer configured, because the stored values
+    /// could then not name a row.
     pub fn members<'l>(
         &self,
         id: &ListId,
@@ -180,16 +188,18 @@ impl<'s> Snapshot<'s> {
         })
     }
 
-    /// Returns whether a list certainly lacks a row. If in doubt it returns false, because the caller would delete the row.
+    /// Returns whether a list certainly lacks a row.
+    /// If in doubt it returns false, because the caller would delete the row.
     ///
-    /// Example: a list has the item `ABC`, and the row is `abc`. A case-insensitive table has only one row for both, so the list
-    /// may have it.
+    /// Example: a list has the item `ABC`, and the row is `abc`.
+    /// A case-insensitive table has only one row for both, so the list may have it.
     pub fn lacks(&self, id: &ListId, list: &SharedList, row: &RowId) -> bool {
         let Some(rules) = self.schema.list(&id.table, &id.name) else {
             return false;
         };
 
-        // A row that is named by another key cannot be compared with the list's rows, and may be one of them.
+        // A row that is named by another key cannot be compared with the list's rows, and may be
+        // one of them.
         let has_key_of_list = rules.key_with(&row.shape.columns).is_some();
         if !has_key_of_list {
             return false;
@@ -211,10 +221,12 @@ impl<'s> Snapshot<'s> {
 
     /// Returns a row's entry, merged with the writes that are recorded only with the row's owner.
     ///
-    /// The owner made those writes while the row was still its own, or on a node of an older release.
+    /// The owner made those writes while the row was still its own, or on a node of an older
+    /// release.
     ///
-    /// Example: a customer's event of 10:05 has written its own row. Then a subscription's event of 10:00 writes the same row,
-    /// whose entry is still empty. The merged origins show the customer's event, so its columns are not overwritten.
+    /// Example: a customer's event of 10:05 has written its own row. Then a subscription's event of
+    /// 10:00 writes the same row, whose entry is still empty. The merged origins show the
+    /// customer's event, so its columns are not overwritten.
     fn with_entity_only_writes(
         &self,
         id: &RowId,
@@ -227,10 +239,12 @@ impl<'s> Snapshot<'s> {
         };
         let mut owner_origins = of_owner.origins;
 
-        // An entity assumes that its newest event wrote the row, but the row may show an older payment attempt. So the owner has no
-        // say about a column if the payment history already has that event, or a newer one, for the column.
+        // An entity assumes that its newest event wrote the row, but the row may show an older
+        // payment attempt. So the owner has no say about a column if the payment history already
+        // has that event, or a newer one, for the column.
         //
-        // Example: `a` is paid, and then `b` expires. The entity takes the expiry for the origin of `status`, but the row shows `a`.
+        // Example: `a` is paid, and then `b` expires.
+        // The entity takes the expiry for the origin of `status`, but the row shows `a`.
         for update in &row.payments.0 {
             let is_covered_by_update =
                 |origin: &Arc<Origin>| update.origin.is(origin) || update.origin.is_newer(origin);
@@ -249,7 +263,8 @@ impl<'s> Snapshot<'s> {
         Ok(row)
     }
 
-    /// Returns the origins that a row's owner has for the row. Returns `None` if there is no owner, or the row's entry has them all.
+    /// Returns the origins that a row's owner has for the row.
+    /// Returns `None` if there is no owner, or the row's entry has them all.
     fn entity_only_writes(
         &self,
         id: &RowId,
@@ -259,8 +274,8 @@ impl<'s> Snapshot<'s> {
             return Ok(None);
         };
 
-        // An entity stores only the positions of its events. A shared row's origins also need each event's arrival, which the inbox
-        // has.
+        // An entity stores only the positions of its events.
+        // A shared row's origins also need each event's arrival, which the inbox has.
         let row = owner.row();
         let indexed_origins = for_all(row.events(), |&index| -> Result<_> {
             let position = &owner.origins.events()[index];
@@ -279,7 +294,8 @@ impl<'s> Snapshot<'s> {
         }))
     }
 
-    /// Returns a row's owner, if it may have written the row without recording that in the row's entry.
+    /// Returns a row's owner, if it may have written the row without recording that in the row's
+    /// entry.
     fn owner_with_entity_only_writes(
         &self,
         id: &RowId,

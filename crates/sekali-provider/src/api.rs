@@ -1,7 +1,8 @@
-//! Calls a provider's API, for `reconcile`, `import`, `fetch` and `endpoint`. Only the configured host ever gets the key.
+//! Calls a provider's API, for `reconcile`, `import`, `fetch` and `endpoint`.
+//! Only the configured host ever gets the key.
 //!
-//! `client` sends requests, `pages` reads lists, `objects` reads objects, and `envelope` turns objects into events. `state` has
-//! the leases and rate limit pauses that nodes share.
+//! `client` sends requests, `pages` reads lists, `objects` reads objects, and `envelope` turns
+//! objects into events. `state` has the leases and rate limit pauses that nodes share.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -37,7 +38,8 @@ const LIMITS: FetchLimits = FetchLimits {
     keep_alive: true,
 };
 
-/// Resolves `env:NAME` or `file:PATH`. It is called again for each run, so that a key file can be replaced.
+/// Resolves `env:NAME` or `file:PATH`.
+/// It is called again for each run, so that a key file can be replaced.
 pub type ReadSecret = Box<dyn Fn(&str) -> Result<Vec<u8>, String> + Send + Sync>;
 
 /// What all requests to an API have in common. [`Api`] describes the fields.
@@ -90,7 +92,8 @@ impl ApiAccess {
 pub struct ProviderApi {
     pub(crate) source: Arc<str>,
     access: ApiAccess,
-    /// The header for a tenant that is a path of accounts, such as `acct_platform/acct_seller`. The usual one takes a single id.
+    /// The header for a tenant that is a path of accounts, such as `acct_platform/acct_seller`.
+    /// The usual one takes a single id.
     path_tenant_header: Option<String>,
     /// The values for templates.
     pub(crate) values: Settings,
@@ -182,7 +185,8 @@ impl ProviderApi {
             .filter(|_| !base_url.contains(['?', '#']))
             .ok_or_else(bad_url)?;
 
-        // Requests go only to this host. It may have a private address only if the user chose it, and not a preset.
+        // Requests go only to this host.
+        // It may have a private address only if the user chose it, and not a preset.
         let mut policy = FetchPolicy::hosts([&*host]).map_err(|_| bad_url())?;
         if settings.url.is_some() || is_described(settings) {
             policy = policy.allow_private();
@@ -243,7 +247,8 @@ impl ProviderApi {
         send_at
     }
 
-    /// Creates an error about the provider. `problem` must not quote a response, which may repeat the key.
+    /// Creates an error about the provider.
+    /// `problem` must not quote a response, which may repeat the key.
     pub(crate) fn error(&self, problem: impl std::fmt::Display) -> Error {
         Error::Unreachable {
             problem: format!("the API at {} {problem}", self.host),
@@ -256,7 +261,8 @@ fn is_described(settings: &ApiSettings) -> bool {
     settings.description.is_some() || settings.read.is_some()
 }
 
-/// Returns the host of a URL, with its port if it has one. The URL must use TLS, unless it stays on this machine, as with a mock.
+/// Returns the host of a URL, with its port if it has one.
+/// The URL must use TLS, unless it stays on this machine, as with a mock.
 fn host_of(url: &str) -> Option<String> {
     let uri = url.parse::<Uri>().ok()?;
     let is_safe = match uri.scheme_str()? {
@@ -320,7 +326,8 @@ pub(crate) fn require_settings<'t, E>(
     Err(config.error(&format!("api.settings.{name}"), problem))
 }
 
-/// Finds a setting that the templates use, and that has no value. A name that starts with `/` points into an item instead.
+/// Finds a setting that the templates use, and that has no value.
+/// A name that starts with `/` points into an item instead.
 pub(crate) fn first_unset<'t>(
     templates: impl Iterator<Item = &'t str>,
     values: &Settings,

@@ -1,6 +1,7 @@
 //! Checks how a source's webhook endpoint is set up at its provider.
 //!
-//! It only reads, and admits nothing. Tools that register endpoints have been known to delete those of other applications.
+//! It only reads, and admits nothing.
+//! Tools that register endpoints have been known to delete those of other applications.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ use crate::api::pages::Pager;
 use crate::api::received::{ReadReceived, SourceSample};
 use crate::api::state::{FinishRun, RunLease, RunStart};
 
-/// The longest time between two checks. An endpoint rarely changes, and reads cost quota, so one without problems is checked
-/// only at every tenth scheduled run, or after this time.
+/// The longest time between two checks. An endpoint rarely changes, and reads cost quota, so one
+/// without problems is checked only at every tenth scheduled run, or after this time.
 const LONGEST_PAUSE: Duration = Duration::from_hours(1);
 
 /// The check of one source's endpoint.
@@ -41,7 +42,8 @@ pub struct EndpointCheck {
 }
 
 impl EndpointCheck {
-    /// Creates the check, or returns `None` if the API does not show endpoints. Without a `public_url`, the path identifies ours.
+    /// Creates the check, or returns `None` if the API does not show endpoints.
+    /// Without a `public_url`, the path identifies ours.
     pub fn new(source: Arc<Source>, api: ProviderApi, public_url: Option<String>) -> Option<Self> {
         let (described, type_prefix) = match source.fetch() {
             Some(FetchRules::Thin(thin)) => (thin.endpoint.clone()?, thin.type_prefix.clone()),
@@ -56,7 +58,8 @@ impl EndpointCheck {
         })
     }
 
-    /// Asks the provider, and returns each problem with its remedy. If the provider does not answer, there is only a note.
+    /// Asks the provider, and returns each problem with its remedy.
+    /// If the provider does not answer, there is only a note.
     pub async fn run(&self, store: &Store) -> Result<JobFindings> {
         let read = tokio::time::timeout(Duration::from_secs(15), self.read(store)).await;
         let all = match read.unwrap_or_else(|_| Err(self.api.error("did not answer in time"))) {
@@ -97,7 +100,8 @@ impl EndpointCheck {
         })
     }
 
-    /// Replaces the findings of the scheduled check, so that `status` stops reporting a repaired endpoint at once.
+    /// Replaces the findings of the scheduled check, so that `status` stops reporting a repaired
+    /// endpoint at once.
     pub async fn record(&self, store: &Store, findings: JobFindings) -> Result<()> {
         store
             .write(SaveFindings(
@@ -108,7 +112,8 @@ impl EndpointCheck {
             .map(drop)
     }
 
-    /// Checks the endpoint at the pace of a schedule whose runs are `every` apart, taking turns with other nodes. Never returns.
+    /// Checks the endpoint at the pace of a schedule whose runs are `every` apart, taking turns
+    /// with other nodes. Never returns.
     pub async fn run_on_schedule(&self, store: &Store, every: Duration) {
         let every = every.min(LONGEST_PAUSE);
         loop {
@@ -148,7 +153,8 @@ impl EndpointCheck {
         Ok(())
     }
 
-    /// Reads the provider's endpoints. The answer may contain signing secrets, so it is never stored.
+    /// Reads the provider's endpoints.
+    /// The answer may contain signing secrets, so it is never stored.
     async fn read(&self, store: &Store) -> Result<Vec<Box<RawValue>>> {
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
@@ -189,7 +195,8 @@ impl EndpointCheck {
         }
     }
 
-    /// Finds this source's endpoints among `all`, and describes each of their problems with its remedy.
+    /// Finds this source's endpoints among `all`, and describes each of their problems with its
+    /// remedy.
     fn find_problems(
         &self,
         all: &[Box<RawValue>],
@@ -347,10 +354,12 @@ impl EndpointCheck {
         subscribed.iter().any(|name| patterns_overlap(name, &own))
     }
 
-    /// Lists the types that create an object, that a pattern of an upsert matches, and to which no endpoint subscribes.
+    /// Lists the types that create an object, that a pattern of an upsert matches, and to which no
+    /// endpoint subscribes.
     ///
-    /// Example: an upsert takes `customer.subscription.*`, and the endpoint gets `.updated` and `.deleted`. A customer who has just
-    /// subscribed again then seems to have only her cancelled subscription.
+    /// Example: an upsert takes `customer.subscription.*`, and the endpoint gets `.updated` and
+    /// `.deleted`. A customer who has just subscribed again then seems to have only her cancelled
+    /// subscription.
     fn unsubscribed_creations(
         &self,
         subscribed: &[String],
@@ -366,7 +375,8 @@ impl EndpointCheck {
 
         let mut lacking = BTreeSet::new();
         for own in self.creating_types() {
-            // A type that an effect names is reported already. An object of which the endpoint gets nothing does not count.
+            // A type that an effect names is reported already.
+            // An object of which the endpoint gets nothing does not count.
             let family = format!(
                 "{}.*",
                 own.rsplit_once('.').map_or(&*own, |(family, _)| family)
@@ -401,10 +411,12 @@ impl EndpointCheck {
         by_name.chain(named_otherwise).cloned().collect()
     }
 
-    /// Lists the types that end or delete an object, that a needed pattern matches, and to which no endpoint subscribes.
+    /// Lists the types that end or delete an object, that a needed pattern matches, and to which no
+    /// endpoint subscribes.
     ///
-    /// Example: an effect takes `customer.subscription.*`, and the endpoint gets `.created` and `.updated`. Without `.deleted`,
-    /// a cancelled subscription stays active. An object of which the endpoint gets nothing at all does not count.
+    /// Example: an effect takes `customer.subscription.*`, and the endpoint gets `.created` and
+    /// `.updated`. Without `.deleted`, a cancelled subscription stays active. An object of which
+    /// the endpoint gets nothing at all does not count.
     fn unsubscribed_endings(
         &self,
         subscribed: &[String],
@@ -428,7 +440,8 @@ impl EndpointCheck {
         lacking
     }
 
-    /// Lists the needed types to which no endpoint subscribes. For a pattern, one of its types is enough here.
+    /// Lists the needed types to which no endpoint subscribes.
+    /// For a pattern, one of its types is enough here.
     fn unsubscribed_types(
         &self,
         subscribed: &[String],
@@ -451,7 +464,8 @@ impl EndpointCheck {
             .collect()
     }
 
-    /// Returns the provider's name for a type. One that begins with a version, such as `v2.core.account.updated`, gets no prefix.
+    /// Returns the provider's name for a type.
+    /// One that begins with a version, such as `v2.core.account.updated`, gets no prefix.
     fn at_provider(&self, pattern: &str) -> String {
         if matches!(pattern.as_bytes(), [b'v', b'0'..=b'9', b'.', ..]) {
             pattern.to_owned()

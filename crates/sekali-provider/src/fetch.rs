@@ -1,6 +1,7 @@
 //! Reads the objects of notices, and admits the events that they announce.
 //!
-//! A notice is a delivery that runs no effects itself. The worker that holds it calls this module, and then updates its status.
+//! A notice is a delivery that runs no effects itself.
+//! The worker that holds it calls this module, and then updates its status.
 //!
 //! | module    | a notice is                        | and results in                                                |
 //! | --------- | ---------------------------------- | ------------------------------------------------------------- |
@@ -48,7 +49,8 @@ pub(crate) mod twins;
 
 use changed_back::AdmitToHistory;
 
-/// How long a fetch may take. After that the notices go back to the database to wait, where `status` can say why.
+/// How long a fetch may take. After that the notices go back to the database to wait, where
+/// `status` can say why.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fetches the objects of one source's notices.
@@ -81,7 +83,8 @@ struct ComparedObject {
 type ClaimedNotices<'n> = [&'n (ClaimedEvent, Notice)];
 
 impl NoticeFetcher {
-    /// Creates the fetcher for one of `sources`. What happened before `start` only writes rows, and runs no other effects.
+    /// Creates the fetcher for one of `sources`.
+    /// What happened before `start` only writes rows, and runs no other effects.
     pub fn new(
         sources: Sources,
         source: Arc<Source>,
@@ -218,7 +221,8 @@ impl ObjectFetch<'_> {
 
     /// Returns whether an event's entity or customer was erased at or after `since_ms`.
     ///
-    /// The event's own time cannot decide that. It is the time of the read, which is later than any erasure.
+    /// The event's own time cannot decide that.
+    /// It is the time of the read, which is later than any erasure.
     async fn is_erased(&self, event: &NewEvent, since_ms: Option<i64>) -> Result<bool> {
         let erased = self
             .store
@@ -331,8 +335,9 @@ fn admitted(types: &[String]) -> FetchResult {
 
 /// Returns the result of a notice whose object the API refuses to show.
 ///
-/// A 403 says nothing against the notice, so it waits until the key has its permission. It is no `Err`, which would also hold back the
-/// other notices, because the key may lack only one kind of object or one tenant.
+/// A 403 says nothing against the notice, so it waits until the key has its permission. It is no
+/// `Err`, which would also hold back the other notices, because the key may lack only one kind of
+/// object or one tenant.
 fn not_read(status: StatusCode, error: &Error) -> FetchResult {
     if status == StatusCode::FORBIDDEN {
         FetchResult::Waits(chain(error))

@@ -3,16 +3,20 @@
 //! `lists`, `by_id` and `file` read objects. `batch` takes a page of them through these steps:
 //!
 //! 1. `plan` makes events of each object, as its webhooks would have been.
-//! 2. `history` stores the objects that show a lost event, unless the provider's `log` has explained that.
+//! 2. `history` stores the objects that show a lost event, unless the provider's `log` has
+//!    explained that.
 //! 3. The engine compares the rows of those events with the tables.
-//! 4. `outcome` decides which differences count. `narrow` gives it what `claims` and `writers` know about the row's other writers.
-//! 5. An event that changes something is stored and applied like any other. So is one that only becomes the origin of rows which
-//!    are right, and have none. `narrow::right_rows` has those rules.
+//! 4. `outcome` decides which differences count.
+//!    `narrow` gives it what `claims` and `writers` know about the row's other writers.
+//! 5. An event that changes something is stored and applied like any other. So is one that only
+//!    becomes the origin of rows which are right, and have none. `narrow::right_rows` has those
+//!    rules.
 //!
-//! With `import.handlers`, the event that changes something also gets a message for the `latest` handlers. `first` runs the import
-//! that those messages wait for.
+//! With `import.handlers`, the event that changes something also gets a message for the `latest`
+//! handlers. `first` runs the import that those messages wait for.
 //!
-//! Only the last step writes a row, and the order protects it. So a run can be killed or repeated at any point.
+//! Only the last step writes a row, and the order protects it.
+//! So a run can be killed or repeated at any point.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,7 +129,8 @@ impl Input {
 }
 
 impl Importer {
-    /// Validates `[source.import]`. `source` is one of the engine's. Without an `api`, only files can be imported.
+    /// Validates `[source.import]`. `source` is one of the engine's.
+    /// Without an `api`, only files can be imported.
     pub fn new(
         source: Arc<Source>,
         config: &SourceDefinition,
@@ -189,7 +194,8 @@ impl Importer {
         }
     }
 
-    /// Returns how many requests a scheduled run takes: as many as the last one, or else the least possible.
+    /// Returns how many requests a scheduled run takes: as many as the last one, or else the least
+    /// possible.
     pub async fn estimate_requests(&self, store: &Store, job: ProviderJob) -> Result<u64> {
         let least = match job {
             ProviderJob::Import => {
@@ -206,7 +212,8 @@ impl Importer {
         Ok(last.map_or(0, |last| last.requests).max(least))
     }
 
-    /// Runs once, after any other run of its kind. If the last call with these options did not end, it continues that.
+    /// Runs once, after any other run of its kind.
+    /// If the last call with these options did not end, it continues that.
     pub async fn run(
         &self,
         store: &Store,
@@ -216,7 +223,8 @@ impl Importer {
     ) -> Result<Report> {
         let job = input.job();
         if options.write && self.source.imports_to_handlers {
-            // This run may be the first import, although no server has noticed the first webhook yet.
+            // This run may be the first import, although no server has noticed the first webhook
+            // yet.
             self.read_first_import(store).await?;
         }
         let lease = RunLease::new(job.key(&self.source.id));

@@ -1,11 +1,13 @@
 //! Finds webhooks that never came, by comparing a provider's log with the inbox.
 //!
-//! A run pages through the log (`log`), identifies each item as if it had been delivered (`listed`), and looks its
-//! ids up (`compare`). It checks that the log is this endpoint's (`evidence`), and which missing events are safe (`obstacles`, `types`).
-//! To fill a gap, it asks the provider to resend, and admits what still does not arrive (`fill`).
-//! Admission's unique key keeps each event from being applied twice, so a run can be killed or repeated at any point.
+//! A run pages through the log (`log`), identifies each item as if it had been delivered
+//! (`listed`), and looks its ids up (`compare`). It checks that the log is this endpoint's
+//! (`evidence`), and which missing events are safe (`obstacles`, `types`). To fill a gap, it asks
+//! the provider to resend, and admits what still does not arrive (`fill`). Admission's unique key
+//! keeps each event from being applied twice, so a run can be killed or repeated at any point.
 //!
-//! No provider has code of its own. To add one, describe its API in its preset: see [`sekali_verify::api`].
+//! No provider has code of its own.
+//! To add one, describe its API in its preset: see [`sekali_verify::api`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,13 +73,15 @@ pub struct RunOptions {
     pub fill: bool,
     /// The obstacles in spite of which events are filled.
     pub include: Vec<Obstacle>,
-    /// Whether events without an id of the provider run all effects, at the risk of running them twice.
+    /// Whether events without an id of the provider run all effects, at the risk of running them
+    /// twice.
     pub all_effects: bool,
     /// How many pages to read, if not `reconcile.max_pages`.
     pub max_pages: Option<u32>,
     /// How long to read, if not `reconcile.max_time`.
     pub max_time: Option<Duration>,
-    /// The only event types that are compared and filled. `*` matches any text. The default is `reconcile.types`.
+    /// The only event types that are compared and filled. `*` matches any text.
+    /// The default is `reconcile.types`.
     pub types: Vec<String>,
     pub(crate) starter: RunStarter,
 }
@@ -94,7 +98,8 @@ pub(crate) enum RunStarter {
 }
 
 impl Reconciler {
-    /// Runs once, after any other run for this source has ended. If the last call with these options reached a limit, it continues that.
+    /// Runs once, after any other run for this source has ended.
+    /// If the last call with these options reached a limit, it continues that.
     pub async fn run(
         &self,
         store: &Store,
@@ -125,9 +130,11 @@ impl Reconciler {
         result.map(|(report, _)| report)
     }
 
-    /// Compares the log for an import, from the source's start on. It fills nothing, and leaves a command's checkpoint alone.
+    /// Compares the log for an import, from the source's start on.
+    /// It fills nothing, and leaves a command's checkpoint alone.
     ///
-    /// A scheduled import leaves out the newest events, so that a webhook on its way raises no alert.
+    /// A scheduled import leaves out the newest events, so that a webhook on its way raises no
+    /// alert.
     pub(crate) async fn run_for_import(
         &self,
         store: &Store,
@@ -140,7 +147,8 @@ impl Reconciler {
         let on_wait = || progress(Progress::WaitingForOtherRun);
         let leased = lease.wait_for(store, &self.provider.host, on_wait).await?;
 
-        // The first webhooks may be retries. What an earlier handler got in between explains why their objects have changed.
+        // The first webhooks may be retries.
+        // What an earlier handler got in between explains why their objects have changed.
         let log_start_ms = leased.now_ms - millis(self.api.keeps);
         let before_retries_ms = (start_ms - millis(RETRY_PERIOD)).max(log_start_ms);
         let options = RunOptions {
@@ -172,7 +180,8 @@ impl Reconciler {
             .len() as u64)
     }
 
-    /// Runs on the source's schedule, taking turns with other nodes. Returns only if there is no schedule.
+    /// Runs on the source's schedule, taking turns with other nodes.
+    /// Returns only if there is no schedule.
     pub async fn run_on_schedule(&self, store: &Store) {
         let Some(every) = self.settings.every.map(Duration::from) else {
             return;
@@ -193,7 +202,8 @@ impl Reconciler {
         }
     }
 
-    /// Makes a scheduled run if one is due and no other node holds the lease. Returns how long to wait before the next try.
+    /// Makes a scheduled run if one is due and no other node holds the lease.
+    /// Returns how long to wait before the next try.
     async fn run_if_due(
         &self,
         store: &Store,
@@ -206,7 +216,8 @@ impl Reconciler {
             RunStart::Wait(wait) => return Ok(wait),
         };
 
-        // The window overlaps the last one. It ends before now, because the newest events may not have been delivered or listed yet.
+        // The window overlaps the last one.
+        // It ends before now, because the newest events may not have been delivered or listed yet.
         let now_ms = leased.now_ms;
         let overlap_ms = millis(self.settings.overlap);
         let first_since = now_ms - millis(FIRST_WINDOW.min(self.api.keeps.0));
@@ -268,7 +279,8 @@ impl Reconciler {
     }
 }
 
-/// Encodes where the next run continues. After a failure it starts from the beginning, since the provider's cursor may have expired.
+/// Encodes where the next run continues.
+/// After a failure it starts from the beginning, since the provider's cursor may have expired.
 fn encode_checkpoint(result: &Result<(Report, Option<ReconcileCheckpoint>)>) -> Option<String> {
     result.as_ref().ok()?.1.as_ref()?.encode()
 }

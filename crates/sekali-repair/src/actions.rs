@@ -1,7 +1,7 @@
 //! The actions on one event, destination or replay that both the console and the commands offer.
 //!
-//! Each pairs a change with its action code and subject, so that the audit log reads the same for both. An action that
-//! only one of them offers calls [`Actor::commit`] itself.
+//! Each pairs a change with its action code and subject, so that the audit log reads the same for
+//! both. An action that only one of them offers calls [`Actor::commit`] itself.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ use crate::corrections::{AcceptVariant, DismissEvent};
 use crate::pauses::{PauseDestination, ResumeDestination};
 use crate::retry::RetryEvents;
 
-/// Retries whichever parts of these events have failed, and returns the number of events that had one.
+/// Retries whichever parts of these events have failed, and returns the number of events that had
+/// one.
 pub async fn retry_events(
     store: &Store,
     actor: &Actor,
@@ -129,7 +130,8 @@ pub async fn settle_lost(store: &Store, actor: &Actor, source: &str) -> Result<i
     actor.commit(store, "refusals.settle", source, change).await
 }
 
-/// Stops `status` from reporting a problem of a source that is intended. Fails if the source does not have it.
+/// Stops `status` from reporting a problem of a source that is intended.
+/// Fails if the source does not have it.
 pub async fn dismiss_problem(
     store: &Store,
     actor: &Actor,

@@ -1,14 +1,16 @@
 //! Redrives or discards many events or messages.
 //!
-//! Every bulk redrive runs here, whether it comes from a command, the API or the console. Those differ only in their
-//! [`BulkSelection`] and their note. Each batch is one transaction with its own audit entry, so no delivery waits long for a bulk
-//! action. The price is that an interrupted action is partly done. Running it again does the rest.
+//! Every bulk redrive runs here, whether it comes from a command, the API or the console. Those
+//! differ only in their [`BulkSelection`] and their note. Each batch is one transaction with its
+//! own audit entry, so no delivery waits long for a bulk action. The price is that an interrupted
+//! action is partly done. Running it again does the rest.
 //!
 //! Two kinds of events are skipped:
 //!
-//! - An overtaken event, which waited for a row while a later event of its entity was applied. It would overwrite that one's values.
-//! - An event that a forward's application refused, unless the selection names the event or its reason. Its sender has received that
-//!   answer, which may be as final as a declined card.
+//! - An overtaken event, which waited for a row while a later event of its entity was applied.
+//!   It would overwrite that one's values.
+//! - An event that a forward's application refused, unless the selection names the event or its
+//!   reason. Its sender has received that answer, which may be as final as a declined card.
 
 use sekali_access::actor::Actor;
 use sekali_db::Store;
@@ -31,8 +33,8 @@ pub const BATCH_LEN: usize = 200;
 
 /// The events or messages that a bulk action changes.
 ///
-/// They are changed oldest first, because the workers start on one batch before the next is written. A row that fails
-/// again in the meantime is not changed twice.
+/// They are changed oldest first, because the workers start on one batch before the next is
+/// written. A row that fails again in the meantime is not changed twice.
 #[derive(Clone, Debug)]
 pub enum BulkSelection {
     /// The events that match a filter. See [`expect_unfinished`].
@@ -114,7 +116,8 @@ impl BulkSelection {
         }
     }
 
-    /// Returns the first sequence numbers, and the selection that remains. A page may be empty without being the last.
+    /// Returns the first sequence numbers, and the selection that remains.
+    /// A page may be empty without being the last.
     async fn split_first(self, store: &Store) -> Result<(Vec<i64>, Option<Self>)> {
         match self {
             Self::Events {
@@ -196,9 +199,11 @@ async fn matching(
     }
 }
 
-/// Lists the dead letters that match a filter and must be read again before they can run, oldest first.
+/// Lists the dead letters that match a filter and must be read again before they can run, oldest
+/// first.
 ///
-/// It leaves out the full events of a source that fetches. Their thin twins may have run, so a person has to name each.
+/// It leaves out the full events of a source that fetches.
+/// Their thin twins may have run, so a person has to name each.
 pub async fn unusable(
     store: &Store,
     filter: EventFilter,
@@ -259,7 +264,8 @@ pub fn overtaken_note(count: usize) -> Option<String> {
     })
 }
 
-/// Defaults the filter's status to `dead_letter`, unless results are given. Fails if it selects what cannot be retried.
+/// Defaults the filter's status to `dead_letter`, unless results are given.
+/// Fails if it selects what cannot be retried.
 pub fn expect_unfinished(filter: &mut EventFilter, results: &[ResultKind]) -> Result<(), String> {
     if let Some(result) = results.iter().find(|result| !result.is_failure()) {
         return Err(format!(
@@ -335,7 +341,8 @@ pub async fn count(store: &Store, selection: BulkSelection) -> Result<BulkResult
     .await
 }
 
-/// Calls `change` for each batch of a selection, without its overtaken events, and sums up the counts that it returns.
+/// Calls `change` for each batch of a selection, without its overtaken events, and sums up the
+/// counts that it returns.
 async fn in_batches<F: Future<Output = Result<usize>>>(
     store: &Store,
     selection: BulkSelection,
@@ -366,7 +373,8 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
                     result.count += count;
                     result.refused += selected.saturating_sub(count);
                 }
-                // No row of this batch is eligible, or a worker or another operator took them first. Later batches may still succeed.
+                // No row of this batch is eligible, or a worker or another operator took them
+                // first. Later batches may still succeed.
                 Err(error @ Error::Conflict { .. }) => {
                     result.refused += selected;
                     result.refusal.get_or_insert(error);
@@ -378,7 +386,8 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
     Ok(result)
 }
 
-/// Returns whether a plain redrive cannot help an event, because admission could not read it or read too little.
+/// Returns whether a plain redrive cannot help an event, because admission could not read it or
+/// read too little.
 pub fn is_unusable(event: &EventRow) -> bool {
     let lacks_identity = [Reason::EntityMissing, Reason::PositionMissing]
         .iter()

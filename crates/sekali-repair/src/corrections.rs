@@ -12,7 +12,8 @@ use sekali_model::reason::{Reason, Status};
 
 use crate::messages::{ChangeMessages, MessageAction};
 
-/// Erases an event's body, customer id, stored answer, variant contents and message bodies, and discards its unsent messages.
+/// Erases an event's body, customer id, stored answer, variant contents and message bodies, and
+/// discards its unsent messages.
 ///
 /// The key and hashes are kept, so a redelivery is still a duplicate.
 #[derive(Clone, Debug)]
@@ -25,7 +26,8 @@ const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased'
     response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_token = null \
     where seq = ? and processing_status <> 'processing'";
 
-/// Also discards a message that is being sent. The relay thereby loses its lease, and stores no text of the answer.
+/// Also discards a message that is being sent.
+/// The relay thereby loses its lease, and stores no text of the answer.
 const DISCARD_MESSAGES: &str = "update webhook_outbox set processing_status = 'discarded', \
     status_reason = 'erased_by_operator', next_attempt_at = null \
     where inbox_seq = ? and processing_status in ('received', 'processing', 'failed', 'dead_letter')";
@@ -92,7 +94,8 @@ impl Transaction for Erase {
     }
 }
 
-/// Clears an event's customer id. The grants of 0.1.2 do not allow that. The id then remains, but is not shown.
+/// Clears an event's customer id. The grants of 0.1.2 do not allow that.
+/// The id then remains, but is not shown.
 async fn forget_customer(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
     const FORGET: &str = "update webhook_inbox set customer_id = null where seq = ?";
     let is_granted = conn.may_update("webhook_inbox", "customer_id").await;
@@ -114,8 +117,9 @@ pub(crate) async fn overwrite_deleted(conn: &mut Conn<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Gives up on a dead letter, and on the dead letters among its messages. Also gives up on a notice that waits for the provider's API,
-/// because that wait never ends if a tenant has withdrawn its access.
+/// Gives up on a dead letter, and on the dead letters among its messages. Also gives up on a notice
+/// that waits for the provider's API, because that wait never ends if a tenant has withdrawn its
+/// access.
 ///
 /// The event keeps its body and its error, and a forced replay still applies it.
 #[derive(Clone, Debug)]
@@ -133,7 +137,8 @@ impl Transaction for DismissEvent {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const DISMISS: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
             next_attempt_at = null where seq = ? and processing_status = 'dead_letter'";
-        // Waiting counts no attempt, but an event without any is taken for one that was unusable when it arrived.
+        // Waiting counts no attempt, but an event without any is taken for one that was unusable
+        // when it arrived.
         const DISMISS_NOTICE: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
             next_attempt_at = null, attempts = attempts + 1 \
             where seq = ? and processing_status = 'received' and status_reason = 'effect_failed' and allowed_effects = 'none'";
@@ -169,7 +174,8 @@ impl Transaction for DismissEvent {
     }
 }
 
-/// Clears an entity's position. Use this if a producer was restored from a backup and restarts at a lower version.
+/// Clears an entity's position. Use this if a producer was restored from a backup and restarts at a
+/// lower version.
 #[derive(Clone, Debug)]
 pub struct ResetEntity {
     /// The entity.
@@ -225,8 +231,8 @@ impl Transaction for ResetEntity {
     }
 }
 
-/// Stores a variant as a new event that bypasses the equal-version rule. Its id is `<id>#<first 16 hex digits of its
-/// hash>`.
+/// Stores a variant as a new event that bypasses the equal-version rule.
+/// Its id is `<id>#<first 16 hex digits of its hash>`.
 #[derive(Clone, Debug)]
 pub struct AcceptVariant {
     /// The variant's id.
@@ -280,7 +286,8 @@ impl Transaction for AcceptVariant {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
         conn.wake_nodes().await?;
 
-        // A variant may be the webhook of an event that `reconcile` took from the log. Both are the same event, so only one may run.
+        // A variant may be the webhook of an event that `reconcile` took from the log.
+        // Both are the same event, so only one may run.
         if let Some(seq) = conn
             .query_value(RECONCILED, &[self.id.into()])
             .await
@@ -310,15 +317,17 @@ impl Transaction for AcceptVariant {
         let mut delivery = Delivery::clone(&self.event);
         delivery.event.replay_key = None;
 
-        // A variant is stored without its context: the unlisted headers, and the fields around an element of a batch. Columns that
-        // read those would become null, so the context of the first delivery is used.
+        // A variant is stored without its context: the unlisted headers, and the fields around an
+        // element of a batch. Columns that read those would become null, so the context of the
+        // first delivery is used.
         let context = conn
             .query_value::<Option<String>>(FIRST_CONTEXT, &[self.id.into()])
             .await
             .step(Self::STEP)?;
         delivery.event.context = context.flatten().or(delivery.event.context);
 
-        // Its URL is not stored either, so a tenant that came from there is that of the first delivery.
+        // Its URL is not stored either, so a tenant that came from there is that of the first
+        // delivery.
         if delivery.event.scope.is_empty() {
             let tenant = conn.query_value(FIRST_TENANT, &[self.id.into()]).await;
             delivery.event.scope = tenant.step(Self::STEP)?.unwrap_or_default();

@@ -1,9 +1,10 @@
-//! Deletes the data of one person. It finds the entities that contain a text, and erases entities, a customer or a tenant from all
-//! of Sekali's tables.
+//! Deletes the data of one person. It finds the entities that contain a text, and erases entities,
+//! a customer or a tenant from all of Sekali's tables.
 //!
-//! An erasure is many short transactions. The erasure marks come first. They make admission erase matching events on arrival, so
-//! that no delivery brings back what is gone. An entity's row goes last, so that an interrupted erasure finds the entity again when
-//! it is repeated. An erased id is replaced with its mask, a keyed hash.
+//! An erasure is many short transactions. The erasure marks come first. They make admission erase
+//! matching events on arrival, so that no delivery brings back what is gone. An entity's row goes
+//! last, so that an interrupted erasure finds the entity again when it is repeated. An erased id is
+//! replaced with its mask, a keyed hash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,9 +58,11 @@ pub struct ErasureResult {
     pub events: usize,
     /// The kept requests that were deleted.
     pub kept_requests: usize,
-    /// The numbers of the events that were left, because they are unfinished or arrived meanwhile. Their entities keep their ids.
+    /// The numbers of the events that were left, because they are unfinished or arrived meanwhile.
+    /// Their entities keep their ids.
     pub skipped: Vec<i64>,
-    /// The numbers of the erased events that keep their customer id, because the database role may not clear it.
+    /// The numbers of the erased events that keep their customer id, because the database role may
+    /// not clear it.
     pub customer_ids_left: Vec<i64>,
 }
 
@@ -74,14 +77,16 @@ pub async fn erase(
 ) -> Result<ErasureResult> {
     let key = store.write(ObtainKey).await?;
     let before = plan(store, sources, selection).await?;
-    // Undecodable origins cannot be masked. That must fail while a second run can still find the entities.
+    // Undecodable origins cannot be masked.
+    // That must fail while a second run can still find the entities.
     find_origins(store, &before.entities).await?;
 
     actor
         .record(store, "entities.erase", &before.subject(&key))
         .await?;
 
-    // All marks get the same time. If a customer is erased again, that time identifies the entities of the last erasure.
+    // All marks get the same time. If a customer is erased again, that time identifies the entities
+    // of the last erasure.
     let erased_at = Some(store.read(ReadClock).await?);
     for marks in before.marks(&key).chunks(BATCH_LEN) {
         store
@@ -148,7 +153,8 @@ pub async fn erase(
         erased.entities += usize::from(store.write(hide).await?);
     }
 
-    // A delivery may have read the marks before they were stored, and committed after the plan was read.
+    // A delivery may have read the marks before they were stored, and committed after the plan was
+    // read.
     let planned: BTreeSet<i64> = plan.events.iter().map(|event| event.seq).collect();
     let after = self::plan(store, sources, selection).await?;
     let arrived = after
@@ -167,12 +173,13 @@ pub enum HideResult {
     HasOtherEvents,
     /// The id is gone.
     Everywhere,
-    /// The id remains where the order of other events needs it: in the keys of a list's rows, or in the origin of a shared row if
-    /// the event has no time.
+    /// The id remains where the order of other events needs it: in the keys of a list's rows, or in
+    /// the origin of a shared row if the event has no time.
     ExceptInOrder,
 }
 
-/// Hides the id of an erased event's entity, if none of the entity's other events has content. New events of it still apply.
+/// Hides the id of an erased event's entity, if none of the entity's other events has content.
+/// New events of it still apply.
 pub async fn hide_if_last(
     store: &Store,
     sources: &Sources,

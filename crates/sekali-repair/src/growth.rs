@@ -1,11 +1,14 @@
 //! Estimates the size at which Sekali's tables settle, once pruning deletes as much as arrives.
 //!
-//! Each retention period governs a group of tables. A group settles at its bytes for one event, times the events a day, times its days.
+//! Each retention period governs a group of tables.
+//! A group settles at its bytes for one event, times the events a day, times its days.
 //!
-//! Example: 1,000 events arrive a day. A key takes 800 bytes for 400 days, and a body with its audit trail 1,700 bytes for 90 days.
-//! The tables settle at 320 MB + 153 MB. Tables that are never pruned, such as that of entities, are added with today's size.
+//! Example: 1,000 events arrive a day. A key takes 800 bytes for 400 days, and a body with its
+//! audit trail 1,700 bytes for 90 days. The tables settle at 320 MB + 153 MB. Tables that are never
+//! pruned, such as that of entities, are added with today's size.
 //!
-//! Counting the events could take minutes, so all numbers of events come from a sample of the inbox.
+//! Counting the events could take minutes, so all numbers of events come from a sample of the
+//! inbox.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -31,7 +34,8 @@ struct TableGroup {
     period_ms: fn(&Retention) -> Option<i64>,
     /// Whether a key from `import-keys` has a row here.
     has_imported_keys: bool,
-    /// The bytes of an event with a body of 1 KB on PostgreSQL. They are assumed if there are too few events to measure.
+    /// The bytes of an event with a body of 1 KB on PostgreSQL.
+    /// They are assumed if there are too few events to measure.
     typical_bytes: f64,
 }
 
@@ -75,7 +79,8 @@ pub struct GrowthEstimate {
     pub events_a_day: f64,
     /// Over how many days that rate was measured. `None` if it is assumed.
     pub measured_days: Option<i64>,
-    /// Whether the bytes of an event are those of a typical one, because the tables could not show them.
+    /// Whether the bytes of an event are those of a typical one, because the tables could not show
+    /// them.
     pub is_size_assumed: bool,
     /// The bytes at which the tables settle, apart from what is kept forever.
     pub settled_bytes: f64,
@@ -129,7 +134,8 @@ impl EstimateGrowth {
                 .filter_map(|table| remaining_tables.remove(*table))
                 .sum::<i64>() as f64;
 
-            // Pruning does not shrink a table. So one that has seen a whole period is as large as its busiest period made it.
+            // Pruning does not shrink a table.
+            // So one that has seen a whole period is as large as its busiest period made it.
             let is_over = |source: &&str| {
                 period_ms(source).is_some_and(|period_ms| period_ms <= sample.age_ms())
             };
@@ -187,7 +193,8 @@ struct SampledEvent {
 }
 
 impl SampledEvent {
-    /// Returns whether it counts for the rate. Imports come once, often with more rows than a year of webhooks.
+    /// Returns whether it counts for the rate.
+    /// Imports come once, often with more rows than a year of webhooks.
     fn is_traffic(&self) -> bool {
         !self.is_imported_key && !self.is_imported_object
     }
@@ -202,7 +209,8 @@ static SAMPLE: Select = Select::new(
 );
 
 impl EventSample {
-    /// Cuts the sequence numbers into equal ranges, and reads a random one of each. A number without an event counts for nothing.
+    /// Cuts the sequence numbers into equal ranges, and reads a random one of each.
+    /// A number without an event counts for nothing.
     async fn read(conn: &mut Conn<'_>) -> Result<Self> {
         const STEP: &str = EstimateGrowth::STEP;
         const ENDS: &str = "select coalesce((select min(seq) from webhook_inbox), 0) as first_seq, \
@@ -245,7 +253,8 @@ impl EventSample {
 
     /// Returns for how long events have been arriving.
     ///
-    /// The oldest 2 % are left out, since a few test events often come weeks before the first real one.
+    /// The oldest 2 % are left out, since a few test events often come weeks before the first real
+    /// one.
     fn age_ms(&self) -> i64 {
         let mut ages = Vec::from_iter(self.traffic().map(|event| event.age_ms));
         ages.sort_unstable();
@@ -280,7 +289,8 @@ fn days(ms: i64) -> f64 {
 mod tests {
     use super::*;
 
-    /// Returns the events a day and the settled MB. Each event of the sample stands for 100, and is given by its age in days.
+    /// Returns the events a day and the settled MB.
+    /// Each event of the sample stands for 100, and is given by its age in days.
     fn estimate(payload_days: i64, table_mb: [i64; 2], ages: &[(f64, bool)]) -> (f64, f64) {
         let events = ages.iter().map(|(age, is_imported_key)| SampledEvent {
             source: "shop".to_owned(),

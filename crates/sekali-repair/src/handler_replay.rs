@@ -1,14 +1,14 @@
 //! Runs one handler for the stored events that were handled before it existed.
 //!
-//! The command calls the application itself, with the action `only`, and queues nothing. A queued message might be sent by a node
-//! of 0.1.2, which would run all handlers for it.
+//! The command calls the application itself, with the action `only`, and queues nothing.
+//! A queued message might be sent by a node of 0.1.2, which would run all handlers for it.
 //!
 //! If a deploy lost an event's only handler, the event has no receipt, and `only` does not apply.
 //! Within a period that `status` reports, such an event is sent as usual, so that one command
 //! repairs that period.
 //!
-//! The only state is in the application's receipts, which say which handlers have had an event. So the command may be interrupted
-//! and repeated.
+//! The only state is in the application's receipts, which say which handlers have had an event.
+//! So the command may be interrupted and repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,11 +64,13 @@ pub struct ReplayPlan {
     pub with_pending_calls: usize,
     /// How many of those ran no handler at all, and now run all of theirs.
     pub without_receipt: usize,
-    /// How many of those are too old for Sekali to know whether a forced replay has run the handler.
+    /// How many of those are too old for Sekali to know whether a forced replay has run the
+    /// handler.
     pub with_pruned_history: usize,
     /// How many events of the handler's types are not sent, by reason.
     pub left_out: BTreeMap<LeftOut, usize>,
-    /// The handlers that are gone without an explanation, and how many of the due events have had each.
+    /// The handlers that are gone without an explanation, and how many of the due events have had
+    /// each.
     pub gone: BTreeMap<String, usize>,
     /// The events that could not be inspected.
     pub failures: Vec<EventFailure>,
@@ -116,7 +118,8 @@ pub struct EventFailure {
 }
 
 impl<'r> HandlerReplay<'r> {
-    /// Asks the applications for their handlers. Fails unless one of them has an `each` or `latest` handler with this name.
+    /// Asks the applications for their handlers.
+    /// Fails unless one of them has an `each` or `latest` handler with this name.
     pub async fn connect(
         store: &'r Store,
         sources: &'r Sources,
@@ -163,7 +166,8 @@ impl<'r> HandlerReplay<'r> {
         })
     }
 
-    /// Inspects the receipts of these events, and changes nothing. `progress` gets the number of events so far.
+    /// Inspects the receipts of these events, and changes nothing.
+    /// `progress` gets the number of events so far.
     pub async fn plan(
         &mut self,
         seqs: &[i64],
@@ -184,7 +188,8 @@ impl<'r> HandlerReplay<'r> {
         Ok(plan)
     }
 
-    /// Asks the application for one event's receipts, and adds the event to the plan or to the reasons for leaving it out.
+    /// Asks the application for one event's receipts, and adds the event to the plan or to the
+    /// reasons for leaving it out.
     async fn plan_event(
         &mut self,
         past: UnleasedEvent,
@@ -210,7 +215,8 @@ impl<'r> HandlerReplay<'r> {
             }
         };
 
-        // A library of 0.1.2 does not add the handlers of a forced replay to the first receipt, so each replay's is inspected too.
+        // A library of 0.1.2 does not add the handlers of a forced replay to the first receipt, so
+        // each replay's is inspected too.
         let mut receipts = Vec::new();
         for replayed_at in [None].into_iter().chain(forced_at.into_iter().map(Some)) {
             event.placed.replayed_at = replayed_at;
@@ -248,8 +254,8 @@ impl<'r> HandlerReplay<'r> {
             ReplayVerdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
             // The message may be running those calls right now, and otherwise its retry will.
             //
-            // An event that lacks the handler is sent even so. Its message would have to be in flight
-            // to an instance of the application that does not have the new handler yet.
+            // An event that lacks the handler is sent even so. Its message would have to be in
+            // flight to an instance of the application that does not have the new handler yet.
             ReplayVerdict::FinishCalls if has_pending_message => {
                 *plan.left_out.entry(LeftOut::Done).or_default() += 1;
             }
@@ -316,7 +322,8 @@ impl<'r> HandlerReplay<'r> {
         log: &HandlerLog,
         tally: &mut ReplayTally,
     ) -> Result<()> {
-        // The event is read again, since it may have been erased or given a higher sort key since the plan was made.
+        // The event is read again, since it may have been erased or given a higher sort key since
+        // the plan was made.
         let changed = || Error::Conflict {
             problem: format!("the event #{seq} was erased, pruned or queued again meanwhile"),
         };
@@ -334,8 +341,8 @@ impl<'r> HandlerReplay<'r> {
         let action = has_receipt.then(|| LibraryAction::Only(self.handler.to_owned()));
         let (report, problem) = self.ask(index, &event, action.as_ref()).await?;
 
-        // The answer for a duplicate lists the handlers of the stored receipt. Another replay may have added this handler since the
-        // plan was made, and then this run did nothing.
+        // The answer for a duplicate lists the handlers of the stored receipt. Another replay may
+        // have added this handler since the plan was made, and then this run did nothing.
         let is_new = !report.duplicate
             && !receipt.has_finished(self.handler)
             && report.has_finished(self.handler);
@@ -385,7 +392,8 @@ impl<'r> HandlerReplay<'r> {
         self.store.write(note).await
     }
 
-    /// Returns the index of the application in which the handler is registered for this event's source and type.
+    /// Returns the index of the application in which the handler is registered for this event's
+    /// source and type.
     fn target_of(&self, UnleasedEvent { event, .. }: &UnleasedEvent) -> Option<usize> {
         let handles = |registration: &Registration| {
             registration.name == self.handler
@@ -396,7 +404,8 @@ impl<'r> HandlerReplay<'r> {
             .position(|target| target.registered.iter().any(handles))
     }
 
-    /// Reads a stored event with the sort key that it was sent with, or returns why it cannot be sent again.
+    /// Reads a stored event with the sort key that it was sent with, or returns why it cannot be
+    /// sent again.
     async fn read_to_resend(
         &self,
         past: UnleasedEvent,
@@ -409,7 +418,8 @@ impl<'r> HandlerReplay<'r> {
         })
     }
 
-    /// Sends an event, and returns the library's report with this event's problem, if any. Fails if other events would fail too.
+    /// Sends an event, and returns the library's report with this event's problem, if any.
+    /// Fails if other events would fail too.
     async fn ask(
         &mut self,
         index: usize,

@@ -1,4 +1,5 @@
-//! Stores the ids of events that an earlier handler completed, so that their retries are duplicates.
+//! Stores the ids of events that an earlier handler completed, so that their retries are
+//! duplicates.
 //!
 //! An imported key is a finished inbox row without a payload or a hash. It runs no effect.
 
@@ -117,7 +118,8 @@ impl Transaction for ImportKeys {
     }
 }
 
-/// Stores keys and rolls them back. It fails if the real import would, as in a read-only database or without the right to insert.
+/// Stores keys and rolls them back.
+/// It fails if the real import would, as in a read-only database or without the right to insert.
 #[derive(Debug)]
 pub struct RehearseImport(pub ImportKeys);
 

@@ -58,7 +58,8 @@ impl ChangeMessages {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
-        // A message whose transform failed has no body. A redrive would send the untransformed payload instead.
+        // A message whose transform failed has no body.
+        // A redrive would send the untransformed payload instead.
         let excluded_reason = match self.act {
             MessageAction::Redrive => Reason::TransformFailed.code(),
             MessageAction::Discard => "-",
@@ -72,7 +73,8 @@ impl ChangeMessages {
         let mut changed = Vec::new();
         for seq in &self.seqs {
             let (key, is_replaced) = self.read(conn, *seq).await?;
-            // If a replay has replaced the message, a redrive would deliver it twice, under two ids.
+            // If a replay has replaced the message, a redrive would deliver it twice, under two
+            // ids.
             if is_replaced && self.act == MessageAction::Redrive {
                 continue;
             }
@@ -151,7 +153,8 @@ async fn is_later_one_sent(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> R
     Ok(later.step(ChangeMessages::STEP)?.is_some())
 }
 
-/// Redrives messages, and records a note among the attempts of each. The outcome of a bulk retry is found by these notes.
+/// Redrives messages, and records a note among the attempts of each.
+/// The outcome of a bulk retry is found by these notes.
 #[derive(Clone, Debug)]
 pub struct RetryMessages {
     redrive: ChangeMessages,
@@ -171,7 +174,8 @@ impl RetryMessages {
     }
 }
 
-/// The note's text is stored in `message`, because an erasure clears that column, even if an old node runs it.
+/// The note's text is stored in `message`, because an erasure clears that column, even if an old
+/// node runs it.
 static RETRY_NOTES: Insert = Insert::new(
     "webhook_outbox_attempts",
     &[

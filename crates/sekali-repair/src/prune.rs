@@ -1,7 +1,8 @@
-//! Retention. Deletes old payloads, deliveries, attempts and keys in small batches, so that admission is not blocked.
+//! Retention. Deletes old payloads, deliveries, attempts and keys in small batches, so that
+//! admission is not blocked.
 //!
-//! Keys are kept much longer than payloads, so a duplicate is still detected after the payload is pruned. Pending
-//! events, entities and tombstones are never deleted.
+//! Keys are kept much longer than payloads, so a duplicate is still detected after the payload is
+//! pruned. Pending events, entities and tombstones are never deleted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,7 +23,8 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Returns the retention of messages. They contain payload data, so they must not outlive payloads.
+    /// Returns the retention of messages.
+    /// They contain payload data, so they must not outlive payloads.
     pub(crate) fn messages_ms(&self) -> Option<i64> {
         [self.audit_ms, self.payloads_ms]
             .into_iter()
@@ -33,8 +35,9 @@ impl Retention {
 
 /// Scans one small batch of each table, oldest rows first, and deletes expired rows.
 ///
-/// Ids follow time, unless a clock was set back. A scan therefore stops when a batch ends with a row that is too recent
-/// for every source's retention. A large table of recent rows costs only one batch.
+/// Ids follow time, unless a clock was set back. A scan therefore stops when a batch ends with a
+/// row that is too recent for every source's retention. A large table of recent rows costs only one
+/// batch.
 #[derive(Clone, Debug)]
 pub struct Prune {
     /// The default retention.
@@ -79,8 +82,8 @@ impl Cursor {
 
     /// Returns a cursor that resumes where the scans stopped.
     ///
-    /// Rows that were skipped, because they were pending or their source keeps them longer, are only revisited with a
-    /// new cursor.
+    /// Rows that were skipped, because they were pending or their source keeps them longer, are
+    /// only revisited with a new cursor.
     #[must_use]
     pub fn go_on(self) -> Self {
         let go_on = |scan: PruneScan| PruneScan {
@@ -132,7 +135,8 @@ impl Pruned {
     }
 }
 
-/// Selects a batch of payloads. Like the queries below, it has the columns `row_id`, `at_ms`, `is_deletable` and `source`.
+/// Selects a batch of payloads. Like the queries below, it has the columns `row_id`, `at_ms`,
+/// `is_deletable` and `source`.
 const PAYLOADS: &str = "select p.seq as row_id, i.received_at as at_ms, \
     i.processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
     and not exists (select 1 from webhook_outbox o where o.inbox_seq = p.seq \
@@ -148,7 +152,8 @@ const KEYS: &str = "select seq as row_id, received_at as at_ms, \
 const DELIVERIES: &str = "select id as row_id, received_at as at_ms, 1 as is_deletable, source \
     from webhook_deliveries where id > ? order by id limit ?";
 
-/// The note of a reset stays as long as its event, because a rebuild orders the entity's events by it.
+/// The note of a reset stays as long as its event, because a rebuild orders the entity's events by
+/// it.
 const ATTEMPTS: &str = "select id as row_id, started_at as at_ms, \
     coalesce(reason, '') <> 'entity_reset' or not exists (select 1 from webhook_inbox i where i.seq = a.inbox_seq) as is_deletable, \
     (select i.source from webhook_inbox i where i.seq = a.inbox_seq) as source \
@@ -322,7 +327,8 @@ impl Prune {
             .await
             .step(Self::STEP)?;
 
-        // The scan goes on only after a full batch whose last row is old enough to expire for some source.
+        // The scan goes on only after a full batch whose last row is old enough to expire for some
+        // source.
         let is_full = i64::try_from(rows.len()).is_ok_and(|len| len == self.batch_len);
         let last = rows
             .last()

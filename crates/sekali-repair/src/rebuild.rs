@@ -3,25 +3,28 @@
 //! A rebuild runs in passes, and a pass has these steps:
 //!
 //! 1. `index` finds the events of each row, because any entity and any source may write it.
-//! 2. `build` goes through the entities, and [folds](sekali_order::rebuild::fold) all writes of each of their rows. That yields
-//!    the newest write of each column.
+//! 2. `build` goes through the entities, and [folds](sekali_order::rebuild::fold) all writes of
+//!    each of their rows. That yields the newest write of each column.
 //! 3. `write` writes each row once, as far as the [`RebuildScope`] allows.
 //!
 //! The next pass picks up only the entities that changed in the meantime.
 //!
 //! # Values that cannot be computed again
 //!
-//! The values of SQL statements, state machines and handlers exist only in the user's table, and so do those of erased or
-//! pruned events. Such writes still take part in the order. If one is the newest write of a column, the column keeps its value.
+//! The values of SQL statements, state machines and handlers exist only in the user's table, and so
+//! do those of erased or pruned events. Such writes still take part in the order. If one is the
+//! newest write of a column, the column keeps its value.
 //!
-//! Example: an upsert writes an order as `paid`, and a later event's SQL statement sets it to `refunded`. A rebuild can only
-//! compute `paid`, but that is older, so the order stays `refunded`.
+//! Example: an upsert writes an order as `paid`, and a later event's SQL statement sets it to
+//! `refunded`. A rebuild can only compute `paid`, but that is older, so the order stays `refunded`.
 //!
 //! # `rebuild --order-only`
 //!
-//! Origins, which say which event gave each column its value, are stored under the names of tables, keys and columns. Nothing
-//! records a rename, so after one a late event could overwrite newer values. `sekali_status::health` detects that in a sample.
-//! `rebuild --order-only` ([`RebuildScope::Order`]) then stores the order under the new names, and writes none of the user's rows.
+//! Origins, which say which event gave each column its value, are stored under the names of tables,
+//! keys and columns. Nothing records a rename, so after one a late event could overwrite newer
+//! values. `sekali_status::health` detects that in a sample. `rebuild --order-only`
+//! ([`RebuildScope::Order`]) then stores the order under the new names, and writes none of the
+//! user's rows.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -56,9 +59,11 @@ use store::NextEntities;
 pub use store::{CheckSwap, SwapTables};
 pub use unknown_rows::{UnknownRows, sample_unknown_rows};
 
-/// The number of entities per transaction. It is small so that workers do not wait long for their locks.
+/// The number of entities per transaction.
+/// It is small so that workers do not wait long for their locks.
 const ENTITIES_PER_TRANSACTION: i64 = 50;
-/// The overlap between passes. It covers apply transactions that began before a pass and committed after its read.
+/// The overlap between passes. It covers apply transactions that began before a pass and committed
+/// after its read.
 const MARGIN_MS: i64 = 120_000;
 
 /// Rebuilds a table from stored events.
@@ -86,7 +91,8 @@ struct RebuildJob {
     table: String,
     /// The sources that have events which may change the table.
     readers: Vec<Arc<Source>>,
-    /// Each effect that writes the table's rows, with the statements that the rebuild runs in its place.
+    /// Each effect that writes the table's rows, with the statements that the rebuild runs in its
+    /// place.
     writes: Vec<(Arc<RowEffect>, EffectWrites)>,
     /// The columns in which state machines keep their states.
     state_columns: Vec<String>,
@@ -94,11 +100,13 @@ struct RebuildJob {
     columns: Vec<TableColumn>,
     /// The table's foreign keys, each with the query that finds the parent row.
     parents: Vec<(ForeignKey, RowFinder)>,
-    /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
+    /// Set when rebuilding into another table.
+    /// Copies the values that no event provides from the old one.
     copy: Option<Arc<TableCopy>>,
     mode: RebuildMode,
     scope: RebuildScope,
-    /// Whether a value that cannot be computed again is protected from older events. If not, only computed values count.
+    /// Whether a value that cannot be computed again is protected from older events.
+    /// If not, only computed values count.
     keeps_newer: bool,
     /// If set, events after this time do not count. It is in nanoseconds UTC.
     until_ns: Option<i64>,
@@ -122,7 +130,8 @@ struct EffectWrites {
     delete: TableWriter,
     /// The columns that are read after a write: those of `upsert` that can change.
     compared: TableWriter,
-    /// The columns that are read before a write: those of `compared` that the original table has. `None` if that table lacks the key.
+    /// The columns that are read before a write: those of `compared` that the original table has.
+    /// `None` if that table lacks the key.
     original: Option<TableWriter>,
 }
 
@@ -131,8 +140,8 @@ struct EffectWrites {
 pub struct Rebuilt {
     /// How many entities have events that concern the table.
     pub entities: u64,
-    /// How many of them may have incomplete rows, because an event has lost its body, lacks a value or no longer
-    /// matches an effect.
+    /// How many of them may have incomplete rows, because an event has lost its body, lacks a value
+    /// or no longer matches an effect.
     pub incomplete: u64,
     /// When the pass began, in milliseconds UTC. Use it as `since_ms` of the next pass.
     pub began_ms: i64,
@@ -144,7 +153,8 @@ impl Rebuild {
         Self::of(store, sources, table, into, RebuildScope::Rows).await
     }
 
-    /// Like [`Self::new`], but writes only what `scope` says. Only [`RebuildScope::Rows`] can write into another table.
+    /// Like [`Self::new`], but writes only what `scope` says.
+    /// Only [`RebuildScope::Rows`] can write into another table.
     #[doc(hidden)]
     pub async fn of(
         store: &Store,
@@ -160,7 +170,8 @@ impl Rebuild {
             RebuildMode::Into
         };
 
-        // An upsert or delete must write the table, unless only its order is rebuilt. SQL effects have an order too.
+        // An upsert or delete must write the table, unless only its order is rebuilt.
+        // SQL effects have an order too.
         let effects: Vec<&Effect> = sources
             .iter()
             .flat_map(|source| &source.effects)
@@ -211,7 +222,8 @@ impl Rebuild {
             )
         };
 
-        // If the table holds lists, a delete in any table may delete a list's parent, and so empty the list.
+        // If the table holds lists, a delete in any table may delete a list's parent, and so empty
+        // the list.
         let concerns = |effect: &Effect| {
             may_write(effect, table) || (!written.lists.is_empty() && effect.key().is_some())
         };
@@ -254,7 +266,8 @@ impl Rebuild {
         self
     }
 
-    /// Uses only the events up to a time, in milliseconds UTC. It has no effect on a rebuild in place.
+    /// Uses only the events up to a time, in milliseconds UTC.
+    /// It has no effect on a rebuild in place.
     #[must_use]
     pub fn until(mut self, time_ms: i64) -> Self {
         if self.job.mode != RebuildMode::InPlace {
@@ -265,7 +278,8 @@ impl Rebuild {
         self
     }
 
-    /// Changes nothing, and notes in the [report](Self::report) what a pass would do to the table that it writes.
+    /// Changes nothing, and notes in the [report](Self::report) what a pass would do to the table
+    /// that it writes.
     #[doc(hidden)]
     #[must_use]
     pub fn dry_run(mut self) -> Self {
@@ -274,7 +288,8 @@ impl Rebuild {
         self
     }
 
-    /// Continues with what another rebuild of the same table has read, so that its events are not read again.
+    /// Continues with what another rebuild of the same table has read, so that its events are not
+    /// read again.
     #[doc(hidden)]
     #[must_use]
     pub fn after(self, other: &Self) -> Self {
@@ -286,7 +301,8 @@ impl Rebuild {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns how many rows the last full pass took from the old table, because no event wrote them.
+    /// Returns how many rows the last full pass took from the old table, because no event wrote
+    /// them.
     pub fn copied_rows(&self) -> u64 {
         self.progress().copied_rows
     }
@@ -297,14 +313,16 @@ impl Rebuild {
         self.progress().report.clone()
     }
 
-    /// Finds the rows that belong to the parent of a list, although neither the stored list nor any event's list contains them.
+    /// Finds the rows that belong to the parent of a list, although neither the stored list nor any
+    /// event's list contains them.
     #[doc(hidden)]
     pub async fn unknown_rows(&self) -> Result<Vec<UnknownRows>> {
         let index = self.progress().index.clone();
         unknown_rows::find_all(&self.job, index).await
     }
 
-    /// Returns how many of the events so far have statements, transitions or handlers that write the table.
+    /// Returns how many of the events so far have statements, transitions or handlers that write
+    /// the table.
     #[doc(hidden)]
     pub fn opaque_events(&self) -> u64 {
         self.progress().index.opaque_events
@@ -312,7 +330,8 @@ impl Rebuild {
 
     /// Lists the effects whose SQL statements write mapped columns without naming a row.
     ///
-    /// Such a statement may have changed any row, so the rebuild writes no older event's value to those columns.
+    /// Such a statement may have changed any row, so the rebuild writes no older event's value to
+    /// those columns.
     #[doc(hidden)]
     pub fn effects_of_unknown_rows(&self) -> Vec<String> {
         if self.job.scope == RebuildScope::Order {
@@ -330,10 +349,11 @@ impl Rebuild {
         names
     }
 
-    /// Writes the rows of the entities that changed after `since_ms`, or of all entities if it is `None`.
+    /// Writes the rows of the entities that changed after `since_ms`, or of all entities if it is
+    /// `None`.
     ///
-    /// `progress` is called with the number of entities so far. A row that the database refuses is skipped, and the pass fails
-    /// once it has written the others.
+    /// `progress` is called with the number of entities so far. A row that the database refuses is
+    /// skipped, and the pass fails once it has written the others.
     pub async fn pass(&self, since_ms: Option<i64>, progress: impl FnMut(u64)) -> Result<Rebuilt> {
         let rebuilt = self.write_all(since_ms, progress).await?;
         let refused = self.report().refused;
@@ -364,7 +384,8 @@ impl Rebuild {
         let store = &self.job.store;
         let began_ms = store.read(Now).await?;
 
-        // The mutex cannot be held while events are read, so the index is taken out. It is put back even after an error.
+        // The mutex cannot be held while events are read, so the index is taken out.
+        // It is put back even after an error.
         let mut index = Arc::unwrap_or_clone(std::mem::take(&mut self.progress().index));
         let caught_up = index.catch_up(job).await;
         self.progress().index = Arc::new(index);
@@ -383,22 +404,25 @@ impl Rebuild {
         };
         store.write(CopyRows::Again(copy.clone())).await?;
 
-        // Write events before copying whole rows: the old values that they replace may not fit the new table.
-        // If the database numbers the rows, new ones have to wait, or they could take a number that an old row needs.
+        // Write events before copying whole rows: the old values that they replace may not fit the
+        // new table. If the database numbers the rows, new ones have to wait, or they could take a
+        // number that an old row needs.
         let mut totals = self
             .write_entities(job, None, !copy.has_counter(), &mut progress)
             .await?;
         let copied = store.write(CopyRows::Absent(copy.clone())).await?;
         self.progress().copied_rows = copied;
 
-        // Events may delete rows that were just copied, and new rows can now get their generated ids.
+        // Events may delete rows that were just copied, and new rows can now get their generated
+        // ids.
         if copied > 0 || copy.has_counter() {
             totals = self.write_entities(job, None, true, &mut progress).await?;
         }
         Ok(Rebuilt { began_ms, ..totals })
     }
 
-    /// Rebuilds the rows of every entity that changed after `since_ms`, in short transactions, and replaces the report.
+    /// Rebuilds the rows of every entity that changed after `since_ms`, in short transactions, and
+    /// replaces the report.
     async fn write_entities(
         &self,
         job: &Arc<RebuildJob>,
@@ -446,7 +470,8 @@ impl Rebuild {
     }
 }
 
-/// Checks that the effects can write `into`. If that is another table, returns the statements that copy the old table's values.
+/// Checks that the effects can write `into`.
+/// If that is another table, returns the statements that copy the old table's values.
 async fn check_target(
     store: &Store,
     effects: Vec<&Effect>,
@@ -484,7 +509,8 @@ impl RebuildJob {
         Some((source, table))
     }
 
-    /// Returns whether a source's entities lead to rows of the table: by writing them, or by deleting their parent.
+    /// Returns whether a source's entities lead to rows of the table: by writing them, or by
+    /// deleting their parent.
     fn has_rows_in(&self, source: &Source) -> bool {
         let names_rows =
             |effect: &Effect| effect.any_row().is_some() || self.scope == RebuildScope::Order;
@@ -540,7 +566,8 @@ impl RebuildJob {
 }
 
 impl EffectWrites {
-    /// Builds the writes of these columns. `table` is the original table, and `present` has its columns.
+    /// Builds the writes of these columns.
+    /// `table` is the original table, and `present` has its columns.
     fn new(columns: WrittenColumns, table: &str, present: &[TableColumn]) -> Self {
         let is_present = |name: &str| {
             present
@@ -586,8 +613,9 @@ fn all_columns(
         ..table.widened(row).columns().clone()
     };
 
-    // Add the version columns of all effects. If the newest event's effect has no `version_column`, it leaves the version as
-    // it is, so the row needs the one that an older event of another effect set.
+    // Add the version columns of all effects. If the newest event's effect has no `version_column`,
+    // it leaves the version as it is, so the row needs the one that an older event of another
+    // effect set.
     for version in table
         .rows()
         .filter_map(|other| other.write.columns().version.as_ref())
@@ -598,7 +626,8 @@ fn all_columns(
         }
     }
 
-    // A state machine owns the state of an existing row. An upsert only gives a new row its first state.
+    // A state machine owns the state of an existing row.
+    // An upsert only gives a new row its first state.
     for column in state_columns {
         columns
             .policies
@@ -629,7 +658,8 @@ fn parent_finder(key: ForeignKey) -> RowFinder {
     )
 }
 
-/// Returns the statement with which an effect writes its rows. For a list, that depends on the table's unique index.
+/// Returns the statement with which an effect writes its rows.
+/// For a list, that depends on the table's unique index.
 struct ChooseWrite(Effect);
 
 impl Transaction for ChooseWrite {

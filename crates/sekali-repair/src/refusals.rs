@@ -96,7 +96,8 @@ impl Transaction for ListRefused {
 
 /// Verifies a kept request with today's settings, stores its events, and returns their numbers.
 ///
-/// Its signed time is compared with the time at which it arrived. An event that the sender has repeated meanwhile is a duplicate.
+/// Its signed time is compared with the time at which it arrived.
+/// An event that the sender has repeated meanwhile is a duplicate.
 pub async fn admit(
     store: &Store,
     actor: &Actor,
@@ -201,14 +202,16 @@ fn with_request<T>(
     read(request, arrival)
 }
 
-/// Reads whom the events of a kept request concern. Returns `None` if its source's mapping cannot find that out.
+/// Reads whom the events of a kept request concern.
+/// Returns `None` if its source's mapping cannot find that out.
 pub(crate) fn subjects_of(source: &Source, kept: &RejectedRow) -> Option<Vec<ClaimedSubject>> {
     with_request(source, kept, None, |request, arrival| {
         subjects(source, request.body, arrival)
     })
 }
 
-/// Verifies a kept request and reads its events. The error explains to an operator why that is not possible.
+/// Verifies a kept request and reads its events.
+/// The error explains to an operator why that is not possible.
 fn events_of(
     source: &Source,
     tenant_secrets: Option<&TenantSecrets>,

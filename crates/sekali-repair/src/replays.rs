@@ -65,7 +65,8 @@ impl Transaction for StartReplayOfTenant {
 }
 
 impl StartReplay {
-    /// Limits the replay to the events below a sequence number, such as those that a preview counted.
+    /// Limits the replay to the events below a sequence number, such as those that a preview
+    /// counted.
     pub fn below(self, end_seq: i64) -> StartReplayBelow {
         StartReplayBelow(self, end_seq)
     }

@@ -15,7 +15,8 @@ use sekali_status::is_replaced;
 
 use crate::messages::{ChangeMessages, MessageAction, can_change};
 
-/// Retries the failed parts of events. Skips the events that have none, and fails if that leaves nothing.
+/// Retries the failed parts of events.
+/// Skips the events that have none, and fails if that leaves nothing.
 #[derive(Clone, Debug)]
 pub struct RetryEvents {
     /// The events' sequence numbers.

@@ -67,18 +67,20 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Create a config file, or add a table or handlers to it
     ///
-    /// Without arguments, prompts for a provider, a database and a table. If there is no terminal, writes a file with
-    /// every key and its default. Changes an existing file only with --add.
+    /// Without arguments, prompts for a provider, a database and a table. If there is no terminal,
+    /// writes a file with every key and its default. Changes an existing file only with --add.
     Init(init::Init),
     /// Validate the config file against your tables
     Check(check::CheckArgs),
     /// Say whether all is well, or list the problems
     ///
-    /// Exits with 1 if there is a problem. It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
+    /// Exits with 1 if there is a problem. It reads the database, and so covers all nodes.
+    /// To test whether one process is up, ask its /readyz.
     Status(status::StatusArgs),
     /// Make running servers load their changed config file
     ///
-    /// Each node reads the file that it was started with. Exits with 1 unless all then run the settings of this file.
+    /// Each node reads the file that it was started with.
+    /// Exits with 1 unless all then run the settings of this file.
     Reload(reload::ReloadArgs),
     /// Diagnose secrets, the database, destinations and public URLs
     Doctor {
@@ -92,19 +94,22 @@ enum Command {
     Migrate(store::MigrateArgs),
     /// Take over the event ids that your earlier handler processed
     ///
-    /// A retry of such an event is then a duplicate. Reads these columns, of which only the id is required: event_id (or idempotency_key), tenant, event_type, status,
-    /// processed_at, response_code, response_body and content_type. Rename others in --query. Rows that failed or are
-    /// unfinished are skipped. It is safe to repeat.
+    /// A retry of such an event is then a duplicate. Reads these columns, of which only the id is
+    /// required: event_id (or idempotency_key), tenant, event_type, status, processed_at,
+    /// response_code, response_body and content_type. Rename others in --query. Rows that failed or
+    /// are unfinished are skipped. It is safe to repeat.
     ImportKeys(import_keys::ImportKeysArgs),
     /// Apply events in every order, and compare the resulting rows
     ///
-    /// Runs the real engine without a port or a secret, calls no application or broker, and leaves the database as it found it.
-    /// Exit codes: 0 all is right, 1 a fault was found, 2 the test could not run.
+    /// Runs the real engine without a port or a secret, calls no application or broker, and leaves
+    /// the database as it found it. Exit codes: 0 all is right, 1 a fault was found, 2 the test
+    /// could not run.
     Test(Box<test::TestArgs>),
     /// Send duplicates, races, late events and forgeries to any local endpoint, and check its data
     ///
-    /// First sends the events one at a time and in order. Every other way of sending them must give --check the same result.
-    /// Exit codes: 0 all is right, 1 a fault was found, 2 the storm could not run.
+    /// First sends the events one at a time and in order. Every other way of sending them must give
+    /// --check the same result. Exit codes: 0 all is right, 1 a fault was found, 2 the storm could
+    /// not run.
     Storm(Box<storm::Storm>),
     /// Sign and send events, as a provider would
     Send(Box<send::SendArgs>),
@@ -112,8 +117,9 @@ enum Command {
     Listen(listen::ListenArgs),
     /// Verify the signature of a captured request and explain any failure
     ///
-    /// Reads raw HTTP, `curl -v` output, a HAR file, or JSON with url, headers and body. With --rejected, uses a
-    /// request that the source stored (`keep_rejected`). Never prints the correct signature.
+    /// Reads raw HTTP, `curl -v` output, a HAR file, or JSON with url, headers and body. With
+    /// --rejected, uses a request that the source stored (`keep_rejected`). Never prints the
+    /// correct signature.
     Verify(Box<verify::VerifyArgs>),
     /// List refused deliveries, and accept saved ones after you have corrected the secret
     #[command(subcommand)]
@@ -130,12 +136,14 @@ enum Command {
     Events(events::EventsCommand),
     /// Find webhooks that never arrived, by asking the provider what it sent
     ///
-    /// Needs `api.key` in the source. Without --fill, it only reports. It is safe to interrupt and to repeat.
+    /// Needs `api.key` in the source. Without --fill, it only reports.
+    /// It is safe to interrupt and to repeat.
     Reconcile(reconcile::ReconcileArgs),
     /// Compare your rows with the provider's objects, and repair them
     ///
-    /// Needs `api.key` in the source, or --file. Without --yes, it only reports. Imported objects run your upserts, updates and
-    /// deletes, but no SQL effects or messages. You can run it while the server runs, interrupt it and repeat it.
+    /// Needs `api.key` in the source, or --file. Without --yes, it only reports. Imported objects
+    /// run your upserts, updates and deletes, but no SQL effects or messages. You can run it while
+    /// the server runs, interrupt it and repeat it.
     Import(Box<import::ImportArgs>),
     /// List, pause, resume and cancel replays
     #[command(subcommand)]
@@ -162,8 +170,9 @@ enum Command {
     Restore(backup::RestoreArgs),
     /// Generate shell completions
     ///
-    /// If there is a config file, bash, zsh and fish also complete its source and destination ids. Regenerate the
-    /// completions when those change. Elvish and PowerShell complete only commands and options.
+    /// If there is a config file, bash, zsh and fish also complete its source and destination ids.
+    /// Regenerate the completions when those change. Elvish and PowerShell complete only commands
+    /// and options.
     Completions(completions::CompletionsArgs),
     /// Print the help of a command, or describe all commands
     Help(help::HelpArgs),
@@ -187,7 +196,8 @@ pub(crate) fn main() -> ExitCode {
 
     match result.and_then(|code| output::check().map(|()| code)) {
         Ok(code) => ExitCode::from(code),
-        // For `test` and `storm`, exit code 1 means that they found a fault, so an error needs another code.
+        // For `test` and `storm`, exit code 1 means that they found a fault, so an error needs
+        // another code.
         Err(error) if is_trial => {
             output::error(&error);
             ExitCode::from(trial::COULD_NOT_RUN)
@@ -258,7 +268,8 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     let shutdown_signal = run::shutdown_signal()?;
     let reload = Some(run::Reload::new(move || file.reload())?);
 
-    // Open the database before binding: "already served" is a more useful error than "address in use".
+    // Open the database before binding: "already served" is a more useful error than "address in
+    // use".
     let mut shutdown_signal = std::pin::pin!(shutdown_signal);
     let store = tokio::select! {
         store = run::migrate_store(&config, true) => store?,

@@ -1,7 +1,8 @@
 //! The `sekali` binary: receives webhooks over HTTP and applies each of them once.
 //!
-//! `cli` parses the command line, and has a module for each command that works on a receiver's database. `sekali_node` is the
-//! server, `sekali_setup` has the commands that set a receiver up, and `sekali_try` those that try one.
+//! `cli` parses the command line, and has a module for each command that works on a receiver's
+//! database. `sekali_node` is the server, `sekali_setup` has the commands that set a receiver up,
+//! and `sekali_try` those that try one.
 
 mod cli;
 
@@ -17,8 +18,9 @@ fn main() -> std::process::ExitCode {
     cli::main()
 }
 
-/// Shortens the server's timings by the factor in `SEKALI_TEST_SPEED`, so that a test need not wait half a minute to see a problem.
-/// Lengthens its timeouts if `SEKALI_TEST_PATIENT` is set, so that a busy machine does not reach them.
+/// Shortens the server's timings by the factor in `SEKALI_TEST_SPEED`, so that a test need not wait
+/// half a minute to see a problem. Lengthens its timeouts if `SEKALI_TEST_PATIENT` is set, so that
+/// a busy machine does not reach them.
 fn adapt_timings_to_tests() {
     if let Some(factor) = sekali_node::config::environment("SEKALI_TEST_SPEED") {
         let factor = factor

@@ -1,8 +1,10 @@
-//! `sekali init`: generates a config file, either from the template or for a given provider and table.
+//! `sekali init`: generates a config file, either from the template or for a given provider and
+//! table.
 //!
 //! An existing table is mapped in three steps. `init` [reads](mod@read) the database and the
 //! provider's objects, [decides](decide) the columns, and [writes](mod@write) the files. It then
-//! [reports](report) what events will do. A mirror needs nothing but the preset, so it is only written.
+//! [reports](report) what events will do. A mirror needs nothing but the preset, so it is only
+//! written.
 
 #![allow(
     rustdoc::private_intra_doc_links,
@@ -49,22 +51,27 @@ pub struct Init {
     /// Whether the provider's live or test events should run, if it marks them [default: live]
     #[arg(long, value_name = "KIND", requires = "preset")]
     environment: Option<environment::Choice>,
-    /// The provider's API key, as env:NAME or file:PATH. Adds the schedules that find lost webhooks, and reads the objects to compare with the table's rows
+    /// The provider's API key, as env:NAME or file:PATH. Adds the schedules that find lost
+    /// webhooks, and reads the objects to compare with the table's rows
     #[arg(long, value_name = "REFERENCE", requires = "payload")]
     api_key: Option<String>,
-    /// Keep a copy of the provider's objects, in a new table for each kind. KINDS names only some, as in subscription,product
+    /// Keep a copy of the provider's objects, in a new table for each kind.
+    /// KINDS names only some, as in subscription,product
     #[arg(long, value_name = "KINDS", num_args = 0..=1, default_missing_value = "", requires = "payload", conflicts_with_all = ["table", "sample", "object", "key"])]
     mirror: Option<String>,
     /// Table that events should update
     #[arg(long, requires = "payload")]
     table: Option<String>,
-    /// File with one event, as JSON or as a form. With many events or objects, the columns are learned from the table's rows
+    /// File with one event, as JSON or as a form.
+    /// With many events or objects, the columns are learned from the table's rows
     #[arg(long, value_name = "FILE")]
     sample: Option<PathBuf>,
-    /// Kind of provider object that the table stores, such as customer [default: inferred from the table name]
+    /// Kind of provider object that the table stores, such as customer [default: inferred from the
+    /// table name]
     #[arg(long, value_name = "NAME", requires = "payload")]
     object: Option<String>,
-    /// Column that holds the provider's id, or several with commas between them [default: a column with a matching name, or the primary key]
+    /// Column that holds the provider's id, or several with commas between them [default: a column
+    /// with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
     /// Add --mirror, --table, --app or --api-key to an existing file, and change nothing else in it
@@ -73,7 +80,8 @@ pub struct Init {
     /// Source to add the effects to [default: the only one, or the one with --preset]
     #[arg(long, value_name = "ID", requires = "add")]
     source: Option<String>,
-    /// Send the events to handlers in your own application. Writes them beside the config file, and prints a new secret
+    /// Send the events to handlers in your own application.
+    /// Writes them beside the config file, and prints a new secret
     #[arg(long, value_name = "FRAMEWORK", requires = "payload", conflicts_with_all = ["sample", "object", "key"])]
     app: Option<Framework>,
     /// Also create a Dockerfile and a compose file
@@ -129,7 +137,8 @@ impl Init {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
 
-        // Named after the config file, because other config files in the folder have their own tables.
+        // Named after the config file, because other config files in the folder have their own
+        // tables.
         let schema = if only_prints {
             Path::new(DEFAULT_FILE).with_extension("sql")
         } else {
@@ -251,7 +260,8 @@ impl Init {
         Ok(sekali_terminal::exit_code::DONE)
     }
 
-    /// Generates the files for `--docker` and `--systemd`. `setup` is the configuration's `store.setup` file.
+    /// Generates the files for `--docker` and `--systemd`.
+    /// `setup` is the configuration's `store.setup` file.
     fn deployment(
         &self,
         config: &Path,
@@ -267,7 +277,8 @@ impl Init {
         Ok(files)
     }
 
-    /// Prompts for the provider, database and table if no option names one, and for the environment. An empty answer selects the default in brackets.
+    /// Prompts for the provider, database and table if no option names one, and for the
+    /// environment. An empty answer selects the default in brackets.
     fn ask(
         &mut self,
         answers: &mut impl BufRead,

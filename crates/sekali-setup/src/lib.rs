@@ -1,5 +1,6 @@
-//! The commands that set a receiver up. [`init`] writes the user's config file, tables and handlers.
-//! [`demo`] sets up a receiver of its own, with the mirror that `init` writes, and sends it traffic.
+//! The commands that set a receiver up. [`init`] writes the user's config file, tables and
+//! handlers. [`demo`] sets up a receiver of its own, with the mirror that `init` writes, and sends
+//! it traffic.
 //!
 //! Both use `sekali_try`: `init` to preview the file that it proposes, and `demo` to send requests.
 //!

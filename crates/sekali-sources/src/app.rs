@@ -1,40 +1,46 @@
 //! Writes the request to an application's handlers, and reads their answer.
 //!
-//! The handlers run in the user's application, inside one of the libraries in `libraries/`. Those libraries share only the protocol
-//! with Sekali, which `docs/reference/app-protocol.md` specifies. One conformance suite tests all three. A destination with
-//! `kind = "app"` and a forward with `format = "app"` send the same request.
+//! The handlers run in the user's application, inside one of the libraries in `libraries/`. Those
+//! libraries share only the protocol with Sekali, which `docs/reference/app-protocol.md` specifies.
+//! One conformance suite tests all three. A destination with `kind = "app"` and a forward with
+//! `format = "app"` send the same request.
 //!
 //! This module opens no connections, and does not decide the order of events.
 //!
 //! # How the order reaches a library
 //!
-//! Requests are sent concurrently, so they can arrive in any order, and a library knows nothing about providers. So the engine
-//! turns its decision about the order into a *sort key*, a text that the library compares byte by byte in the user's transaction.
-//! `sekali_order::decide` creates the key when the event is applied, or before it is forwarded.
+//! Requests are sent concurrently, so they can arrive in any order, and a library knows nothing
+//! about providers. So the engine turns its decision about the order into a *sort key*, a text that
+//! the library compares byte by byte in the user's transaction. `sekali_order::decide` creates the
+//! key when the event is applied, or before it is forwarded.
 //!
 //! - A key never depends on a counter alone, because counters go back when a backup is restored.
-//! - A new event can change how a tie between earlier events is broken. The events that move up then get higher keys, and are
-//!   sent again.
+//! - A new event can change how a tie between earlier events is broken.
+//!   The events that move up then get higher keys, and are sent again.
 //!
-//! With `follow_states`, the `PaymentHistory` of each order is stored in `webhook_origins` under a reserved name, and is locked with
-//! the batch. Whenever another event wins, that event gets a new `HighestKey`. If it is an older event, it is sent again. An order
-//! can consist of several entities, such as one for each payment attempt. The stored key then also names the order, and this module
-//! gives the library the order in place of the entity.
+//! With `follow_states`, the `PaymentHistory` of each order is stored in `webhook_origins` under a
+//! reserved name, and is locked with the batch. Whenever another event wins, that event gets a new
+//! `HighestKey`. If it is an older event, it is sent again. An order can consist of several
+//! entities, such as one for each payment attempt. The stored key then also names the order, and
+//! this module gives the library the order in place of the entity.
 //!
 //! # Actions
 //!
-//! A request with an *action* asks for something other than the usual handling of an event. Commands send those of
-//! [`LibraryAction`]. `serve` sends only `import` and `latest`, which restrict an imported or fetched object to the `latest` handlers.
-//! The replay for a single handler (`sekali_repair::handler_replay`) calls the application directly and queues no message, because a
-//! node of an older release would send a queued message to all handlers.
+//! A request with an *action* asks for something other than the usual handling of an event.
+//! Commands send those of [`LibraryAction`]. `serve` sends only `import` and `latest`, which
+//! restrict an imported or fetched object to the `latest` handlers. The replay for a single handler
+//! (`sekali_repair::handler_replay`) calls the application directly and queues no message, because
+//! a node of an older release would send a queued message to all handlers.
 //!
 //! # What happens elsewhere
 //!
-//! - A library stores locks and the calls of tasks as rows of its two tables, so an application needs no migration for them.
-//! - Each library has a *scope*, which knows which handler is running. A hook in the application's database layer asks the scope
-//!   whether to include a statement in the transaction, to refuse it or to report it.
-//! - Nodes collect the answers in memory, and merge them into one row for each application. `sekali_status::health` reads that row
-//!   to report missing handlers.
+//! - A library stores locks and the calls of tasks as rows of its two tables, so an application
+//!   needs no migration for them.
+//! - Each library has a *scope*, which knows which handler is running. A hook in the application's
+//!   database layer asks the scope whether to include a statement in the transaction, to refuse it
+//!   or to report it.
+//! - Nodes collect the answers in memory, and merge them into one row for each application.
+//!   `sekali_status::health` reads that row to report missing handlers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -70,8 +76,8 @@ pub use summary::{late_in, missed_in, read_summary, similar_pattern, summarize, 
 
 /// The version of the protocol.
 const PROTOCOL: u8 = 1;
-/// The version of a request with an action. A library of 0.1.2 would ignore an unknown field and handle the event as usual, but
-/// it refuses an unknown version.
+/// The version of a request with an action. A library of 0.1.2 would ignore an unknown field and
+/// handle the event as usual, but it refuses an unknown version.
 const PROTOCOL_WITH_ACTIONS: u8 = 2;
 /// The start of every signed text. No other signature of Sekali has this prefix.
 const SIGNATURE_PREFIX: &str = "sekali-app-v1";
@@ -102,14 +108,16 @@ pub struct AppEvent {
     pub occurred_at: Option<i64>,
     /// The event as JSON. Set only if the body is a form.
     pub document: Option<Box<RawValue>>,
-    /// The destinations whose effect has `accept_fetched`. If the event's object was fetched, all of their handlers may still get it.
+    /// The destinations whose effect has `accept_fetched`.
+    /// If the event's object was fetched, all of their handlers may still get it.
     pub accepted_by: Vec<String>,
     /// When a handler first asked this event to wait, in milliseconds UTC.
     pub first_wait_ms: Option<i64>,
 }
 
 impl AppEvent {
-    /// Creates an event without a version, a time or a position. `source` is needed to convert a form to JSON, and for `accepted_by`.
+    /// Creates an event without a version, a time or a position.
+    /// `source` is needed to convert a form to JSON, and for `accepted_by`.
     pub fn new(message: Message, source: Option<&Source>) -> Self {
         let accepting = source
             .into_iter()
@@ -166,7 +174,8 @@ pub struct AppRequest<'r> {
     pub destination: &'r str,
     /// The event for its handlers.
     pub event: &'r AppEvent,
-    /// The `Idempotency-Key`, if the request is a forward. The sender then waits for the handlers' response.
+    /// The `Idempotency-Key`, if the request is a forward.
+    /// The sender then waits for the handlers' response.
     pub forward_key: Option<&'r str>,
     /// What the library is asked to do in place of the usual handling.
     pub action: Option<&'r LibraryAction>,
@@ -230,7 +239,8 @@ impl AppRequest<'_> {
         }
     }
 
-    /// Returns the action that restricts an imported or fetched object to the `latest` handlers, or `None` if all handlers may get it.
+    /// Returns the action that restricts an imported or fetched object to the `latest` handlers, or
+    /// `None` if all handlers may get it.
     fn restricting_action(&self) -> Option<&'static str> {
         // The other handlers have had this state, so `accept_fetched` does not apply to it.
         if self.event.has_changed_back() {
@@ -244,8 +254,9 @@ impl AppRequest<'_> {
             .iter()
             .any(|id| id == self.destination);
 
-        // Without an action, a library makes a resend wait for the receipt of the event's first request. A fetched event may have no
-        // such receipt, because the effect may have gained `accept_fetched` since. So its resend always has the action.
+        // Without an action, a library makes a resend wait for the receipt of the event's first
+        // request. A fetched event may have no such receipt, because the effect may have gained
+        // `accept_fetched` since. So its resend always has the action.
         if origin == FETCHED && (!is_accepted || self.event.placed.is_latest_only) {
             Some("latest")
         } else if origin == IMPORTED {
@@ -259,9 +270,11 @@ impl AppRequest<'_> {
         self.event.placed.is_latest_only || self.restricting_action().is_some()
     }
 
-    /// Returns the text that distinguishes this request from the event's ordinary one, or `None` if it is the ordinary one.
+    /// Returns the text that distinguishes this request from the event's ordinary one, or `None` if
+    /// it is the ordinary one.
     ///
-    /// The text is part of the receipt's key. Without it, the library would take a resend or a forced replay for a duplicate.
+    /// The text is part of the receipt's key.
+    /// Without it, the library would take a resend or a forced replay for a duplicate.
     fn repeat(&self) -> Option<String> {
         let HandlerPosition {
             sort_key,
@@ -277,7 +290,8 @@ impl AppRequest<'_> {
         }
     }
 
-    /// Returns the key of the application's receipt. It is derived from nothing that a restore or a redrive changes.
+    /// Returns the key of the application's receipt.
+    /// It is derived from nothing that a restore or a redrive changes.
     fn key(&self) -> String {
         self.key_of(&self.repeat().unwrap_or_default())
     }
@@ -297,7 +311,8 @@ impl AppRequest<'_> {
         hex::encode(Sha256::digest(parts))
     }
 
-    /// Returns the key that a plain forward would have sent, unless the event is meant to run again.
+    /// Returns the key that a plain forward would have sent, unless the event is meant to run
+    /// again.
     fn once_key(&self) -> Option<String> {
         let Message {
             source,
@@ -335,7 +350,8 @@ impl AppRequest<'_> {
         let has_entity = !entity_id.is_empty();
         let entity = format!("{source}\n{scope}\n{entity_type}\n{entity_id}");
 
-        // If two imported objects have the same key, the one that was created later wins, not the one that was read later.
+        // If two imported objects have the same key, the one that was created later wins, not the
+        // one that was read later.
         let created_at = message
             .headers
             .get(CREATED_HEADER)
@@ -348,7 +364,8 @@ impl AppRequest<'_> {
                 time: time_key(created_at.or(*occurred_at), message.received_at)
                     + &hex::encode(entity),
             },
-            // With `follow_states`, the library compares all events of the order, as if they were about one entity.
+            // With `follow_states`, the library compares all events of the order, as if they were
+            // about one entity.
             Some(SharedOrder { position, id, time }) => RequestOrder {
                 entity: hex::encode(Sha256::digest(id)),
                 position,
@@ -394,7 +411,8 @@ impl AppRequest<'_> {
         };
 
         let mut body = serde_json::to_vec(&head)?;
-        // The head must be one line. `document` is copied as it is, and valid JSON has raw line breaks only between its tokens.
+        // The head must be one line. `document` is copied as it is, and valid JSON has raw line
+        // breaks only between its tokens.
         body.retain(|byte| *byte != b'\n');
         body.push(b'\n');
         body.extend_from_slice(&message.body);
@@ -431,7 +449,8 @@ impl AppProtocol {
         &self.url
     }
 
-    /// Returns whether a request that starts now should ask for the list of handlers. If so, it also schedules the next turn.
+    /// Returns whether a request that starts now should ask for the list of handlers.
+    /// If so, it also schedules the next turn.
     ///
     /// The list may be long, so only one request in each [`timings::LIST_HANDLERS`] asks for it.
     pub fn takes_turn_to_list(&self, now_ms: i64) -> bool {
@@ -454,7 +473,8 @@ impl AppProtocol {
             Err(problem) => Err(problem),
         };
         if answer.is_err() {
-            // An application that comes back may have other handlers, so the next request asks for the list.
+            // An application that comes back may have other handlers, so the next request asks for
+            // the list.
             self.list_due_at_ms.store(0, Ordering::Relaxed);
         }
 
@@ -482,7 +502,8 @@ impl AppProtocol {
             .map_err(|error| error.to_string())?;
         let signature = self.sign(now_ms / 1000, &body);
 
-        // Web frameworks do not parse a body of this type, so the library gets the bytes that were signed.
+        // Web frameworks do not parse a body of this type, so the library gets the bytes that were
+        // signed.
         let mut headers = HeaderMap::from_iter([(
             CONTENT_TYPE,
             HeaderValue::from_static("application/octet-stream"),

@@ -1,7 +1,8 @@
 //! Effects: what applying an event does to the user's tables, declared in the configuration.
 //!
-//! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
-//! from the payload and needs no database. The worker runs the plan in the apply transaction.
+//! An effect is validated once, when its source is built. For each event it is then planned, which
+//! reads its values from the payload and needs no database. The worker runs the plan in the apply
+//! transaction.
 //!
 //! | folder | holds |
 //! | --- | --- |
@@ -83,16 +84,17 @@ pub struct Effect {
     order: EffectOrder,
     /// Whether the configuration sets `order` explicitly.
     has_written_order: bool,
-    /// Whether the effect has `accept_fetched`. An effect that runs for each event then also runs for a thin event, although the
-    /// object that was fetched for it may show a later state than the event did.
+    /// Whether the effect has `accept_fetched`. An effect that runs for each event then also runs
+    /// for a thin event, although the object that was fetched for it may show a later state than
+    /// the event did.
     pub(crate) accepts_fetched: bool,
     timeout: Option<Duration>,
     act: EffectAction,
 }
 
 impl Effect {
-    /// Validates a definition and creates the effect. The caller prefixes the error with the effect's configuration
-    /// path.
+    /// Validates a definition and creates the effect.
+    /// The caller prefixes the error with the effect's configuration path.
     pub(crate) fn from_definition(
         config: &EffectDefinition,
         edition: Edition,
@@ -141,7 +143,8 @@ impl Effect {
         }
     }
 
-    /// Refuses an `sql` effect that does not set `order`, or that needs `no_row` and does not set it.
+    /// Refuses an `sql` effect that does not set `order`, or that needs `no_row` and does not set
+    /// it.
     fn check_explicit(&self) -> Result<(), String> {
         let Some(statements) = self.statements() else {
             return Ok(());
@@ -179,7 +182,8 @@ impl Effect {
         }
     }
 
-    /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have actions.
+    /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have
+    /// actions.
     pub(crate) fn with_preset_rules(mut self, rules: &ActiveRules) -> Self {
         self.when = rules.with_actions(&self.when);
         self
@@ -236,7 +240,8 @@ impl Effect {
         message.key_unsupported_by_app().map_or(Ok(()), Err)
     }
 
-    /// Finds the objects of the source's preset that `follow_states` applies to. Call [`Self::send_to_app`] first.
+    /// Finds the objects of the source's preset that `follow_states` applies to.
+    /// Call [`Self::send_to_app`] first.
     pub(crate) fn follow_states(
         &mut self,
         preset: Option<&Preset>,
@@ -281,14 +286,15 @@ impl Effect {
         self.message().is_some_and(MessageEffect::copies_payload)
     }
 
-    /// Returns whether this is a transition that stores its state with the entity's position instead of in a user's
-    /// column.
+    /// Returns whether this is a transition that stores its state with the entity's position
+    /// instead of in a user's column.
     pub(crate) fn keeps_state(&self) -> bool {
         self.transition()
             .is_some_and(|transition| transition.column.is_none())
     }
 
-    /// Returns whether the effect writes rows in the order of events. Running such an effect again is harmless.
+    /// Returns whether the effect writes rows in the order of events.
+    /// Running such an effect again is harmless.
     #[doc(hidden)]
     pub fn is_ordered_row(&self) -> bool {
         self.any_row().is_some() && self.order == EffectOrder::LatestWins
@@ -306,7 +312,8 @@ impl Effect {
         self.row()?.states.as_ref()
     }
 
-    /// Returns whether the effect needs events to have a version or a time. An effect with `states` can order them without either.
+    /// Returns whether the effect needs events to have a version or a time.
+    /// An effect with `states` can order them without either.
     #[doc(hidden)]
     pub fn needs_position(&self) -> bool {
         self.is_ordered() && self.states().is_none()
@@ -446,7 +453,8 @@ impl Effect {
         }
     }
 
-    /// Returns whether the effect runs Rust code, which gets the raw payload and may write any table.
+    /// Returns whether the effect runs Rust code, which gets the raw payload and may write any
+    /// table.
     #[doc(hidden)]
     pub fn is_handler(&self) -> bool {
         matches!(self.act, EffectAction::Handler(_))
@@ -539,7 +547,8 @@ impl Effect {
                 .is_some_and(|message| message.transform.is_some())
     }
 
-    /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
+    /// Returns the keys, columns, parameters and states that are read from the body, each with its
+    /// configured paths.
     #[doc(hidden)]
     pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
         self.configured_values()
@@ -573,7 +582,8 @@ impl Effect {
         })
     }
 
-    /// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
+    /// Returns why an event cannot be ordered.
+    /// This happens if it was admitted under a different configuration.
     fn why_unorderable(&self, event: &ClaimedEvent) -> Option<Reason> {
         if self.is_ordered() && event.entity_id.is_empty() {
             Some(Reason::EntityMissing)

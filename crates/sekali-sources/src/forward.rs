@@ -1,8 +1,9 @@
-//! Forwards an event to an application over HTTP. The application's response becomes the answer to the delivery.
+//! Forwards an event to an application over HTTP.
+//! The application's response becomes the answer to the delivery.
 //!
-//! The application commits to its own database, so it gets the event again if a response is lost. Every attempt carries
-//! the same `Idempotency-Key`. A success or a permanent refusal is final, and anything else is retried. This module
-//! opens no connections: a [`Forwarder`] sends the requests.
+//! The application commits to its own database, so it gets the event again if a response is lost.
+//! Every attempt carries the same `Idempotency-Key`. A success or a permanent refusal is final, and
+//! anything else is retried. This module opens no connections: a [`Forwarder`] sends the requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,8 +65,8 @@ pub struct ForwardSettings {
     pub timeout: Option<Span>,
     /// Whether the URL's host name may resolve to a private address.
     pub allow_private: bool,
-    /// The 4xx statuses that are permanent refusals. Any other status except 2xx is then a failed attempt. Without a
-    /// list, most 4xx statuses are final.
+    /// The 4xx statuses that are permanent refusals. Any other status except 2xx is then a failed
+    /// attempt. Without a list, most 4xx statuses are final.
     pub final_statuses: Option<Vec<u16>>,
     /// How the `Idempotency-Key` of new events is derived.
     pub idempotency_key: IdempotencyKey,
@@ -75,7 +76,8 @@ pub struct ForwardSettings {
     pub format: ForwardFormat,
     /// Further headers of every request. Each value is `env:NAME` or `file:PATH`.
     pub headers: BTreeMap<String, String>,
-    /// Whether the configuration sets `idempotency_key`. If so, an edition's default does not replace it.
+    /// Whether the configuration sets `idempotency_key`.
+    /// If so, an edition's default does not replace it.
     has_written_key: bool,
 }
 
@@ -337,7 +339,8 @@ impl Forward {
         };
 
         let mut headers = stored_headers.clone();
-        // Only Sekali may mark an event as stale, even if the source stores a sender's header of that name.
+        // Only Sekali may mark an event as stale, even if the source stores a sender's header of
+        // that name.
         headers.remove("x-sekali-stale");
         for (name, value) in [("webhook-id", id.into()), ("idempotency-key", id.into())]
             .into_iter()
@@ -368,7 +371,8 @@ pub(crate) fn check_target(url: &str, timeout: Option<Span>) -> Result<Duration,
     let is_http = url.starts_with("http://") || url.starts_with("https://");
     let uri = url.parse::<http::Uri>().ok().filter(|_| is_http);
     let authority = uri.as_ref().and_then(http::Uri::authority);
-    // Credentials in the URL would be logged with every failure. The signature authenticates the request instead.
+    // Credentials in the URL would be logged with every failure.
+    // The signature authenticates the request instead.
     if authority.is_none_or(|authority| authority.as_str().contains('@')) {
         return Err("url: write it like http://127.0.0.1:8080/webhook, without credentials".into());
     }
@@ -395,8 +399,8 @@ fn signer(secret: Vec<u8>) -> Result<Verifier, String> {
 /// The upper limit on an application's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// The smallest clock offset that is reported. The libraries refuse a signed time that is more than 300 seconds off. A `Date` header
-/// is rounded and may be cached, so this leaves a margin.
+/// The smallest clock offset that is reported. The libraries refuse a signed time that is more than
+/// 300 seconds off. A `Date` header is rounded and may be cached, so this leaves a margin.
 const MIN_CLOCK_OFFSET_SECONDS: i64 = 295;
 
 /// Returns the value of an answer's header.
@@ -405,7 +409,8 @@ pub(crate) fn header<'a>(answer: &'a StoredAnswer, name: &str) -> Option<&'a str
     headers.find_map(|(key, value)| (key == name).then_some(value.as_str()))
 }
 
-/// Returns how far off the application's clock is, if the `Date` of its answer is off enough to explain a refused signature.
+/// Returns how far off the application's clock is, if the `Date` of its answer is off enough to
+/// explain a refused signature.
 pub(crate) fn clock_offset(answer: &StoredAnswer, now_ms: i64) -> Option<ClockOffset> {
     let date = jiff::fmt::rfc2822::parse(header(answer, "date")?).ok()?;
     let ahead_secs = date.timestamp().as_second() - now_ms / 1000;
@@ -430,7 +435,8 @@ pub(crate) fn describe_refusal(answer: &StoredAnswer, now_ms: i64) -> String {
     let mut text = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let is_cut = text.len() < answer.body.len();
     if is_cut {
-        // The cut may split a private value, and redaction would not recognise the part that is left. So cut back to a delimiter.
+        // The cut may split a private value, and redaction would not recognise the part that is
+        // left. So cut back to a delimiter.
         text = text
             .rsplit_once(['"', '<', '\n'])
             .or(text.rsplit_once(' '))
@@ -462,7 +468,8 @@ pub fn forward_failed(message: String) -> Failure {
     }
 }
 
-/// Returns the part of a final response that is stored, or a retryable failure for any other result.
+/// Returns the part of a final response that is stored, or a retryable failure for any other
+/// result.
 pub fn judge(
     answer: Result<StoredAnswer, String>,
     final_answers: &FinalAnswers,

@@ -1,11 +1,13 @@
 //! Handlers are effects written in Rust.
 //!
-//! A handler gets the event and the open transaction. Its writes, its answer and the event's status commit together. So
-//! it takes effect once, however often the event is delivered or the handler is called.
+//! A handler gets the event and the open transaction. Its writes, its answer and the event's status
+//! commit together. So it takes effect once, however often the event is delivered or the handler is
+//! called.
 //!
-//! You can also run sqlx and rusqlite queries in the transaction ([`Tx::postgres`], [`Tx::mysql`], [`Tx::sqlite`]). A
-//! handler must return every database error, since the transaction is unusable after one. On SQLite it should await
-//! nothing but the transaction, because it blocks all other writers.
+//! You can also run sqlx and rusqlite queries in the transaction ([`Tx::postgres`], [`Tx::mysql`],
+//! [`Tx::sqlite`]). A handler must return every database error, since the transaction is unusable
+//! after one. On SQLite it should await nothing but the transaction, because it blocks all other
+//! writers.
 
 use std::fmt;
 use std::future::Future;
@@ -189,9 +191,11 @@ fn failed(
     })
 }
 
-/// Runs a handler. The event fails if the handler panics, or if it swallows a database error that has broken the transaction.
+/// Runs a handler. The event fails if the handler panics, or if it swallows a database error that
+/// has broken the transaction.
 ///
-/// A broken transaction is detected by a savepoint that cannot be released, or on SQLite by the autocommit flag.
+/// A broken transaction is detected by a savepoint that cannot be released, or on SQLite by the
+/// autocommit flag.
 pub async fn run(
     handler: &dyn ErasedHandler,
     event: RawEvent,

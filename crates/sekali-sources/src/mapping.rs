@@ -56,8 +56,9 @@ pub struct Mapping {
     pub(crate) times: TimeFormats,
     /// The currencies in which the provider's minor units differ from ISO 4217.
     pub(crate) currency_exponents: BTreeMap<String, u8>,
-    /// Whether a webhook may have replaced an event that was read from the provider's API. This stays true after the API key is
-    /// removed from the configuration, since such events are still stored.
+    /// Whether a webhook may have replaced an event that was read from the provider's API. This
+    /// stays true after the API key is removed from the configuration, since such events are still
+    /// stored.
     pub(crate) may_have_replacements: bool,
     /// The field that marks test events.
     pub environment_mark: Option<EnvironmentMark>,
@@ -90,7 +91,8 @@ impl Mapping {
         self.id_places().iter().chain(&self.event_id_same_as)
     }
 
-    /// Lists every value source that may hold an event's version, and every one that may hold its time.
+    /// Lists every value source that may hold an event's version, and every one that may hold its
+    /// time.
     #[doc(hidden)]
     pub fn position_places(&self) -> (ValueSources, ValueSources) {
         let places = |configured: &[ValueSource], key: fn(&MapRule) -> &Option<ValueSources>| {
@@ -111,11 +113,13 @@ impl Mapping {
         (versions, times)
     }
 
-    /// Lists the value sources that may hold the entity's id in the events whose types match a pattern.
+    /// Lists the value sources that may hold the entity's id in the events whose types match a
+    /// pattern.
     pub(crate) fn entity_places(&self, types: &str) -> Vec<&ValueSource> {
         let mut places = Vec::new();
 
-        // A later rule overrides an earlier one, so the search goes backwards. It ends at a rule that applies to all of these events.
+        // A later rule overrides an earlier one, so the search goes backwards.
+        // It ends at a rule that applies to all of these events.
         for rule in self.rules.all.iter().rev() {
             let has_types = |test: fn(&str, &str) -> bool| {
                 rule.types.is_empty() || rule.types.iter().any(|pattern| test(pattern, types))
@@ -131,7 +135,8 @@ impl Mapping {
             }
         }
 
-        // Some of the events may match no rule. Their place is the usual one, which callers expect first.
+        // Some of the events may match no rule.
+        // Their place is the usual one, which callers expect first.
         self.entity_id.iter().chain(places).collect()
     }
 
@@ -212,7 +217,8 @@ impl Mapping {
         self.look_parsed(headers, body, None, read)
     }
 
-    /// Like [`Self::look`], but uses `parsed` if it is the same document, so that the body is not parsed again.
+    /// Like [`Self::look`], but uses `parsed` if it is the same document, so that the body is not
+    /// parsed again.
     #[doc(hidden)]
     pub fn look_parsed<T>(
         &self,
@@ -232,31 +238,36 @@ impl Mapping {
         self.with_inner(view, json.as_deref().as_slice(), read)
     }
 
-    /// Returns whether events report the values that they replace. That shows the order of events with the same time.
+    /// Returns whether events report the values that they replace.
+    /// That shows the order of events with the same time.
     #[doc(hidden)]
     pub fn links_events(&self) -> bool {
         matches!(self.sequence, Some(Sequence::Follows(_)))
     }
 
-    /// Returns whether ties between the events of this type of entity are already broken by their states.
+    /// Returns whether ties between the events of this type of entity are already broken by their
+    /// states.
     pub(crate) fn orders_ties_by_state(&self, entity_type: &str) -> bool {
         let progress = self.rules.progress.as_ref();
         self.links_events() && progress.is_some_and(|known| known.states.contains_key(entity_type))
     }
 
-    /// Returns whether an event's sort key can depend on earlier events of its entity, and not only on the latest one.
+    /// Returns whether an event's sort key can depend on earlier events of its entity, and not only
+    /// on the latest one.
     #[doc(hidden)]
     pub fn orders_by_history(&self) -> bool {
         self.links_events() || self.rules.have_untimed()
     }
 
-    /// Returns how the sender shows the order of tied events, in the form that `sekali_order` takes.
+    /// Returns how the sender shows the order of tied events, in the form that `sekali_order`
+    /// takes.
     pub(crate) fn sequence_for_order(&self) -> Option<order::SenderSequence<'_>> {
         Some(match self.sequence.as_ref()? {
             Sequence::Follows(change) => {
                 order::SenderSequence::Follows(change, self.rules.progress.as_ref())
             }
-            // If the rising value is the event's id, it can be compared without reading the payload.
+            // If the rising value is the event's id, it can be compared without reading the
+            // payload.
             Sequence::Rises(places)
                 if places
                     .0
@@ -293,9 +304,11 @@ impl Mapping {
         SequenceValue::read(lookup.scalar(self.rising()).ok()??.as_text())
     }
 
-    /// Converts an event whose body is a form or a signed token to JSON. Returns `None` for any other body.
+    /// Converts an event whose body is a form or a signed token to JSON.
+    /// Returns `None` for any other body.
     ///
-    /// The result is the JSON document inside the body if there is one, and otherwise an object with all fields of the form.
+    /// The result is the JSON document inside the body if there is one, and otherwise an object
+    /// with all fields of the form.
     pub(crate) fn form_as_json(&self, headers: &HeaderMap, body: &Bytes) -> Option<Box<RawValue>> {
         let opening = self.open(&Request::post(headers, body));
         let fields: BTreeMap<&str, &str> = opening.form_fields().collect();
@@ -310,7 +323,8 @@ impl Mapping {
         }
     }
 
-    /// Decodes the nested document of `map.inner`, if there is one, and calls `read` with a reader for the event.
+    /// Decodes the nested document of `map.inner`, if there is one, and calls `read` with a reader
+    /// for the event.
     #[doc(hidden)]
     pub fn with_inner<'v, T>(
         &self,
@@ -330,7 +344,8 @@ impl Mapping {
 
     /// Returns what a preset knows about the events.
     ///
-    /// If the source reads the event type from another place than the preset does, the preset's types do not apply and are left out.
+    /// If the source reads the event type from another place than the preset does, the preset's
+    /// types do not apply and are left out.
     pub(crate) fn payloads(&self, preset: Option<&Preset>) -> Payloads {
         let mut payloads = preset.map(Preset::payloads).unwrap_or_default();
         if self.event_type != self.rules.type_places {

@@ -1,7 +1,9 @@
-//! Describes how a provider's API shows its objects and its webhook endpoints. `docs/reference/import.md` explains the keys.
+//! Describes how a provider's API shows its objects and its webhook endpoints.
+//! `docs/reference/import.md` explains the keys.
 //!
-//! This is only data, and `sekali_provider` makes the requests. To describe another provider, add a file to `objects/` and its name to
-//! the list here. In a template, `{name}` is a setting, and `{/pointer}` is a value of the object.
+//! This is only data, and `sekali_provider` makes the requests. To describe another provider, add a
+//! file to `objects/` and its name to the list here. In a template, `{name}` is a setting, and
+//! `{/pointer}` is a value of the object.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +31,8 @@ static FILES: &[(&str, &str)] = files![
     "xendit"
 ];
 
-/// Describes what can be read from a provider's API. Unset keys are taken from the description of the provider's event log.
+/// Describes what can be read from a provider's API.
+/// Unset keys are taken from the description of the provider's event log.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ObjectApi {
@@ -57,7 +60,8 @@ pub struct ObjectApi {
     pub api_version: Option<Pointer>,
     /// Where an error has its status, if the provider answers errors with 200.
     pub error_status: Option<Pointer>,
-    /// Where the response to a request for one object has that object. The default is the whole response.
+    /// Where the response to a request for one object has that object.
+    /// The default is the whole response.
     pub one_at: Option<Pointer>,
     /// Where an object has the time of its creation.
     pub created_at: Option<Pointer>,
@@ -67,7 +71,8 @@ pub struct ObjectApi {
     pub pages: Option<ListFormat>,
     /// The envelope that a webhook puts around its object. If unset, the object is the whole body.
     pub envelope: Option<WebhookEnvelope>,
-    /// Set if the API's response is exactly the event that a webhook would have delivered, with the same id.
+    /// Set if the API's response is exactly the event that a webhook would have delivered, with the
+    /// same id.
     pub own_events: Option<OwnEvents>,
     /// The kinds of objects. Each comes after those that it refers to.
     #[serde(rename = "object")]
@@ -108,8 +113,8 @@ pub struct WebhookEnvelope {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OwnEvents {
-    /// Set if an id ends in `:CODE`, and the code may differ between a response and its webhook. Lists the event types for which a
-    /// different code does mean a different event.
+    /// Set if an id ends in `:CODE`, and the code may differ between a response and its webhook.
+    /// Lists the event types for which a different code does mean a different event.
     pub coded_types: Option<Vec<String>>,
     /// The code that the webhook of each type usually has.
     pub usual_codes: BTreeMap<String, String>,
@@ -141,7 +146,8 @@ pub struct ObjectDescription {
     pub pages: Option<ListFormat>,
     /// The request for one object, whose id is `{/id}`.
     pub one: Option<Call>,
-    /// The lists inside an object that may be cut short, by their pointers. Each has the request that reads the whole list.
+    /// The lists inside an object that may be cut short, by their pointers.
+    /// Each has the request that reads the whole list.
     pub inner: BTreeMap<String, Call>,
     /// Replaces [`ObjectApi::envelope`].
     pub envelope: Option<WebhookEnvelope>,
@@ -168,7 +174,8 @@ pub struct ObjectState {
     pub total: Option<Pointer>,
     /// Templates for the event types that the provider sends for this state, best first.
     pub types: Vec<String>,
-    /// Set if the state proves a payment. The first of these fields that has a value is the time of the payment.
+    /// Set if the state proves a payment.
+    /// The first of these fields that has a value is the time of the payment.
     pub paid_at: Vec<Pointer>,
     /// Set if the state is never left, as after a cancellation or a refund. The first of these
     /// fields that has a value is the time at which it began. With `*`, the latest one of an array
@@ -176,9 +183,11 @@ pub struct ObjectState {
     pub since: Vec<Pointer>,
     /// How long before its creation an object in this state is ordered.
     ///
-    /// A declined charge is created after its payment intent, but has to be ordered before that intent's payment.
+    /// A declined charge is created after its payment intent, but has to be ordered before that
+    /// intent's payment.
     pub precedes: Option<Span>,
-    /// A template for the id of the event that results if a bare notice finds the object in this state.
+    /// A template for the id of the event that results if a bare notice finds the object in this
+    /// state.
     pub fact: Option<String>,
 }
 
@@ -202,7 +211,8 @@ pub struct ThinEvents {
     pub id: ValueSources,
     /// Where it has the kind of that object.
     pub object: ValueSources,
-    /// Where it has the object's path in the API, which must be the path that the description gives.
+    /// Where it has the object's path in the API, which must be the path that the description
+    /// gives.
     pub path: Option<Pointer>,
     /// Where it has its tenant.
     #[serde(default)]
@@ -216,12 +226,14 @@ pub struct ThinEvents {
     pub endpoint: Option<EndpointsApi>,
     /// The log that lists thin events. It replaces that of the full ones.
     pub log: Option<Log>,
-    /// The request for one thin event, whose id is `{/id}`. The answer has fields that the webhook may lack.
+    /// The request for one thin event, whose id is `{/id}`.
+    /// The answer has fields that the webhook may lack.
     pub event: Option<Call>,
     /// Further headers of the requests for `log` and `event`.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    /// Where a thin event has the id of its twin, which is the full event that reports the same change.
+    /// Where a thin event has the id of its twin, which is the full event that reports the same
+    /// change.
     pub twin: Option<Pointer>,
 }
 
@@ -236,7 +248,8 @@ pub struct BareNotices {
     pub unsigned: bool,
 }
 
-/// What the API must say about an event to confirm it. The event is always about the first kind in [`ObjectApi::objects`].
+/// What the API must say about an event to confirm it.
+/// The event is always about the first kind in [`ObjectApi::objects`].
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Confirmation {
@@ -250,7 +263,8 @@ pub struct Confirmation {
     pub total: Option<Pointer>,
     /// Templates for the state. The first one whose fields all have a value is used.
     pub state: Vec<String>,
-    /// For some states, the later states which show that an object has passed through them. `*` matches any text.
+    /// For some states, the later states which show that an object has passed through them.
+    /// `*` matches any text.
     pub followed_by: BTreeMap<String, Vec<String>>,
 }
 
@@ -290,7 +304,8 @@ pub struct EndpointsApi {
 impl ObjectApi {
     /// Reads a preset's description, and replaces its keys with the user's `overrides`.
     ///
-    /// The list of objects is not replaced. Each of the user's objects is merged into the preset's object of the same name, or added.
+    /// The list of objects is not replaced.
+    /// Each of the user's objects is merged into the preset's object of the same name, or added.
     pub fn of(
         preset: Option<&str>,
         overrides: Option<&Map<String, Value>>,

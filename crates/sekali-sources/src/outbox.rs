@@ -1,8 +1,8 @@
 //! Destinations and the messages that they receive.
 //!
-//! An effect with `kind = "message"` stores a message in the transaction that applies its event. The relay sends it
-//! afterwards, with retries. Delivery is at least once, so destinations should deduplicate by message id. This module
-//! opens no connections: a [`Publisher`] does the sending.
+//! An effect with `kind = "message"` stores a message in the transaction that applies its event.
+//! The relay sends it afterwards, with retries. Delivery is at least once, so destinations should
+//! deduplicate by message id. This module opens no connections: a [`Publisher`] does the sending.
 
 use std::fmt;
 use std::future::Future;
@@ -41,8 +41,8 @@ pub struct Destination {
     pub concurrency: usize,
     /// The limit on messages per second.
     pub per_second: Option<u32>,
-    /// Rewrites each body before it is sent, for example to remove private values. If the sender put its secret into the
-    /// body, that is already hidden.
+    /// Rewrites each body before it is sent, for example to remove private values.
+    /// If the sender put its secret into the body, that is already hidden.
     pub edit: Option<Edit>,
 }
 
@@ -189,7 +189,8 @@ pub trait Publisher: Send + Sync {
     /// Sends a message. The implementation must enforce its own timeout.
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a>;
 
-    /// Returns this publisher if it calls an application's handlers, which need more than a [`Message`].
+    /// Returns this publisher if it calls an application's handlers, which need more than a
+    /// [`Message`].
     #[doc(hidden)]
     fn as_handlers(&self) -> Option<&Handlers> {
         None

@@ -1,8 +1,9 @@
 //! A source is one configured sender.
 //!
-//! [`SourceDefinition`] mirrors the config file, and [`Source`] is the validated form that the engine uses. A source
-//! defines how requests are verified ([`Source::verify`]), how payloads are read ([`Mapping`]) and which
-//! effects run ([`crate::effect`]). It does no I/O, so the caller resolves its secrets.
+//! [`SourceDefinition`] mirrors the config file, and [`Source`] is the validated form that the
+//! engine uses. A source defines how requests are verified ([`Source::verify`]), how payloads are
+//! read ([`Mapping`]) and which effects run ([`crate::effect`]). It does no I/O, so the caller
+//! resolves its secrets.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -131,7 +132,8 @@ pub struct Source {
     pub handshakes: Vec<Handshake>,
     /// Whether Sekali calls the confirmation URL of a handshake.
     pub confirm_handshakes: bool,
-    /// The URL that the sender calls, if it cannot be derived from the server's settings and the request.
+    /// The URL that the sender calls, if it cannot be derived from the server's settings and the
+    /// request.
     pub public_url: Option<String>,
     /// The addresses that deliveries may come from. `None` allows all.
     pub allow_from: Option<Addresses>,
@@ -150,7 +152,8 @@ pub struct Source {
     /// How objects are read from the provider's API.
     #[doc(hidden)]
     pub objects: ObjectApi,
-    /// Whether `import.handlers` applies. Messages to applications are then held until the first import is complete.
+    /// Whether `import.handlers` applies.
+    /// Messages to applications are then held until the first import is complete.
     #[doc(hidden)]
     pub imports_to_handlers: bool,
     /// Whether the source has `fetch = true`.
@@ -193,12 +196,14 @@ pub struct Source {
 }
 
 impl Source {
-    /// Validates a definition and creates the source. Unlike [`Source::new`], it takes every key of the config file.
+    /// Validates a definition and creates the source.
+    /// Unlike [`Source::new`], it takes every key of the config file.
     pub fn from_definition(config: SourceDefinition, resolve: Resolve<'_>) -> Result<Self> {
         Self::with_effects(config, Effect::from_definition, Some(resolve))
     }
 
-    /// Creates a source that reads no secret, and so refuses every signature. Tests give it events that count as verified.
+    /// Creates a source that reads no secret, and so refuses every signature.
+    /// Tests give it events that count as verified.
     #[doc(hidden)]
     pub fn without_secrets(config: SourceDefinition) -> Result<Self> {
         Self::with_effects(config, Effect::from_definition, None)
@@ -213,7 +218,8 @@ impl Source {
         config.apply_edition();
         config.check_names()?;
 
-        // These steps have to see what the user wrote, so they come before the preset's defaults are merged in.
+        // These steps have to see what the user wrote, so they come before the preset's defaults
+        // are merged in.
         let preset = config.preset()?;
         let rules = config.rules(preset)?;
         let body_secrets = config.body_secrets();
@@ -247,12 +253,13 @@ impl Source {
         let sync_lease = config.sync_lease(mapping.has_batches())?;
         let sender = Arc::new(config.sender(preset, &mapping, &objects)?);
 
-        // The replay guard detects a signed body that is sent again under another id. So it needs a signature that covers the whole
-        // body but not the id, and one event in each body.
+        // The replay guard detects a signed body that is sent again under another id. So it needs a
+        // signature that covers the whole body but not the id, and one event in each body.
         let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
         let can_guard =
             covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
-        // A source without secrets sees no signature. Its guard would compare bodies alone, although their signed times differ.
+        // A source without secrets sees no signature.
+        // Its guard would compare bodies alone, although their signed times differ.
         let signs_time = schemes.iter().any(Scheme::signs_time);
 
         let mark = match &config.environment_mark {
@@ -323,7 +330,8 @@ impl Source {
         })
     }
 
-    /// Creates a source for an idempotent route. Requests are identified by their `Idempotency-Key`.
+    /// Creates a source for an idempotent route.
+    /// Requests are identified by their `Idempotency-Key`.
     pub fn route(id: &str) -> Result<Self> {
         let config = serde_json::json!({
             "id": id,
@@ -354,7 +362,8 @@ impl Source {
         Private::of(body, &self.private).with_secrets(body, &self.body_secrets)
     }
 
-    /// Returns the paths whose values a viewer must not see in a row: the private ones, and those that hold the sender's secret.
+    /// Returns the paths whose values a viewer must not see in a row: the private ones, and those
+    /// that hold the sender's secret.
     #[doc(hidden)]
     pub fn hidden_paths(&self) -> Vec<Pointer> {
         let secrets = self
@@ -364,7 +373,8 @@ impl Source {
         self.private.iter().cloned().chain(secrets).collect()
     }
 
-    /// Tells the source which destinations have `kind = "app"`. Messages to them carry the order of their events.
+    /// Tells the source which destinations have `kind = "app"`.
+    /// Messages to them carry the order of their events.
     #[doc(hidden)]
     pub fn with_apps(mut self, is_app: impl Fn(&str) -> bool) -> Result<Self> {
         for (index, effect) in self.effects.iter_mut().enumerate() {
@@ -385,16 +395,19 @@ impl Source {
         Ok(self)
     }
 
-    /// Returns whether the source's events go to an application's handlers, as messages or through its forward.
+    /// Returns whether the source's events go to an application's handlers, as messages or through
+    /// its forward.
     #[doc(hidden)]
     pub fn feeds_app(&self) -> bool {
         self.forward.as_ref().is_some_and(Forward::is_for_app)
             || self.effects.iter().any(Effect::is_for_app)
     }
 
-    /// Returns whether revision 2 or 3 of the preset would give some events another entity than the source's revision does.
+    /// Returns whether revision 2 or 3 of the preset would give some events another entity than the
+    /// source's revision does.
     ///
-    /// Revision 4 is left out. `check --strict` fails if this is true, and it must still pass for edition 2, which selects revision 3.
+    /// Revision 4 is left out. `check --strict` fails if this is true, and it must still pass for
+    /// edition 2, which selects revision 3.
     #[doc(hidden)]
     pub fn has_newer_entities(&self) -> bool {
         let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
@@ -406,7 +419,8 @@ impl Source {
             .any(|rule| rule.revision > rules.revision && renames(rule))
     }
 
-    /// Uses the provider's documented size limit instead of the receiver's `max_body`, if the preset has one.
+    /// Uses the provider's documented size limit instead of the receiver's `max_body`, if the
+    /// preset has one.
     #[must_use]
     pub fn with_provider_max_body(self) -> Self {
         let max_body = self
@@ -433,7 +447,8 @@ impl Source {
         (self.entrance == Entrance::Hook).then_some(&*self.path)
     }
 
-    /// Sets a custom verifier in place of the configured schemes and secrets. This turns the replay guard off.
+    /// Sets a custom verifier in place of the configured schemes and secrets.
+    /// This turns the replay guard off.
     #[must_use]
     pub fn verified_by(self, verifier: Arc<dyn Verify>) -> Self {
         Self {
@@ -444,8 +459,8 @@ impl Source {
         }
     }
 
-    /// Adds a handler to the configured effects. `when` lists its event types, in which `*` matches any text. An empty
-    /// list matches all types.
+    /// Adds a handler to the configured effects. `when` lists its event types, in which `*` matches
+    /// any text. An empty list matches all types.
     #[must_use]
     pub fn handled_by(mut self, when: &[&str], handler: impl Handler) -> Self {
         let when = when.iter().map(|pattern| (*pattern).to_owned()).collect();
@@ -519,13 +534,14 @@ impl Source {
         self.methods.contains(method)
     }
 
-    /// Returns whether the replay guard is on. It applies if the signature covers the whole body but not the event id.
+    /// Returns whether the replay guard is on.
+    /// It applies if the signature covers the whole body but not the event id.
     pub fn has_replay_guard(&self) -> bool {
         self.replay_guard
     }
 
-    /// Returns the event types that are open to replay attacks because the preset allows identical bodies. With
-    /// `effect`, returns only types that it may match.
+    /// Returns the event types that are open to replay attacks because the preset allows identical
+    /// bodies. With `effect`, returns only types that it may match.
     pub fn repeating_types(&self, effect: Option<&Effect>) -> Vec<&str> {
         self.sender
             .id_rules
@@ -538,7 +554,8 @@ impl Source {
             .collect()
     }
 
-    /// Returns whether a type of [`Self::repeating_types`] repeats only in the tenant that its body names.
+    /// Returns whether a type of [`Self::repeating_types`] repeats only in the tenant that its body
+    /// names.
     #[doc(hidden)]
     pub fn repeats_only_in_tenant(&self, event_type: &str) -> bool {
         self.sender.id_rules.iter().any(|rule| {
@@ -599,8 +616,8 @@ impl Source {
         self.verifier().is_some_and(Verifier::signs_url)
     }
 
-    /// Returns how long a signed timestamp is valid, in milliseconds. Deliveries must be remembered at least this long
-    /// to detect replays.
+    /// Returns how long a signed timestamp is valid, in milliseconds.
+    /// Deliveries must be remembered at least this long to detect replays.
     pub fn window_ms(&self) -> Option<i64> {
         self.active_verifier()
             .filter(|verifier| verifier.signs_time())?;
@@ -643,7 +660,8 @@ impl Source {
         payloads
     }
 
-    /// Returns what each effect finds in an event. The entry is `None` if the effect does not handle the event's type.
+    /// Returns what each effect finds in an event.
+    /// The entry is `None` if the effect does not handle the event's type.
     #[doc(hidden)]
     pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<EffectValues>> {
         let body = event.body.clone().unwrap_or_default();
@@ -694,7 +712,8 @@ impl Source {
             .chain(self.tenant_risks())
     }
 
-    /// Warns if a forward sends events with payment attempts to handlers. Only a message can have `follow_states`.
+    /// Warns if a forward sends events with payment attempts to handlers.
+    /// Only a message can have `follow_states`.
     fn forward_risk(&self, payloads: &Payloads) -> Option<Warning> {
         let is_for_app = self.forward.as_ref().is_some_and(Forward::is_for_app);
         let has_attempts = payloads
@@ -732,7 +751,8 @@ impl Source {
         self.ordered_tables().iter().map(|table| &*table.name)
     }
 
-    /// Lists the source's upserts, updates and deletes of single rows in a table, each with its index among the effects.
+    /// Lists the source's upserts, updates and deletes of single rows in a table, each with its
+    /// index among the effects.
     #[doc(hidden)]
     pub fn rows_in<'s>(&'s self, table: &'s str) -> impl Iterator<Item = (usize, &'s RowEffect)> {
         let rows = self
@@ -766,7 +786,8 @@ impl Source {
 
     /// Converts the values of a write to the types of their columns.
     ///
-    /// Some providers send a word in place of null. In a column that cannot store text, the preset's `null_words` become null.
+    /// Some providers send a word in place of null.
+    /// In a column that cannot store text, the preset's `null_words` become null.
     #[doc(hidden)]
     pub async fn convert<'c>(
         &self,
@@ -790,7 +811,8 @@ impl Source {
         self.mapping.times.offset.as_deref()
     }
 
-    /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
+    /// Returns whether an event may wait for other events of its entity, or be compared with more
+    /// than the latest one.
     #[doc(hidden)]
     pub fn needs_entity_history(&self) -> bool {
         let compares_with_earlier =
@@ -801,7 +823,8 @@ impl Source {
             || effects.any(|effect| effect.machine().is_some())
     }
 
-    /// Returns the rank that orders this event type among events with equal times, or 0 if it has none.
+    /// Returns the rank that orders this event type among events with equal times, or 0 if it has
+    /// none.
     pub fn rank(&self, event_type: &str) -> i64 {
         self.mapping.rank_of(event_type)
     }

@@ -1,6 +1,7 @@
 //! Finds a customer's events, by the stored customer id or else by reading their bodies.
 //!
-//! Admission stores the customer's id with the event, in the same statement. The column `customer_id` has one of three values:
+//! Admission stores the customer's id with the event, in the same statement.
+//! The column `customer_id` has one of three values:
 //!
 //! | value | meaning |
 //! | --- | --- |
@@ -8,10 +9,11 @@
 //! | empty | Admission looked for a customer and found none. |
 //! | null | Admission did not look, because an earlier release admitted the event or its source mapped no customer then. |
 //!
-//! With null, only the body can name the customer. So a lookup reads the index first, and then a bounded number of such bodies.
+//! With null, only the body can name the customer.
+//! So a lookup reads the index first, and then a bounded number of such bodies.
 //!
-//! Earlier releases also erase an event without clearing its customer id, so every query here leaves out erased events. Erasing a
-//! customer is the job of `erasure` in `sekali-repair`.
+//! Earlier releases also erase an event without clearing its customer id, so every query here
+//! leaves out erased events. Erasing a customer is the job of `erasure` in `sekali-repair`.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +48,8 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// Returns the customer of an event. Returns `None` if it has no customer, or if the id is a private value.
+    /// Returns the customer of an event.
+    /// Returns `None` if it has no customer, or if the id is a private value.
     pub async fn customer_of(&self, store: &Store, seq: i64) -> Result<Option<CustomerKey>> {
         let (events, _) = store.read(ReadBodies::first_of(&[seq])).await?;
         Ok(events.first().and_then(|event| {
@@ -60,7 +63,8 @@ impl Viewer {
         }))
     }
 
-    /// Reads the payment that an event reports, without its private values. It is empty if the source or the body is gone.
+    /// Reads the payment that an event reports, without its private values.
+    /// It is empty if the source or the body is gone.
     pub fn payment_of(&self, history: &EventHistory) -> Payment {
         let event = &history.event;
         let Some((source, body)) = self.sources.get(&event.source).zip(history.body.as_ref())
@@ -78,8 +82,9 @@ impl Viewer {
         without_private(&body, &self.private).into_owned().into()
     }
 
-    /// Returns whether the viewer may see an event's customer id, because the id is still there after private values are hidden.
-    /// If the body is gone, the source's configuration alone decides.
+    /// Returns whether the viewer may see an event's customer id, because the id is still there
+    /// after private values are hidden. If the body is gone, the source's configuration alone
+    /// decides.
     fn may_see_id(&self, source: &Source, id: &str, headers: &str, shown_body: &Bytes) -> bool {
         !source.may_hide_customers(&self.private)
             || source
@@ -89,7 +94,8 @@ impl Viewer {
     }
 }
 
-/// Returns the customers of these events, by sequence number. Erased events and events without a customer are left out.
+/// Returns the customers of these events, by sequence number.
+/// Erased events and events without a customer are left out.
 pub async fn customers_of(
     store: &Store,
     sources: &Sources,

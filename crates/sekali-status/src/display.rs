@@ -1,4 +1,5 @@
-//! Prepares stored data for display, so that the console and the commands show and hide the same things.
+//! Prepares stored data for display, so that the console and the commands show and hide the same
+//! things.
 
 pub mod affected_rows;
 pub mod body;

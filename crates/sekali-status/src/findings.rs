@@ -1,5 +1,5 @@
-//! Stores what imports and the endpoint check have found, so that `health` can report it. Findings contain counts and names, but
-//! never a value from the provider's data.
+//! Stores what imports and the endpoint check have found, so that `health` can report it.
+//! Findings contain counts and names, but never a value from the provider's data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ pub mod rows;
 pub mod sent;
 pub mod unhandled;
 
-/// Ends the cause that counts a table's objects which lack a row that an import cannot create. It is stored, so it must not change.
+/// Ends the cause that counts a table's objects which lack a row that an import cannot create.
+/// It is stored, so it must not change.
 pub const NEEDS_ROW: &str = "needs a row";
 
 /// What to do about objects that will never get the row which their effect waits for.
@@ -40,7 +41,8 @@ pub enum ProviderJob {
 impl ProviderJob {
     /// Lists the jobs that a server runs for a source, each with the time between two runs.
     ///
-    /// The endpoint check has no schedule of its own. It runs as often as the most frequent import or reconciliation.
+    /// The endpoint check has no schedule of its own.
+    /// It runs as often as the most frequent import or reconciliation.
     pub fn scheduled_by(source: &SourceDefinition) -> Vec<(Self, Duration)> {
         let import = source.import.as_ref();
         let all = import.and_then(|import| import.every).map(Duration::from);
@@ -64,7 +66,8 @@ impl ProviderJob {
         .collect()
     }
 
-    /// Returns the key of the job's row. It cannot collide with a source's id, because ids contain no slash.
+    /// Returns the key of the job's row.
+    /// It cannot collide with a source's id, because ids contain no slash.
     pub fn key(self, source: &str) -> Arc<str> {
         let name = match self {
             Self::Import => "import",

@@ -1,8 +1,9 @@
 //! Remembers what the handlers of each application do, so that one that goes missing is noticed.
 //!
-//! Each node collects the applications' answers in memory, in a [`HandlerLog`]. Every few seconds it merges them into one row for
-//! each application in `webhook_applications`, so an event costs no extra write. The price is that a node which is killed loses its
-//! last answers. That is acceptable because no event depends on these rows: `health` reads them to report missing handlers.
+//! Each node collects the applications' answers in memory, in a [`HandlerLog`]. Every few seconds
+//! it merges them into one row for each application in `webhook_applications`, so an event costs no
+//! extra write. The price is that a node which is killed loses its last answers. That is acceptable
+//! because no event depends on these rows: `health` reads them to report missing handlers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,7 +26,8 @@ pub use overview::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 pub use store::DismissHandlers;
 pub(crate) use store::ReadApplicationRecords;
 
-/// Identifies an application: a destination with `kind = "app"`, or one source's forward with `format = "app"`.
+/// Identifies an application: a destination with `kind = "app"`, or one source's forward with
+/// `format = "app"`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApplicationId {
     /// The destination's id, or `forward`.
@@ -89,7 +91,8 @@ pub async fn record_listing(
     if_granted(store.write(merge).await).map(drop)
 }
 
-/// Lists the handlers that get a source's events, as their applications last listed them. Each comes with its destination's id.
+/// Lists the handlers that get a source's events, as their applications last listed them.
+/// Each comes with its destination's id.
 pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String, Registration)>> {
     let mut found = Vec::new();
     for (id, record) in if_granted(store.read(ReadApplicationRecords).await)?.unwrap_or_default() {
@@ -135,8 +138,8 @@ impl HandlerLog {
             .observe(handled, Clock::System.now_ms());
     }
 
-    /// Writes the answers to the database. If that fails or is cancelled, they stay in memory for the next try. If the database role
-    /// has no grant for the table, they are dropped.
+    /// Writes the answers to the database. If that fails or is cancelled, they stay in memory for
+    /// the next try. If the database role has no grant for the table, they are dropped.
     pub async fn record(&self, store: &Store) -> Result<()> {
         let mut writing = self.writing.lock().await;
         write_and_clear(store, &mut writing).await?;

@@ -1,8 +1,9 @@
 //! Detects the receiver's problems.
 //!
-//! Alerts, the console, the gauge, `doctor` and `status` all get their conditions from [`Health`], and the cause of a failed request
-//! from [`FailureCause`], so they cannot disagree. Do not add a condition to one of them directly. The facts come from the database,
-//! so each node gives the same answer.
+//! Alerts, the console, the gauge, `doctor` and `status` all get their conditions from [`Health`],
+//! and the cause of a failed request from [`FailureCause`], so they cannot disagree. Do not add a
+//! condition to one of them directly. The facts come from the database, so each node gives the same
+//! answer.
 //!
 //! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`,
 //! `ignored`, `order`, `provider`, `missing` and `incidents` has a detector for some of them, in
@@ -80,7 +81,8 @@ pub struct HealthSettings {
     pub secret_ends: Duration,
     /// The shortest silence of a source that can be a problem.
     pub silence: Duration,
-    /// The report of the calling process, if that is a node. It is available even if the node cannot store it.
+    /// The report of the calling process, if that is a node.
+    /// It is available even if the node cannot store it.
     pub own_node: Option<watch::Receiver<NodeReport>>,
 }
 
@@ -267,10 +269,12 @@ impl Health {
         })
     }
 
-    /// Reads the problems for alerts. Some have a laxer threshold while their alert is active, so that the alert does not flap.
+    /// Reads the problems for alerts.
+    /// Some have a laxer threshold while their alert is active, so that the alert does not flap.
     ///
-    /// Also returns a forecast: the problems at the time `ahead` from now, if nothing changes in the database. A source may have been
-    /// silent for too long by then, or a secret may be about to expire.
+    /// Also returns a forecast: the problems at the time `ahead` from now, if nothing changes in
+    /// the database. A source may have been silent for too long by then, or a secret may be about
+    /// to expire.
     pub async fn read_with_forecast(
         store: &Store,
         settings: &HealthSettings,

@@ -1,13 +1,16 @@
 //! Lets a periodic task skip its rounds while nothing changes in the database.
 //!
-//! A check for problems takes about 35 statements, and a round of the history a dozen. On an idle node they find the same every time.
-//! So each task first reads the [`Indicators`], with one statement. If they are still the same, the task rests: it skips its round.
+//! A check for problems takes about 35 statements, and a round of the history a dozen. On an idle
+//! node they find the same every time. So each task first reads the [`Indicators`], with one
+//! statement. If they are still the same, the task rests: it skips its round.
 //!
-//! The indicators show what senders, workers, commands, scheduled jobs and other nodes write. They do not show that time has passed,
-//! nor a change that leaves no entry in the audit log, such as an operator's own SQL. So a task decides for itself whether it may rest,
-//! and runs a round after [`MAX_REST`] in any case.
+//! The indicators show what senders, workers, commands, scheduled jobs and other nodes write. They
+//! do not show that time has passed, nor a change that leaves no entry in the audit log, such as an
+//! operator's own SQL. So a task decides for itself whether it may rest, and runs a round after
+//! [`MAX_REST`] in any case.
 //!
-//! If a new detector reads a table that can change while the indicators stay the same, add that table to [`NUMBER_QUERIES`].
+//! If a new detector reads a table that can change while the indicators stay the same, add that
+//! table to [`NUMBER_QUERIES`].
 
 #![allow(
     rustdoc::private_intra_doc_links,
@@ -30,9 +33,10 @@ pub const MAX_REST: Duration = Duration::from_mins(10);
 
 /// Decides whether a periodic task can skip a round.
 ///
-/// Example: a task has a round every 30 s, and an event arrives at 0:10. At 0:30 the indicators have changed, so the round runs. It
-/// runs at 1:00 too, because a row with a lower id may have committed just after 0:30. That round leaves nothing to do. The task then
-/// skips its rounds until they change again, or until 11:00.
+/// Example: a task has a round every 30 s, and an event arrives at 0:10. At 0:30 the indicators
+/// have changed, so the round runs. It runs at 1:00 too, because a row with a lower id may have
+/// committed just after 0:30. That round leaves nothing to do. The task then skips its rounds until
+/// they change again, or until 11:00.
 #[derive(Debug)]
 pub struct IdleWatch {
     /// `None` if they could not be read.
@@ -42,7 +46,8 @@ pub struct IdleWatch {
     /// When the last round began that could not be skipped.
     round_began_at: Instant,
     is_resting: bool,
-    /// Whether the database role may not read the indicators. Asking again would fill the database's log with errors.
+    /// Whether the database role may not read the indicators.
+    /// Asking again would fill the database's log with errors.
     is_forbidden: bool,
 }
 
@@ -59,10 +64,11 @@ impl Default for IdleWatch {
 }
 
 impl IdleWatch {
-    /// Reads the indicators, and returns whether the round that is due can be skipped. If not, [`Self::end_round`] must follow it.
+    /// Reads the indicators, and returns whether the round that is due can be skipped.
+    /// If not, [`Self::end_round`] must follow it.
     ///
-    /// No round is skipped if the indicators cannot be read. Nor is one skipped on SQLite, where rounds cost next to nothing, and
-    /// one of them checks the free space on the disk.
+    /// No round is skipped if the indicators cannot be read. Nor is one skipped on SQLite, where
+    /// rounds cost next to nothing, and one of them checks the free space on the disk.
     pub async fn can_skip_round(&mut self, store: &Store) -> bool {
         if store.is_alone() || self.is_forbidden {
             return false;
@@ -83,7 +89,8 @@ impl IdleWatch {
         self.compare(indicators.ok(), Instant::now())
     }
 
-    /// Records the end of a round. `may_rest` is true if nothing will become due within [`MAX_REST`], unless the database changes.
+    /// Records the end of a round. `may_rest` is true if nothing will become due within
+    /// [`MAX_REST`], unless the database changes.
     pub fn end_round(&mut self, may_rest: bool) {
         let saw_late_commits =
             self.round_began_at >= self.changed_at + TrafficRecorder::SETTLE_TIME;
@@ -107,7 +114,8 @@ impl IdleWatch {
     }
 }
 
-/// Values of which at least one changes with anything that can begin or end a problem. They are sorted, and only compared.
+/// Values of which at least one changes with anything that can begin or end a problem.
+/// They are sorted, and only compared.
 #[derive(Debug, PartialEq, Eq)]
 struct Indicators(Vec<IndicatorRow>);
 
@@ -131,8 +139,8 @@ const NUMBER_QUERIES: [(&str, &str); 9] = [
     ("count(*)", "webhook_unhandled where found_at <= ({now})"),
 ];
 
-/// Selects the reports of the running nodes, and the findings of the jobs that ask providers. Each text has its own column, since MySQL
-/// refuses a union of texts with different collations.
+/// Selects the reports of the running nodes, and the findings of the jobs that ask providers.
+/// Each text has its own column, since MySQL refuses a union of texts with different collations.
 const TEXT_QUERIES: &str = "select cast(-1 as {int}) as part, reload_request as amount, report, null as findings, null as problem \
     from webhook_nodes where stopped_at is null and seen_at > ({now}) - ? \
     union all select -2, compared_at, null, findings, problem from webhook_reconciliations";
@@ -189,7 +197,8 @@ fn without_read_times(json: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Plays a round every 30 seconds with these indicators, and returns the indexes of those that run.
+    /// Plays a round every 30 seconds with these indicators, and returns the indexes of those that
+    /// run.
     fn rounds_run(numbers: &[Option<i64>], may_rest: bool) -> Vec<u32> {
         let (mut watch, began) = (IdleWatch::default(), Instant::now());
         let mut run = Vec::new();

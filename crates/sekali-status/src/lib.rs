@@ -1,4 +1,5 @@
-//! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
+//! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about
+//! events. No delivery passes through here.
 //!
 //! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`], [`incidents`]
 //!   and [`findings`] collect its evidence.
@@ -7,8 +8,8 @@
 //!
 //! Nothing here changes an event, a message or a user's table. That is the job of `sekali_repair`.
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may
+//! change any item. Programs depend on `sekali`.
 //!
 //! # Layers
 //!

@@ -15,7 +15,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use percent_encoding::percent_decode_str;
 
-/// How far a hit is widened in each direction, in characters. This is the maximum length of an address's part before the `@`.
+/// How far a hit is widened in each direction, in characters.
+/// This is the maximum length of an address's part before the `@`.
 const MAX_REACH: usize = 64;
 /// How HTML writes the apostrophe of `o'neil@example.com`.
 const HTML_APOSTROPHES: [&str; 4] = ["&#39;", "&#039;", "&#x27;", "&apos;"];
@@ -48,7 +49,8 @@ impl SearchHits {
                     partial.insert(word);
                 }
             }
-            // Prefer the partial hits of a later reading, because its words have fewer escapes left.
+            // Prefer the partial hits of a later reading, because its words have fewer escapes
+            // left.
             if !partial.is_empty() {
                 hits.partial = partial;
             }
@@ -118,7 +120,8 @@ impl MatchMode {
 pub fn is_whole(content: &str, hit: &Range<usize>) -> bool {
     let word = word_around(content, hit);
     let is_domain = content[hit.clone()].starts_with('@');
-    // A `\u` escape after the hit may encode another letter. The reading in which that escape is decoded decides.
+    // A `\u` escape after the hit may encode another letter.
+    // The reading in which that escape is decoded decides.
     let meets_escape = content[hit.end..]
         .trim_start_matches(is_joiner)
         .starts_with("\\u");
@@ -157,14 +160,16 @@ fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
     word
 }
 
-/// Returns the length in bytes up to the last letter, so that the full stop at the end of a sentence is left out.
+/// Returns the length in bytes up to the last letter, so that the full stop at the end of a
+/// sentence is left out.
 fn reach(characters: impl Iterator<Item = char>) -> usize {
     let run: String = characters.take(MAX_REACH).collect();
     run.trim_end_matches(|character| !is_letter(character))
         .len()
 }
 
-/// Returns whether a character is part of a word. Digits, underscores and combining accents count as letters.
+/// Returns whether a character is part of a word.
+/// Digits, underscores and combining accents count as letters.
 fn is_letter(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '_' | '\u{300}'..='\u{36f}')
 }
@@ -173,7 +178,8 @@ fn is_joiner(character: char) -> bool {
     matches!(character, '.' | '-' | '+' | '@' | '%')
 }
 
-/// Returns the readings of some content: as it is, and with JSON escapes, percent-encoding and base64 decoded.
+/// Returns the readings of some content: as it is, and with JSON escapes, percent-encoding and
+/// base64 decoded.
 pub fn readings(content: &[u8]) -> Vec<String> {
     let mut readings = vec![String::from_utf8_lossy(content).into_owned()];
     // A form may have JSON in a field, JSON may have base64 of more JSON, and that may have a URL.
@@ -216,7 +222,8 @@ fn without_percents(text: &str) -> Option<String> {
         .then(|| percent_decode_str(text).decode_utf8_lossy().into_owned())
 }
 
-/// Decodes JSON escapes. Several backslashes count as one, which also decodes JSON that is nested in a JSON string.
+/// Decodes JSON escapes. Several backslashes count as one, which also decodes JSON that is nested
+/// in a JSON string.
 fn without_escapes(text: &str) -> Option<String> {
     let (first, escaped) = text.split_once('\\')?;
     let mut units: Vec<u16> = first.encode_utf16().collect();

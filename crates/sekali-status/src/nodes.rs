@@ -1,10 +1,12 @@
 //! Stores what each `serve` process reports about itself.
 //!
-//! Every ten seconds, a node writes its [`NodeReport`] to its row of `webhook_nodes`. This heartbeat is one statement. `health` reads
-//! the reports to decide whether a server runs, can store deliveries and has loaded its config file. `sekali reload` uses the same
-//! rows: it raises `reload_request`, and each node answers with that number in its next report.
+//! Every ten seconds, a node writes its [`NodeReport`] to its row of `webhook_nodes`. This
+//! heartbeat is one statement. `health` reads the reports to decide whether a server runs, can
+//! store deliveries and has loaded its config file. `sekali reload` uses the same rows: it raises
+//! `reload_request`, and each node answers with that number in its next report.
 //!
-//! Reports are evidence for operators, and no event depends on them. Nodes of 0.1.1 and engines in Rust applications do not report.
+//! Reports are evidence for operators, and no event depends on them.
+//! Nodes of 0.1.1 and engines in Rust applications do not report.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,12 +22,15 @@ use crate::outages::{Outage, OutageKind, REPORT_TIMEOUT};
 
 /// How long a node that is gone stays in the list.
 const LISTED_MS: i64 = 3_600_000;
-/// The id of a placeholder row that a migration writes. It stands for older nodes that may still run without reporting.
+/// The id of a placeholder row that a migration writes.
+/// It stands for older nodes that may still run without reporting.
 const OLDER_NODES: &str = "older";
-/// The name of a cursor that a migration writes. It stands for older nodes that do not understand notices or imported objects.
+/// The name of a cursor that a migration writes.
+/// It stands for older nodes that do not understand notices or imported objects.
 const NODES_WITHOUT_IMPORTS: &str = "older nodes";
 const DELETE: &str = "delete from webhook_nodes where id = ?";
-/// The size of the write that shows whether a disk has room. It is larger than nearly all deliveries.
+/// The size of the write that shows whether a disk has room.
+/// It is larger than nearly all deliveries.
 pub const PROBE_BYTES: usize = 256 << 10;
 
 /// What a node says about itself.
@@ -100,7 +105,8 @@ impl fmt::Display for SettingName {
 }
 
 impl NodeReport {
-    /// Returns the report without the times at which each `secrets_query` last ran. A run with the same result is no news.
+    /// Returns the report without the times at which each `secrets_query` last ran.
+    /// A run with the same result is no news.
     #[must_use]
     pub fn without_read_times(mut self) -> Self {
         for tenants in self.tenants.values_mut() {
@@ -127,7 +133,8 @@ pub struct ClockOffset {
 pub struct NodeConfig {
     /// The path of the file.
     pub path: String,
-    /// A digest of the settings. Comments, and settings that differ between nodes, such as addresses, are left out.
+    /// A digest of the settings. Comments, and settings that differ between nodes, such as
+    /// addresses, are left out.
     pub digest: String,
     /// When it was last reloaded, in milliseconds UTC.
     pub reloaded_at: Option<i64>,
@@ -241,7 +248,8 @@ pub struct Node {
 pub struct Nodes {
     /// The nodes, sorted by name. It includes those that ended recently.
     pub all: Vec<Node>,
-    /// Whether the database was migrated from a release whose nodes do not report, and the upgrade is not finished.
+    /// Whether the database was migrated from a release whose nodes do not report, and the upgrade
+    /// is not finished.
     may_have_older: bool,
     /// When the newest delivery arrived.
     last_delivery_at: Option<i64>,
@@ -265,7 +273,8 @@ impl Nodes {
             .max_by_key(|node| node.seen_at)
     }
 
-    /// Returns whether a process that does not report may be receiving, because a delivery was stored after the last node ended.
+    /// Returns whether a process that does not report may be receiving, because a delivery was
+    /// stored after the last node ended.
     pub fn may_have_unreported(&self) -> bool {
         let Some(last) = self.last_receiver() else {
             return self.may_have_older || self.last_delivery_at.is_some();
@@ -279,7 +288,8 @@ impl Nodes {
         self.last_delivery_at.is_some_and(|at| at > ended_by)
     }
 
-    /// Replaces the stored report of the calling process, which may have been unable to store its latest report.
+    /// Replaces the stored report of the calling process, which may have been unable to store its
+    /// latest report.
     pub(crate) fn include(&mut self, report: NodeReport, now_ms: i64) {
         self.all.retain(|node| node.report.id != report.id);
         self.all.push(Node {
@@ -345,16 +355,16 @@ impl Transaction for ReadNodes {
     }
 }
 
-/// Returns when the latest delivery arrived. Ids are not in the order of arrival, since refusals are written later, so this takes the
-/// maximum over the newest rows.
+/// Returns when the latest delivery arrived. Ids are not in the order of arrival, since refusals
+/// are written later, so this takes the maximum over the newest rows.
 async fn last_delivery_at(conn: &mut Conn<'_>) -> Result<Option<i64>> {
     const LAST: &str = "select max(received_at) from (select received_at from webhook_deliveries order by id desc limit 1000) d";
     let last = conn.query_value::<Option<i64>>(LAST, &[]).await;
     Ok(last.step("read the last delivery")?.flatten())
 }
 
-/// Renews a node's row, or creates it. `request` is the number of the last reload request that the node has seen. Returns the number
-/// of the current request.
+/// Renews a node's row, or creates it. `request` is the number of the last reload request that the
+/// node has seen. Returns the number of the current request.
 pub async fn send_heartbeat(store: &Store, report: &NodeReport, request: i64) -> Result<i64> {
     // This uses admission's connections, because the heartbeat is meant to show that those work.
     if store
@@ -371,7 +381,8 @@ fn to_json(report: &NodeReport) -> String {
     serde_json::to_string(report).unwrap_or_default()
 }
 
-/// Renews a node's row, unless the row is missing or has a different reload request. Returns whether it was renewed.
+/// Renews a node's row, unless the row is missing or has a different reload request.
+/// Returns whether it was renewed.
 struct RenewNode(NodeReport, i64);
 
 impl Transaction for RenewNode {
@@ -434,7 +445,8 @@ impl Transaction for JoinNodes {
     }
 }
 
-/// Records the outage that a new receiving node ends, if there was one, and deletes the rows of its predecessors.
+/// Records the outage that a new receiving node ends, if there was one, and deletes the rows of its
+/// predecessors.
 async fn replace_predecessors(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<()> {
     let nodes = ReadNodes.run(conn).await?;
     if let Some(last) = nodes.last_receiver()
@@ -452,8 +464,8 @@ async fn replace_predecessors(conn: &mut Conn<'_>, report: &NodeReport, now: i64
         outage.record(conn, &report.id).await?;
     }
 
-    // Only one process can serve a SQLite file, so all earlier nodes have ended. Likewise, only one can listen at an address, so a
-    // node with the same name that no longer runs has been replaced.
+    // Only one process can serve a SQLite file, so all earlier nodes have ended. Likewise, only one
+    // can listen at an address, so a node with the same name that no longer runs has been replaced.
     let is_alone = conn.is_local();
     let ended = nodes.all.iter().filter(|node| {
         let is_replaced = node.report.name == report.name && node.state != NodeState::Running;
@@ -489,7 +501,8 @@ impl Transaction for FinishUpgrade {
     }
 }
 
-/// Fails while a node of 0.1.2 or earlier may be running. The field names the feature that such a node would get wrong.
+/// Fails while a node of 0.1.2 or earlier may be running.
+/// The field names the feature that such a node would get wrong.
 #[derive(Clone, Copy, Debug)]
 pub struct RequireNewNodes(pub &'static str);
 
@@ -536,8 +549,9 @@ impl Transaction for Leave {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        // Deliveries are stamped with the node's clock, which may be ahead of the database's. `stopped_at` must not be before the last
-        // delivery, because a later delivery is taken as a sign of another process.
+        // Deliveries are stamped with the node's clock, which may be ahead of the database's.
+        // `stopped_at` must not be before the last delivery, because a later delivery is taken as a
+        // sign of another process.
         let now = conn.now_ms().await.step(Self::STEP)?;
         let stopped_at = last_delivery_at(conn)
             .await?
@@ -552,8 +566,8 @@ impl Transaction for Leave {
     }
 }
 
-/// Fails if deliveries still cannot be stored. A heartbeat does not show that, since it needs no free space and needs different
-/// privileges.
+/// Fails if deliveries still cannot be stored.
+/// A heartbeat does not show that, since it needs no free space and needs different privileges.
 pub async fn probe_store(store: &Store, node_id: &str) -> Result<()> {
     // Random, so that no database compresses it.
     let bytes = std::iter::repeat_with(|| fastrand::u8(..))
@@ -565,7 +579,8 @@ pub async fn probe_store(store: &Store, node_id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks the privileges to insert into admission's tables, and sets the node's column `probe` to the bytes.
+/// Checks the privileges to insert into admission's tables, and sets the node's column `probe` to
+/// the bytes.
 struct ProbeStore(String, Option<Vec<u8>>);
 
 impl Transaction for ProbeStore {

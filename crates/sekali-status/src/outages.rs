@@ -1,7 +1,8 @@
 //! Stores outages: periods in which deliveries could not be received.
 //!
-//! During an outage of the database, a node keeps what it cannot write in memory, and records it once the database is back. The record
-//! lets an alert follow an outage that nothing could report while it lasted. It is evidence for operators, and no event depends on it.
+//! During an outage of the database, a node keeps what it cannot write in memory, and records it
+//! once the database is back. The record lets an alert follow an outage that nothing could report
+//! while it lasted. It is evidence for operators, and no event depends on it.
 //!
 //! Lost deliveries stay on record until they are settled. Other outages are kept for [`RECENT_MS`].
 
@@ -59,7 +60,8 @@ pub struct Outage {
     pub cause: Option<String>,
 }
 
-/// An upsert, because a node repeats a write that got no answer, and may have counted more deliveries by then.
+/// An upsert, because a node repeats a write that got no answer, and may have counted more
+/// deliveries by then.
 static OUTAGES: Insert = Insert::new(
     "webhook_outages",
     &[
@@ -125,7 +127,8 @@ impl Transaction for RecordOutage {
     }
 }
 
-/// Reads the last hundred outages, oldest first, and then each source's lost deliveries as one outage.
+/// Reads the last hundred outages, oldest first, and then each source's lost deliveries as one
+/// outage.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOutages;
 
@@ -196,8 +199,8 @@ impl Transaction for SettleLost {
     }
 }
 
-/// Settles the lost deliveries within a window that was compared with the provider's log. Those that are still missing are
-/// then reported as missing events.
+/// Settles the lost deliveries within a window that was compared with the provider's log.
+/// Those that are still missing are then reported as missing events.
 pub struct SettleCompared {
     /// The id of the source.
     pub source: Arc<str>,

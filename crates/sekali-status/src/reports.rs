@@ -1,7 +1,8 @@
 //! The queries of the console, the commands and the alerts. They change nothing.
 //!
-//! A page of a list reads a bounded number of rows, however large the inbox is and however few rows match. If it reaches that bound, it
-//! reports where it stopped, and the caller continues from there. So a short or empty page does not mean that the list has ended.
+//! A page of a list reads a bounded number of rows, however large the inbox is and however few rows
+//! match. If it reaches that bound, it reports where it stopped, and the caller continues from
+//! there. So a short or empty page does not mean that the list has ended.
 
 mod alert_conditions;
 mod changes;

@@ -1,4 +1,5 @@
-//! Tests a destination, or asks an application for its handlers, with a message that belongs to no event and bypasses the queue.
+//! Tests a destination, or asks an application for its handlers, with a message that belongs to no
+//! event and bypasses the queue.
 
 use std::time::Instant;
 
@@ -14,7 +15,8 @@ use crate::handlers::ConfiguredApplication;
 use crate::health::{ALERTS, FailureCause};
 
 const EVENT_TYPE: &str = "sekali.test";
-/// The source of the message that only asks for the list of handlers. Unlike the source of alerts, it has no handlers.
+/// The source of the message that only asks for the list of handlers.
+/// Unlike the source of alerts, it has no handlers.
 const PROBE_SOURCE: &str = "sekali.probe";
 
 /// The result of a test delivery.
@@ -105,7 +107,8 @@ pub struct AppClient {
 }
 
 impl AppClient {
-    /// Lists the application's handlers without running any. Fails unless the application accepts imported objects.
+    /// Lists the application's handlers without running any.
+    /// Fails unless the application accepts imported objects.
     pub async fn probe_import(&self) -> Result<Vec<Registration>, String> {
         let reply = self
             .handlers

@@ -1,9 +1,10 @@
 //! Command output: text and tables for people, JSON for scripts.
 //!
-//! Line feeds in lines, notes and table cells are escaped, so a sender's text or an error cannot forge a line of output.
+//! Line feeds in lines, notes and table cells are escaped, so a sender's text or an error cannot
+//! forge a line of output.
 //!
-//! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails the command when it
-//! finishes. Commands that run indefinitely poll [`check`] or [`is_closed`].
+//! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails
+//! the command when it finishes. Commands that run indefinitely poll [`check`] or [`is_closed`].
 
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
@@ -24,7 +25,8 @@ pub use spinner::Spinner;
 /// The first failed write to standard output.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
-/// Runs a write to standard output and records any failure. Later writes are skipped, so the output has no gaps.
+/// Runs a write to standard output and records any failure.
+/// Later writes are skipped, so the output has no gaps.
 pub fn write(write: impl FnOnce(&mut io::Stdout) -> io::Result<()>) {
     let mut out = io::stdout();
     if !is_closed()
@@ -49,7 +51,8 @@ pub fn check() -> anyhow::Result<()> {
     }
 }
 
-/// Waits until standard output is a pipe without a reader. Never returns if the system cannot report that.
+/// Waits until standard output is a pipe without a reader.
+/// Never returns if the system cannot report that.
 pub async fn reader_gone() {
     let out = io::stdout().as_fd().try_clone_to_owned();
     // The checked constructor would make standard output non-blocking.
@@ -59,7 +62,8 @@ pub async fn reader_gone() {
     }
 }
 
-/// Writes one line to standard output. Line feeds at the start of `text` become empty lines. All other line feeds are escaped.
+/// Writes one line to standard output. Line feeds at the start of `text` become empty lines.
+/// All other line feeds are escaped.
 pub fn line(text: &str) {
     lines(&one_line(text));
 }
@@ -69,7 +73,8 @@ fn one_line(text: &str) -> String {
     format!("{gap}{}", escape_line(rest))
 }
 
-/// Writes a text of several lines to standard output. Use it only for Sekali's own texts, and for a document under a heading.
+/// Writes a text of several lines to standard output.
+/// Use it only for Sekali's own texts, and for a document under a heading.
 pub fn lines(text: &str) {
     write(|out| writeln!(out, "{}", escape(text)));
 }
@@ -114,7 +119,8 @@ pub fn error(error: &anyhow::Error) {
     }
 }
 
-/// Writes a table that fits the terminal. In a pipe, each row stays one line, since scripts read it.
+/// Writes a table that fits the terminal.
+/// In a pipe, each row stays one line, since scripts read it.
 pub fn table(head: &[&str], mut rows: Vec<Vec<String>>) {
     for cell in rows.iter_mut().flatten() {
         *cell = escape_line(cell).into_owned();

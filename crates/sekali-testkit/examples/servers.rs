@@ -1,8 +1,8 @@
 //! Starts the shared database servers for `./test`, which runs many test programs on them.
 //!
-//! The arguments name the servers: `postgres`, `mariadb` and `mysql`. Once all are ready, this prints
-//! the environment variables with which tests find them, one on each line, and then an empty line.
-//! The servers run until standard input is closed.
+//! The arguments name the servers: `postgres`, `mariadb` and `mysql`. Once all are ready, this
+//! prints the environment variables with which tests find them, one on each line, and then an empty
+//! line. The servers run until standard input is closed.
 
 #![expect(clippy::print_stdout, reason = "the script reads the variables")]
 

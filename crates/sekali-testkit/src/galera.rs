@@ -1,4 +1,5 @@
-//! A private cluster of MariaDB servers: Galera, where each member has all the data and takes writes.
+//! A private cluster of MariaDB servers: Galera, where each member has all the data and takes
+//! writes.
 
 use tempfile::TempDir;
 

@@ -1,4 +1,5 @@
-//! Private servers for tests. Each runs an installed program on a free port, in its own temporary folder.
+//! Private servers for tests. Each runs an installed program on a free port, in its own temporary
+//! folder.
 //!
 //! Most tests get a database of their own on a shared server. `./test` starts each of those once,
 //! with the example `servers`. Without it, a test process starts its own on first use. Every server
@@ -33,7 +34,8 @@ pub use process::{Process, signal};
 pub use server::Server;
 pub use session::Session;
 
-/// How long a test waits for anything. This only detects a hang, so a slow machine never reaches it.
+/// How long a test waits for anything.
+/// This only detects a hang, so a slow machine never reaches it.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Declares that the test uses a package.
@@ -82,15 +84,17 @@ pub fn program(name: &str, package: &str, folders: &[&Path]) -> PathBuf {
         .unwrap_or_else(|| panic!("{name} is missing: install it with `apt-get install {package}`"))
 }
 
-/// Returns whether a local port accepts connections. That is far cheaper to ask than a server's own client.
+/// Returns whether a local port accepts connections.
+/// That is far cheaper to ask than a server's own client.
 pub(crate) fn listens(port: u16) -> bool {
     TcpStream::connect(("127.0.0.1", port)).is_ok()
 }
 
 /// Returns how long to pause before checking a condition again, after having `waited` for it.
 ///
-/// A check may run a query or start a process, and takes processor time from the work that it waits for. With pauses
-/// that grow, a wait ends at most a quarter late, and a long one checks ten times a second.
+/// A check may run a query or start a process, and takes processor time from the work that it waits
+/// for. With pauses that grow, a wait ends at most a quarter late, and a long one checks ten times
+/// a second.
 pub fn pause_after(waited: Duration) -> Duration {
     (waited / 4).clamp(Duration::from_millis(2), Duration::from_millis(100))
 }

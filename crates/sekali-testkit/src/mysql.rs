@@ -21,20 +21,22 @@ pub type MySql = Server<Program>;
 /// Marks a [`Server`] as MySQL or MariaDB.
 pub enum Program {}
 
-/// Counts the sessions of the current database that wait for a row's lock. See [`lock_waits_pause`].
+/// Counts the sessions of the current database that wait for a row's lock.
+/// See [`lock_waits_pause`].
 pub const LOCK_WAITS: &str = "select count(*) from information_schema.innodb_trx t \
     join information_schema.processlist p on p.id = t.trx_mysql_thread_id \
     where p.db = database() and t.trx_state = 'LOCK WAIT'";
 
 /// Returns how long to pause before [`LOCK_WAITS`].
 ///
-/// The server refreshes that list only if no session has read it for 100 ms. The pause is random, so
-/// that two tests do not keep each other's list stale.
+/// The server refreshes that list only if no session has read it for 100 ms.
+/// The pause is random, so that two tests do not keep each other's list stale.
 pub fn lock_waits_pause() -> Duration {
     Duration::from_millis(fastrand::u64(110..400))
 }
 
-/// Returns the server that tests share. The first call starts it, unless [`Flavor::variable`] is set.
+/// Returns the server that tests share.
+/// The first call starts it, unless [`Flavor::variable`] is set.
 ///
 /// # Panics
 ///
@@ -82,7 +84,8 @@ impl MySql {
         let arguments = flavor.arguments().iter().chain(arguments);
         all.extend(arguments.map(|argument| (*argument).to_owned()));
 
-        // A cluster member accepts connections before it has caught up, but cannot read tables until then.
+        // A cluster member accepts connections before it has caught up, but cannot read tables
+        // until then.
         let probe = "select count(*) from mysql.user";
         let is_ready = || {
             UnixStream::connect(&socket).is_ok()
@@ -194,7 +197,8 @@ fn root_client(socket: &Path, database: &str) -> Command {
     command
 }
 
-/// Returns a client that prints only values. It uses no TLS, whose set-up would take most of its time.
+/// Returns a client that prints only values.
+/// It uses no TLS, whose set-up would take most of its time.
 fn plain_client() -> Command {
     let mut command = Command::new(crate::program("mariadb", "mariadb-server", &[]));
     command.args(["--no-defaults", "--skip-ssl", "--unbuffered", "-N", "-B"]);

@@ -1,7 +1,7 @@
 //! Ports for the servers of tests.
 //!
-//! A port looks free until its server has started, and again while that server restarts. So each test process reserves
-//! blocks of ports, and hands out every port once.
+//! A port looks free until its server has started, and again while that server restarts.
+//! So each test process reserves blocks of ports, and hands out every port once.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -21,7 +21,8 @@ struct Reserved {
     unused: Range<u16>,
 }
 
-/// Returns a free port that no other test has been given, in this process or in another one that still runs.
+/// Returns a free port that no other test has been given, in this process or in another one that
+/// still runs.
 ///
 /// # Panics
 ///
@@ -50,7 +51,8 @@ impl Reserved {
 
     fn reserve_block(&mut self) {
         let mut firsts: Vec<u16> = PORTS.step_by(BLOCK_LEN.into()).collect();
-        // Start at a random block. The first free one may belong to a process whose servers are still stopping.
+        // Start at a random block. The first free one may belong to a process whose servers are
+        // still stopping.
         let start = RandomState::new().build_hasher().finish() as usize % firsts.len();
         firsts.rotate_left(start);
         let (first, lock) = firsts
@@ -68,9 +70,9 @@ fn listen_on(port: u16) -> Option<TcpListener> {
 
 /// Returns whether a server could listen on a port.
 ///
-/// The check binds the port, but must not listen on it. If another thread starts a program at this moment, the child
-/// has a copy of the socket until it has loaded that program. A copy that listens accepts connections, so a server that
-/// is still starting on this port would seem ready.
+/// The check binds the port, but must not listen on it. If another thread starts a program at this
+/// moment, the child has a copy of the socket until it has loaded that program. A copy that listens
+/// accepts connections, so a server that is still starting on this port would seem ready.
 fn is_free(port: u16) -> bool {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_reuse_address(true).unwrap();

@@ -184,7 +184,8 @@ pub fn client_of(url: &str) -> Command {
     command
 }
 
-/// Finds a PostgreSQL program in `SEKALI_POSTGRES_BIN`, or else in Debian's folder for the newest installed version.
+/// Finds a PostgreSQL program in `SEKALI_POSTGRES_BIN`, or else in Debian's folder for the newest
+/// installed version.
 #[expect(
     clippy::disallowed_methods,
     reason = "another version is chosen for a whole run"

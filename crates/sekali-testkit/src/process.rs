@@ -13,8 +13,8 @@ use tempfile::TempDir;
 
 use crate::PATIENCE;
 
-/// Reads folder names from standard input and removes the folders when the test process exits. It retries, because the
-/// servers may still be writing.
+/// Reads folder names from standard input and removes the folders when the test process exits.
+/// It retries, because the servers may still be writing.
 const CLEANUP_SCRIPT: &str = "trap '' INT TERM HUP
 folders=$(cat)
 for _ in 1 2 3 4 5; do
@@ -38,9 +38,11 @@ pub struct Process {
     user: &'static str,
 }
 
-/// Sends a signal, such as `TERM`, to a process. For `STOP`, waits until all its threads have stopped.
+/// Sends a signal, such as `TERM`, to a process.
+/// For `STOP`, waits until all its threads have stopped.
 ///
-/// One thread handles `STOP` and stops the others. On a busy machine they keep running until that thread is scheduled.
+/// One thread handles `STOP` and stops the others.
+/// On a busy machine they keep running until that thread is scheduled.
 ///
 /// # Panics
 ///
@@ -87,7 +89,8 @@ pub(crate) fn folder(user: &str) -> TempDir {
     folder
 }
 
-/// Creates a temporary folder with a copy of another one's `data`. That is much faster than initializing a server.
+/// Creates a temporary folder with a copy of another one's `data`.
+/// That is much faster than initializing a server.
 pub(crate) fn copy_of(template: &TempDir, user: &str) -> TempDir {
     let folder = folder(user);
     crate::run(
@@ -99,7 +102,8 @@ pub(crate) fn copy_of(template: &TempDir, user: &str) -> TempDir {
     folder
 }
 
-/// Creates a command that runs as `user` if the tests run as root. The servers refuse to run as root.
+/// Creates a command that runs as `user` if the tests run as root.
+/// The servers refuse to run as root.
 pub(crate) fn as_user(user: &str, program: &Path) -> Command {
     let mut command = if is_root() {
         let mut command = Command::new(setpriv());
@@ -140,8 +144,8 @@ impl Process {
         let log_file = File::create(&log).unwrap();
 
         let (sender, receiver) = mpsc::channel();
-        // `--pdeathsig` kills the server when the spawning thread ends, so that thread must live as long as the
-        // process.
+        // `--pdeathsig` kills the server when the spawning thread ends, so that thread must live as
+        // long as the process.
         thread::spawn(move || {
             let mut command = Command::new(setpriv());
             if is_root() {

@@ -1,7 +1,7 @@
 //! A TCP proxy that injects network faults between a client and a database.
 //!
-//! It forwards bytes to a local port until a test sets a [`Fault`]. Faults delay or drop bytes but never corrupt them,
-//! just as on a real TCP connection.
+//! It forwards bytes to a local port until a test sets a [`Fault`].
+//! Faults delay or drop bytes but never corrupt them, just as on a real TCP connection.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -21,7 +21,8 @@ pub enum Fault {
     Gather(Duration),
     /// Holds all data until the fault is cleared, then forwards it.
     Stall,
-    /// Forwards nothing. Connections that were open during the fault stay silent after it is cleared.
+    /// Forwards nothing. Connections that were open during the fault stay silent after it is
+    /// cleared.
     BlackHole,
     /// Accepts new connections and closes them immediately. Open connections keep working.
     Refuse,
@@ -29,7 +30,8 @@ pub enum Fault {
     Halve,
     /// Drops a request that contains one of these words, and closes the connection.
     LoseRequest(&'static [&'static str]),
-    /// Forwards a request that contains one of these words, then drops its answer and closes the connection.
+    /// Forwards a request that contains one of these words, then drops its answer and closes the
+    /// connection.
     LoseAnswer(&'static [&'static str]),
 }
 
@@ -284,7 +286,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits until a chunk may pass, and returns how many bytes to forward. `None` closes the connection.
+    /// Waits until a chunk may pass, and returns how many bytes to forward.
+    /// `None` closes the connection.
     fn pass(&self, connection: &Connection, direction: Direction, chunk: &[u8]) -> Option<usize> {
         if connection.loses_answer.load(Ordering::SeqCst) && direction == Direction::ToClient {
             self.lost.fetch_add(1, Ordering::SeqCst);
@@ -344,7 +347,8 @@ fn contains(chunk: &[u8], words: &[&str]) -> bool {
 impl Connection {
     /// Closes the connection and returns whether it was open.
     fn cut(&self) -> bool {
-        // Set the flag first. The shutdown wakes the copying threads, which would otherwise set it before this one.
+        // Set the flag first. The shutdown wakes the copying threads, which would otherwise set it
+        // before this one.
         let was_open = !self.has_ended.swap(true, Ordering::SeqCst);
         for socket in &self.sockets {
             // The peer may have closed the socket already.
@@ -390,7 +394,8 @@ mod tests {
         TcpStream::connect(("127.0.0.1", proxy.port())).unwrap()
     }
 
-    /// Sends text and returns the echo, which may be truncated. Returns `None` if the connection fails.
+    /// Sends text and returns the echo, which may be truncated.
+    /// Returns `None` if the connection fails.
     fn exchange(mut stream: &TcpStream, text: &str) -> Option<String> {
         stream.write_all(text.as_bytes()).ok()?;
         receive(stream, text.len(), PATIENCE).ok()
@@ -405,7 +410,8 @@ mod tests {
 
     fn receive(stream: &TcpStream, len: usize, timeout: Duration) -> io::Result<String> {
         stream.set_read_timeout(Some(timeout))?;
-        // A plain `read` with a timeout can be interrupted when a child process of another test exits. This one reads on.
+        // A plain `read` with a timeout can be interrupted when a child process of another test
+        // exits. This one reads on.
         io::read_to_string(stream.take(len as u64))
     }
 

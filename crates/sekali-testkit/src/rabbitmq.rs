@@ -42,7 +42,8 @@ impl RabbitMq {
         let epmd = start_epmd(epmd_port);
 
         let home = folder.path().display();
-        // The node is named after its port. It finds its stored data by name, so the name must survive a restart.
+        // The node is named after its port.
+        // It finds its stored data by name, so the name must survive a restart.
         let environment = [
             format!("HOME={home}"),
             format!("ERL_EPMD_PORT={epmd_port}"),
@@ -57,7 +58,8 @@ impl RabbitMq {
             format!("RABBITMQ_CONFIG_FILE={home}/none"),
             // Without this, the child process is a wrapper script instead of the broker.
             "RUNNING_UNDER_SYSTEMD=true".to_owned(),
-            // Use one scheduler without busy waiting, because tests share little memory and few cores.
+            // Use one scheduler without busy waiting, because tests share little memory and few
+            // cores.
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1:1 +sbwt none".to_owned(),
         ];
 

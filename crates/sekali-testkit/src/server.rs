@@ -79,7 +79,8 @@ impl<Program> Server<Program> {
         self.port
     }
 
-    /// Stops the server with a signal, such as `TERM`. Returns its folder and port, with which it can be resumed.
+    /// Stops the server with a signal, such as `TERM`.
+    /// Returns its folder and port, with which it can be resumed.
     ///
     /// # Panics
     ///

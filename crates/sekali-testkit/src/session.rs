@@ -1,4 +1,5 @@
-//! A database client that stays connected. A test that waits asks many times, and a new connection costs far more than its query.
+//! A database client that stays connected.
+//! A test that waits asks many times, and a new connection costs far more than its query.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -12,7 +13,8 @@ const END: &str = "sekali-testkit-end-of-answer";
 pub struct Session(Mutex<Option<Client>>);
 
 impl Session {
-    /// Runs a query and returns the client's output. Starts `client`, which is `psql` or `mariadb`, if there is no connection.
+    /// Runs a query and returns the client's output.
+    /// Starts `client`, which is `psql` or `mariadb`, if there is no connection.
     ///
     /// Returns `None` if the query or the connection has failed, which ends the connection.
     pub fn query(&self, client: impl FnOnce() -> Command, sql: &str) -> Option<String> {

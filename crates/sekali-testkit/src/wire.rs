@@ -14,9 +14,11 @@ pub enum Protocol {
 /// What clients have asked of a database.
 #[derive(Clone, Debug, Default)]
 pub struct Transcript {
-    /// The text of each statement that ran. A block of MariaDB's is one, as in that server's `Questions`.
+    /// The text of each statement that ran.
+    /// A block of MariaDB's is one, as in that server's `Questions`.
     pub statements: Vec<String>,
-    /// How often a client waited for an answer. Pings are left out, since they depend on how long a connection was idle.
+    /// How often a client waited for an answer.
+    /// Pings are left out, since they depend on how long a connection was idle.
     pub round_trips: usize,
     /// The committed transactions, including writes outside of any.
     pub commits: usize,
@@ -44,7 +46,8 @@ pub(crate) struct Reader {
     unread: Vec<u8>,
     has_started: bool,
     is_in_transaction: bool,
-    /// Whether PostgreSQL has been sent a statement since the last `Sync`, which is when a client waits.
+    /// Whether PostgreSQL has been sent a statement since the last `Sync`, which is when a client
+    /// waits.
     has_unsynced_statement: bool,
     /// The text of each prepared statement, by its name or id.
     prepared: HashMap<Vec<u8>, String>,

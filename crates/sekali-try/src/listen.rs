@@ -1,8 +1,8 @@
 //! `sekali listen`: forwards events from a running server to a local application.
 //!
-//! It consumes a destination with `kind = "pull"`, so events wait on the server while this machine is offline. Any
-//! answer from the application is printed and acknowledged, even an error. A developer wants to see the error once, not
-//! a day of retries.
+//! It consumes a destination with `kind = "pull"`, so events wait on the server while this machine
+//! is offline. Any answer from the application is printed and acknowledged, even an error. A
+//! developer wants to see the error once, not a day of retries.
 
 use std::time::{Duration, Instant};
 
@@ -124,7 +124,8 @@ impl ListenSession {
     async fn listen(&self) -> anyhow::Result<u8> {
         let lease_request = format!(r#"{{"hold": "{HOLD}", "wait": "30s", "raw": true}}"#);
 
-        // Each change of the connection is reported once. `None` means that nothing has been reported yet.
+        // Each change of the connection is reported once.
+        // `None` means that nothing has been reported yet.
         let mut was_connected = None;
         loop {
             let answer = match self.call_server("lease", lease_request.clone()).await {

@@ -1,4 +1,5 @@
-//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as the pages in `docs/reference`.
+//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as the pages in
+//! `docs/reference`.
 
 use std::fmt::Write as _;
 
@@ -72,12 +73,14 @@ impl ProvidersArgs {
     }
 }
 
-/// Returns the first value source in a list. The table has room for only one; `sekali providers NAME` shows all.
+/// Returns the first value source in a list.
+/// The table has room for only one; `sekali providers NAME` shows all.
 fn first(list: &str) -> String {
     list.split(", ").next().unwrap_or_default().to_owned()
 }
 
-/// Names how much of a preset was checked: `envelope` for the signature and the envelope, or `tables` for its objects too.
+/// Names how much of a preset was checked: `envelope` for the signature and the envelope, or
+/// `tables` for its objects too.
 fn level(preset: &Preset) -> &'static str {
     if scenarios::checked_objects(preset).is_empty() {
         "envelope"

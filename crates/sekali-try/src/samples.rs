@@ -1,7 +1,8 @@
-//! The events that `test`, `storm` and `send` work with: those in the user's files, or those of a preset's scenario.
+//! The events that `test`, `storm` and `send` work with: those in the user's files, or those of a
+//! preset's scenario.
 //!
-//! A scenario also marks its final events. A result can be the same in every order and still be wrong, so `test` compares the rows
-//! with those events too.
+//! A scenario also marks its final events. A result can be the same in every order and still be
+//! wrong, so `test` compares the rows with those events too.
 
 use std::path::{Path, PathBuf};
 
@@ -36,7 +37,8 @@ pub(crate) struct SampleArgs {
     /// Use the events of a built-in scenario (see `sekali providers NAME`)
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
-    /// Put your own value into the events (repeatable). PATH is a JSON pointer, header:NAME, or an id to replace
+    /// Put your own value into the events (repeatable).
+    /// PATH is a JSON pointer, header:NAME, or an id to replace
     #[arg(long, value_name = "PATH=VALUE")]
     pub(crate) set: Vec<Assignment>,
     /// Additional header, such as the event type (repeatable)
@@ -69,7 +71,8 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
 }
 
 impl SampleArgs {
-    /// Reads the scenario and then the files, and edits their events. An event gets the header for its id if it lacks one.
+    /// Reads the scenario and then the files, and edits their events.
+    /// An event gets the header for its id if it lacks one.
     pub(crate) fn load(
         &self,
         files: &[PathBuf],
@@ -105,7 +108,8 @@ impl SampleArgs {
         Ok(samples)
     }
 
-    /// Loads the samples for a source, each with the events that the source reads from it. Fails if the source cannot read a sample.
+    /// Loads the samples for a source, each with the events that the source reads from it.
+    /// Fails if the source cannot read a sample.
     pub(crate) fn load_for(
         &self,
         files: &[PathBuf],
@@ -121,7 +125,8 @@ impl SampleArgs {
         Ok(loaded)
     }
 
-    /// Returns the scenario that the loaded events tell, unless the user's edits may have changed how it ends.
+    /// Returns the scenario that the loaded events tell, unless the user's edits may have changed
+    /// how it ends.
     pub(crate) fn story(
         &self,
         loaded: &[(Sample, Vec<NewEvent>)],
@@ -133,9 +138,11 @@ impl SampleArgs {
         scenarios::find(source.preset, self.scenario.as_deref()?).ok()
     }
 
-    /// Returns whether the loaded events have the types, versions and times of the unedited scenario.
+    /// Returns whether the loaded events have the types, versions and times of the unedited
+    /// scenario.
     ///
-    /// If the user has added events or edited those fields, the story may end differently, so its endings no longer apply.
+    /// If the user has added events or edited those fields, the story may end differently, so its
+    /// endings no longer apply.
     fn is_whole_story(&self, loaded: &[(Sample, Vec<NewEvent>)], source: &Source) -> bool {
         let Some(name) = self.scenario.as_deref() else {
             return false;
@@ -286,7 +293,8 @@ pub fn read_each(path: &Path, mut take: impl FnMut(Sample)) -> anyhow::Result<()
             (1..).zip(all).filter(|(_, line)| !line.is_empty())
         };
 
-        // Detect one event per line by the content, because a pipe has no extension such as `.jsonl`.
+        // Detect one event per line by the content, because a pipe has no extension such as
+        // `.jsonl`.
         let is_event = |line: &[u8]| is_form(line) || Json::parse(line).is_ok();
         let has_event_per_line =
             lines().count() > 1 && lines().take(2).all(|(_, line)| is_event(line));
@@ -323,7 +331,8 @@ pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
             .all(|(key, _)| key.as_str().is_some_and(|key| KEYS.contains(&key)))
     };
 
-    // An event's own body may have a field `headers` too, so that alone does not make it an envelope.
+    // An event's own body may have a field `headers` too, so that alone does not make it an
+    // envelope.
     let envelope = serde_json::from_slice::<SampleEnvelope>(&text)
         .ok()
         .filter(|found| found.payload_hash.is_some() || has_only_known_keys());
@@ -351,7 +360,8 @@ pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
         envelope.headers,
     ))
     .with_context(|| format!("{place} has an invalid header"))?;
-    // These described the request as it travelled. The body may have been reformatted since, and goes to another host.
+    // These described the request as it travelled.
+    // The body may have been reformatted since, and goes to another host.
     for name in [
         header::CONTENT_LENGTH,
         header::TRANSFER_ENCODING,
@@ -369,7 +379,8 @@ pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
 
 /// Returns the media type of a body.
 ///
-/// Also trims the end of a form. An editor adds a newline there, which would become part of the last value.
+/// Also trims the end of a form. An editor adds a newline there, which would become part of the
+/// last value.
 pub(crate) fn media_type(body: &mut Bytes) -> HeaderValue {
     let name = if is_form(body.trim_ascii_end()) {
         *body = body.slice_ref(body.trim_ascii_end());

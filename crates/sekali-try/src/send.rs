@@ -33,7 +33,8 @@ mod warnings;
 pub struct SendArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// File with a single event, or one event per line (.jsonl). `-` streams lines from standard input
+    /// File with a single event, or one event per line (.jsonl).
+    /// `-` streams lines from standard input
     #[arg(default_value = "-", conflicts_with = "scenario")]
     file: PathBuf,
     /// Use the address, scheme, secret and event id location of this configured source
@@ -68,10 +69,12 @@ pub struct SendArgs {
     /// Signature scheme to use without a preset
     #[arg(long, default_value = "timestamped", value_parser = clap::builder::PossibleValuesParser::new(Scheme::generic_names()))]
     scheme: String,
-    /// JSON pointer to the event id in the body [default: from the source or preset, otherwise /event_id]
+    /// JSON pointer to the event id in the body [default: from the source or preset, otherwise
+    /// /event_id]
     #[arg(long, value_name = "POINTER")]
     id: Option<Pointer>,
-    /// Header to send the event id in, or `none` [default: from the source or preset, otherwise X-Webhook-Id]
+    /// Header to send the event id in, or `none` [default: from the source or preset, otherwise
+    /// X-Webhook-Id]
     #[arg(long, value_name = "NAME")]
     id_header: Option<String>,
     #[command(flatten)]
@@ -137,7 +140,8 @@ impl SendArgs {
             return print_requests(&signer, requests);
         }
 
-        // Sign the first request in advance, so that a scheme that cannot sign is an error before anything is sent.
+        // Sign the first request in advance, so that a scheme that cannot sign is an error before
+        // anything is sent.
         let mut requests = requests.peekable();
         if let Some(Ok(first)) = requests.peek() {
             signer
@@ -158,7 +162,8 @@ impl SendArgs {
         let sent = send(&target, requests, sign, rate, &bar, &mut stats).await;
         bar.finish_and_clear();
 
-        // Print the statistics even after an invalid line, so the user knows what was sent before it.
+        // Print the statistics even after an invalid line, so the user knows what was sent before
+        // it.
         let count = stats.count();
         if count > 0 {
             self.print(
@@ -176,7 +181,8 @@ impl SendArgs {
         Ok(if all_accepted { DONE } else { FAILED })
     }
 
-    /// Returns where to send and how to sign: as the source in `--source` says, or else as `--url` and the related options say.
+    /// Returns where to send and how to sign: as the source in `--source` says, or else as `--url`
+    /// and the related options say.
     async fn signer(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
         match &self.source {
             Some(id) => self.signer_for_source(id).await,
@@ -298,7 +304,8 @@ impl SendArgs {
             return Ok((Box::new(requests), Some(len)));
         }
 
-        // Without --shuffle, events are read as they are sent, and the copies of each follow it at once.
+        // Without --shuffle, events are read as they are sent, and the copies of each follow it at
+        // once.
         let len = input.check(&prepare)?.map(|len| len.saturating_mul(copies));
         let mut repeats = None::<iter::RepeatN<Request>>;
         let requests = iter::from_fn(move || {
@@ -316,7 +323,8 @@ impl SendArgs {
         Ok((Box::new(requests), len))
     }
 
-    /// Returns the requests of a scenario, or of a file that `--set` edits. Editing needs all events at once.
+    /// Returns the requests of a scenario, or of a file that `--set` edits.
+    /// Editing needs all events at once.
     fn edited_requests(
         &self,
         signer: &RequestSigner,

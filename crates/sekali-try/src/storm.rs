@@ -1,10 +1,13 @@
-//! `sekali storm`: sends events to any local endpoint as providers do at their worst, and checks what it did with them.
+//! `sekali storm`: sends events to any local endpoint as providers do at their worst, and checks
+//! what it did with them.
 //!
-//! A calm round shows the right result. Every other case starts from a reset, and has to end with that result too. The endpoint is
-//! a black box: `endpoint` reaches it, `probe` resets and reads its data, and `round` plays one case.
+//! A calm round shows the right result. Every other case starts from a reset, and has to end with
+//! that result too. The endpoint is a black box: `endpoint` reaches it, `probe` resets and reads
+//! its data, and `round` plays one case.
 //!
-//! A result can be the same in every case and still be wrong, so `ending` compares the calm result with the scenario's story. If the
-//! endpoint is Sekali, the storm also reads its `store`, judges what the `handlers` answered, and asks them for a `rollback`.
+//! A result can be the same in every case and still be wrong, so `ending` compares the calm result
+//! with the scenario's story. If the endpoint is Sekali, the storm also reads its `store`, judges
+//! what the `handlers` answered, and asks them for a `rollback`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -73,13 +76,15 @@ pub struct Storm {
     config: ConfigArgs,
     /// Endpoint on this machine, such as http://127.0.0.1:3000/webhook, or env:NAME
     url: String,
-    /// Files with one event, or one per line, in the order in which they happened. `-` is standard input
+    /// Files with one event, or one per line, in the order in which they happened.
+    /// `-` is standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Sign and identify events as this configured source does [default: the only one]
     #[arg(long, value_name = "ID", conflicts_with = "preset")]
     source: Option<String>,
-    /// Send as this tenant, with its secret, if the source has `secrets_query`. It is added to a URL that ends with /hooks/SOURCE
+    /// Send as this tenant, with its secret, if the source has `secrets_query`.
+    /// It is added to a URL that ends with /hooks/SOURCE
     #[arg(long, value_name = "TENANT", conflicts_with = "preset")]
     tenant: Option<String>,
     /// Sign as this provider would, without a config file (see `sekali providers`)
@@ -123,7 +128,8 @@ pub struct Storm {
     /// Seed of the shuffled orders
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Send the same ids, times and versions in every round. The reset must then make the endpoint forget them
+    /// Send the same ids, times and versions in every round.
+    /// The reset must then make the endpoint forget them
     #[arg(long)]
     as_written: bool,
     /// URL to sign, if the signature covers the URL and the endpoint expects its public one
@@ -143,7 +149,8 @@ pub struct Storm {
 #[derive(Default)]
 struct StormReport {
     trial: TrialReport,
-    /// The round that shows a fault, by the name of its line in the report. The faults `ending` and `handlers` have none.
+    /// The round that shows a fault, by the name of its line in the report.
+    /// The faults `ending` and `handlers` have none.
     failed_rounds: BTreeMap<String, RoundResult>,
 }
 
@@ -218,7 +225,8 @@ impl Storm {
         };
         let signer = attacks::Signer::new(&source, identity, signed_url, &events[0].0)?;
 
-        // Find out what is behind the endpoint. By default, only Sekali with handlers gets the rollback case.
+        // Find out what is behind the endpoint.
+        // By default, only Sekali with handlers gets the rollback case.
         endpoint.await_start(within).await?;
         let probe = Probe::open(self).await?;
         let sekali = self.open_sekali(&source, &endpoint, &events).await?;
@@ -274,7 +282,8 @@ impl Storm {
         ended
     }
 
-    /// Plays the calm rounds, and then the cases. `story` is the scenario that the events tell, if its ending applies to them.
+    /// Plays the calm rounds, and then the cases.
+    /// `story` is the scenario that the events tell, if its ending applies to them.
     async fn play(
         &self,
         player: &mut Player<'_>,
@@ -286,7 +295,8 @@ impl Storm {
         progress.step("calm");
         let calm = self.play_calm(player, story, report).await;
 
-        // A failing handler may be why the calm rounds failed. If they passed, it still makes their result unfit for comparisons.
+        // A failing handler may be why the calm rounds failed.
+        // If they passed, it still makes their result unfit for comparisons.
         let mut judge = HandlerJudge::default();
         let findings = judge.after_calm(player).await;
         let baseline = match calm {
@@ -301,7 +311,8 @@ impl Storm {
             ending::report(story, &baseline, player, &mut report.trial);
         }
 
-        // Each kind of case gets one line in the report, and ends at its first fault or skipped case.
+        // Each kind of case gets one line in the report, and ends at its first fault or skipped
+        // case.
         let mut load = load::Load::default();
         'kinds: for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
@@ -416,7 +427,8 @@ impl Storm {
         SekaliStore::open(self.config.load()?, source, &endpoint.path, len).await
     }
 
-    /// Builds the source that identifies the events, and says how they are signed. Its effects and its application play no part.
+    /// Builds the source that identifies the events, and says how they are signed.
+    /// Its effects and its application play no part.
     async fn sender(&self) -> anyhow::Result<(Source, SigningIdentity)> {
         let Some(preset) = &self.preset else {
             let config = self

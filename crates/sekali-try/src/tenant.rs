@@ -1,4 +1,5 @@
-//! The option `--tenant`, by which `send`, `storm` and `test` act as one tenant of a source with `secrets_query`.
+//! The option `--tenant`, by which `send`, `storm` and `test` act as one tenant of a source with
+//! `secrets_query`.
 
 use anyhow::{anyhow, bail};
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
@@ -14,7 +15,8 @@ pub(crate) const NEEDS_QUERY: &str = "--tenant applies only to a source with sec
 pub(crate) struct SigningIdentity {
     /// Signs the requests. `None` if the source is unsigned.
     pub(crate) verifier: Option<Verifier>,
-    /// The path after `/hooks/{source}/` that names the tenant. It is empty without `secrets_query`.
+    /// The path after `/hooks/{source}/` that names the tenant.
+    /// It is empty without `secrets_query`.
     pub(crate) tail: String,
 }
 
@@ -27,7 +29,8 @@ impl SigningIdentity {
         }
     }
 
-    /// Returns the identity of a configured source, or of one of its tenants. Only the latter needs the database.
+    /// Returns the identity of a configured source, or of one of its tenants.
+    /// Only the latter needs the database.
     pub(crate) async fn read(
         config: &Config,
         source: &Source,

@@ -1,11 +1,14 @@
-//! `sekali test`: applies events to a test database in many orders and with duplicates, and compares the rows.
+//! `sekali test`: applies events to a test database in many orders and with duplicates, and
+//! compares the rows.
 //!
-//! The command runs the real admission and worker, but without background tasks and without waiting. The engine's `Stepper` applies
-//! what is due, and the command moves the clock. The store is a [`Sandbox`], in which a transaction is a savepoint or runs on a copy
-//! of the database. So nothing is committed, and each order starts with a rollback. Nothing is sent anywhere either.
+//! The command runs the real admission and worker, but without background tasks and without
+//! waiting. The engine's `Stepper` applies what is due, and the command moves the clock. The store
+//! is a [`Sandbox`], in which a transaction is a savepoint or runs on a copy of the database. So
+//! nothing is committed, and each order starts with a rollback. Nothing is sent anywhere either.
 //!
-//! Rows can be equal in every order and still be wrong, so a scenario marks its final events. The command applies each of them once
-//! more, through a copy of the source whose effects nothing can stop. If that changes a value, the row did not show the ending.
+//! Rows can be equal in every order and still be wrong, so a scenario marks its final events. The
+//! command applies each of them once more, through a copy of the source whose effects nothing can
+//! stop. If that changes a value, the row did not show the ending.
 //!
 //! The modules:
 //!
@@ -58,7 +61,8 @@ const SHUFFLES: usize = 200;
 pub struct TestArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Files with one event, or one per line, in the order in which they happened. `-` is standard input
+    /// Files with one event, or one per line, in the order in which they happened.
+    /// `-` is standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Source whose effects are tested [default: the only one]
@@ -158,8 +162,9 @@ impl TestArgs {
             report.cases.push(case);
         }
 
-        // Wrong endings join the report last. `--update` writes nothing if the report has a fault, but the user needs that file to
-        // accept a wrong ending. If the rows match the file, these faults become notes.
+        // Wrong endings join the report last. `--update` writes nothing if the report has a fault,
+        // but the user needs that file to accept a wrong ending. If the rows match the file, these
+        // faults become notes.
         let mut wrong_endings = ending::faults(subject, &found);
         if let Some(path) = &self.expect {
             let case = match expected {

@@ -1,4 +1,5 @@
-//! Sends webhooks for `send`, `demo` and `doctor`: keep-alive connections, a rate limit and statistics.
+//! Sends webhooks for `send`, `demo` and `doctor`: keep-alive connections, a rate limit and
+//! statistics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,8 +128,9 @@ pub struct SendRate {
 
 /// Sends requests in order over concurrent connections, and adds the results to `replies`.
 ///
-/// `requests` may block, and is read ahead by one request per connection. Its first error is returned once all earlier
-/// requests are answered. `sign` runs right before a request is sent, because a signed time must be fresh.
+/// `requests` may block, and is read ahead by one request per connection. Its first error is
+/// returned once all earlier requests are answered. `sign` runs right before a request is sent,
+/// because a signed time must be fresh.
 pub async fn send<T: Send + 'static>(
     target: &SendTarget,
     requests: impl Iterator<Item = anyhow::Result<T>> + Send + 'static,
@@ -172,7 +174,8 @@ pub async fn send<T: Send + 'static>(
     reader.await.context("the task that reads events failed")?
 }
 
-/// Queues each request when it is due. The rate catches up after slow answers, but not after a pause of the input.
+/// Queues each request when it is due.
+/// The rate catches up after slow answers, but not after a pause of the input.
 fn feed<T>(
     requests: impl Iterator<Item = anyhow::Result<T>>,
     per_second: Option<f64>,

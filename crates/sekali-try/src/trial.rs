@@ -1,7 +1,7 @@
 //! What `test` and `storm` share: their report, as text, JSON and JUnit XML, and their exit codes.
 //!
-//! `orders` generates the orders in which events are delivered. `noise` masks the values that differ between any two runs, such as
-//! `now()`.
+//! `orders` generates the orders in which events are delivered.
+//! `noise` masks the values that differ between any two runs, such as `now()`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

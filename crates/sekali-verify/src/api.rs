@@ -1,7 +1,8 @@
-//! Describes the API from which a provider's sent events can be listed. `docs/reference/own-provider.md` explains the keys.
+//! Describes the API from which a provider's sent events can be listed.
+//! `docs/reference/own-provider.md` explains the keys.
 //!
-//! This is only data. The engine makes the requests. In a template, `{name}` is a setting or a bound of the time
-//! window, and `{/pointer}` is a value of the listed item.
+//! This is only data. The engine makes the requests. In a template, `{name}` is a setting or a
+//! bound of the time window, and `{/pointer}` is a value of the listed item.
 
 use std::collections::BTreeMap;
 
@@ -68,8 +69,8 @@ pub enum Auth {
     Header(String),
     /// As OAuth client credentials, `id:secret`, to the token endpoint at this path.
     Oauth(String),
-    /// If the setting of this name exists, the key is an RSA key that signs a JWT with that issuer. Otherwise as a
-    /// bearer token.
+    /// If the setting of this name exists, the key is an RSA key that signs a JWT with that issuer.
+    /// Otherwise as a bearer token.
     JwtIssuer(String),
 }
 
@@ -127,7 +128,8 @@ pub struct Log {
     pub id: Option<Pointer>,
     /// Where an item has the tenant, if it has no payload.
     pub tenant: Option<Pointer>,
-    /// A request whose response has the item's payload and headers. It is only made for missing events.
+    /// A request whose response has the item's payload and headers.
+    /// It is only made for missing events.
     pub detail: Option<Call>,
     /// The webhook's body, as JSON or as a string. The default is the whole item.
     pub payload: Option<Pointer>,
@@ -172,7 +174,8 @@ impl Call {
     }
 }
 
-/// How a list continues. A `parameter` goes into the request's body if it has one, and otherwise into the query.
+/// How a list continues. A `parameter` goes into the request's body if it has one, and otherwise
+/// into the query.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "by", rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
@@ -217,6 +220,7 @@ pub struct Resend {
     pub request: Call,
     /// The minimum time between two such requests.
     pub interval: Option<Span>,
-    /// The log in which the event's delivery is looked up first, if the request needs a value from that log entry.
+    /// The log in which the event's delivery is looked up first, if the request needs a value from
+    /// that log entry.
     pub log: Option<Log>,
 }

@@ -1,7 +1,8 @@
 //! Splits a delivery that carries several events into elements, each a byte range of the body.
 //!
-//! An element's bytes are hashed and stored, so they are sliced from the body and never re-serialized. The caller has
-//! already parsed the body as JSON. The scan relies on that and only counts brackets.
+//! An element's bytes are hashed and stored, so they are sliced from the body and never
+//! re-serialized. The caller has already parsed the body as JSON. The scan relies on that and only
+//! counts brackets.
 
 use std::ops::Range;
 
@@ -12,7 +13,8 @@ use crate::json::{Json, Pointer};
 /// The maximum number of elements in a batch. LINE and HubSpot send 100, Meta 1000.
 pub const MAX_ELEMENTS: usize = 4096;
 
-/// The maximum number of members in an object that encloses a batch. Each element may search that object again.
+/// The maximum number of members in an object that encloses a batch.
+/// Each element may search that object again.
 const MAX_SIBLINGS: usize = 1000;
 
 /// The path to a batch's elements: a JSON pointer in which `*` matches every item of an array.
@@ -115,7 +117,8 @@ impl Element {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooManyElements;
 
-/// Finds the elements in a body, which must be valid JSON. Returns `None` if no pattern reaches an array.
+/// Finds the elements in a body, which must be valid JSON.
+/// Returns `None` if no pattern reaches an array.
 pub fn elements(
     body: &[u8],
     patterns: &[Pattern],
@@ -151,7 +154,8 @@ struct ElementSearch<'b> {
 }
 
 impl ElementSearch<'_> {
-    /// Scans one value. `active` holds the remaining steps of the patterns that have matched so far.
+    /// Scans one value. `active` holds the remaining steps of the patterns that have matched so
+    /// far.
     fn value(&mut self, active: &[&[PatternStep]]) -> Result<(), TooManyElements> {
         self.skip_whitespace();
         let start = self.at;

@@ -1,7 +1,7 @@
 //! The names that public items had in 0.1.0, so that old programs still compile.
 //!
-//! Traits and enums are re-exported, because a type alias can neither be implemented nor have its variants imported. Rust
-//! ignores `#[deprecated]` on a re-export, so those give no warning.
+//! Traits and enums are re-exported, because a type alias can neither be implemented nor have its
+//! variants imported. Rust ignores `#[deprecated]` on a re-export, so those give no warning.
 
 pub use crate::{RequestField as Spot, ValueSource as Place, Verify as Prove};
 

@@ -1,6 +1,7 @@
 //! Evaluates a scheme's request fields, conditions and signed text for one request.
 //!
-//! Values are used exactly as received. If a name occurs twice, its value is ambiguous and is refused.
+//! Values are used exactly as received.
+//! If a name occurs twice, its value is ambiguous and is refused.
 
 use std::borrow::Cow;
 
@@ -276,7 +277,8 @@ fn is_hex(value: &[u8], min: usize, max: usize) -> bool {
     (min..=max).contains(&value.len()) && value.iter().all(u8::is_ascii_hexdigit)
 }
 
-/// Returns the URL and a second spelling: without its port if it has one, otherwise with the default port.
+/// Returns the URL and a second spelling: without its port if it has one, otherwise with the
+/// default port.
 pub(crate) fn with_and_without_port(url: &str) -> Vec<String> {
     let (prefix, target) = split_authority(url);
     let scheme_end = prefix.find("://").map_or(0, |found| found + 3);
@@ -370,7 +372,8 @@ fn minified(json: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Applies JavaScript's `querystring.escape` to the query, and then its `encodeURI` to the whole: `/a?b=1` becomes `/a?b%253D1`.
+/// Applies JavaScript's `querystring.escape` to the query, and then its `encodeURI` to the whole:
+/// `/a?b=1` becomes `/a?b%253D1`.
 fn encoded_target(target: &str) -> String {
     use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
     const QUERY: &AsciiSet = &NON_ALPHANUMERIC

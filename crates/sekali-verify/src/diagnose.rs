@@ -1,7 +1,7 @@
 //! Explains why a captured request fails verification, by trying a fixed list of common mistakes.
 //!
-//! Each hypothesis changes the body, the URL, the secret or the scheme, and checks whether the received signature then
-//! matches. The correct signature never appears in the result.
+//! Each hypothesis changes the body, the URL, the secret or the scheme, and checks whether the
+//! received signature then matches. The correct signature never appears in the result.
 
 use std::fmt;
 

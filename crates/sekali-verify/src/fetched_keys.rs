@@ -1,8 +1,9 @@
 //! Decides whether to trust certificates and key sets that are fetched from a URL.
 //!
-//! This crate fetches nothing. It describes the document ([`KeyDocument`]), and the caller supplies it
-//! ([`KeyDocuments`]). The URL must use HTTPS and an allowed host. A certificate must have an expected name, be within
-//! its validity period, and chain to a trusted root unless [`OutsideKeys::alone`] applies.
+//! This crate fetches nothing. It describes the document ([`KeyDocument`]), and the caller supplies
+//! it ([`KeyDocuments`]). The URL must use HTTPS and an allowed host. A certificate must have an
+//! expected name, be within its validity period, and chain to a trusted root unless
+//! [`OutsideKeys::alone`] applies.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ pub(crate) fn document(
         .path_suffix
         .as_deref()
         .is_none_or(|suffix| url.ends_with(suffix));
-    // A URL from the request must have no query or fragment. Otherwise a sender could give one document any number of URLs.
+    // A URL from the request must have no query or fragment.
+    // Otherwise a sender could give one document any number of URLs.
     let is_plain = matches!(rules.url, KeyUrl::Fixed(_)) || !url.contains(['?', '#']);
     if !is_plain || !has_suffix || !is_allowed(&url, &rules.hosts) || !is_valid_key_id(kid) {
         return Err(untrusted);
@@ -78,7 +80,8 @@ fn json_object(members: &[(String, String)]) -> String {
     .to_string()
 }
 
-/// Returns whether a URL uses HTTPS, has no user info, and has an allowed host. A port must be listed with its host.
+/// Returns whether a URL uses HTTPS, has no user info, and has an allowed host.
+/// A port must be listed with its host.
 pub fn is_allowed(url: &str, hosts: &[String]) -> bool {
     let (front, _) = split_authority(url);
     let Some(host) = front.strip_prefix("https://") else {
@@ -107,7 +110,8 @@ fn matches_host(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// Matches one label of a host name. `*` matches any characters within the label, and `?` matches one letter.
+/// Matches one label of a host name.
+/// `*` matches any characters within the label, and `?` matches one letter.
 pub fn matches_label(pattern: &[u8], label: &[u8]) -> bool {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     match (pattern.split_first(), label.split_first()) {

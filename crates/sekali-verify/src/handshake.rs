@@ -1,7 +1,9 @@
-//! Handshakes: provider requests that are not events, such as a challenge to echo or a subscription to confirm.
+//! Handshakes: provider requests that are not events, such as a challenge to echo or a subscription
+//! to confirm.
 //!
-//! A handshake is declared as data: how to recognize it, which conditions it must meet, and the reply. This module
-//! makes no network calls. If there is a URL to call or a text to show, it returns that to the caller.
+//! A handshake is declared as data: how to recognize it, which conditions it must meet, and the
+//! reply. This module makes no network calls. If there is a URL to call or a text to show, it
+//! returns that to the caller.
 
 use std::collections::BTreeMap;
 
@@ -196,7 +198,8 @@ impl Handshake {
         self.confirm.is_some()
     }
 
-    /// Returns whether the handshake reads the setting of this name, even if it does not require it.
+    /// Returns whether the handshake reads the setting of this name, even if it does not require
+    /// it.
     #[doc(hidden)]
     pub fn reads_setting(&self, name: &str) -> bool {
         let mut conditions = self.when.iter().chain(&self.require);
@@ -262,7 +265,8 @@ impl Verifier {
         })
     }
 
-    /// Answers a handshake. If [`Handshake::is_verified`] is true, the caller must have verified the request.
+    /// Answers a handshake. If [`Handshake::is_verified`] is true, the caller must have verified
+    /// the request.
     pub fn answer(
         &self,
         handshake: &Handshake,
@@ -277,7 +281,8 @@ impl Verifier {
             let key = context.value(field)?.ok_or(SignatureProblem::Missing)?;
             self.with_key(&key)?.verify(request, now_ms, documents)?;
 
-            // An attacker can also sign with a self-chosen key. Once a secret is configured, it must match too.
+            // An attacker can also sign with a self-chosen key.
+            // Once a secret is configured, it must match too.
             let has_secret = self
                 .keyed_schemes
                 .iter()
@@ -393,7 +398,8 @@ impl Verifier {
         Ok(Json::Object(members?).to_string().into_bytes())
     }
 
-    /// Returns the bytes of one part of a reply. A [`Part::Mac`] is signed with the last key of the first scheme.
+    /// Returns the bytes of one part of a reply.
+    /// A [`Part::Mac`] is signed with the last key of the first scheme.
     fn reply_piece(
         &self,
         part: &Part,

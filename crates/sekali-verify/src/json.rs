@@ -1,7 +1,8 @@
 //! A strict JSON parser that preserves what the sender wrote.
 //!
-//! Numbers keep their spelling, also when they are serialized again. Duplicate keys and lone surrogates are kept, so
-//! that a lookup can detect and refuse them. There is no conversion to other types.
+//! Numbers keep their spelling, also when they are serialized again. Duplicate keys and lone
+//! surrogates are kept, so that a lookup can detect and refuse them. There is no conversion to
+//! other types.
 
 mod parse;
 mod pointer;
@@ -47,7 +48,8 @@ impl<'a> Json<'a> {
     ///
     /// # Errors
     ///
-    /// Fails if a key on the path occurs twice in its object, because different parsers may choose different values.
+    /// Fails if a key on the path occurs twice in its object, because different parsers may choose
+    /// different values.
     pub fn get(&self, pointer: &Pointer) -> Result<Option<&Self>, Ambiguous> {
         pointer.find(self)
     }

@@ -1,7 +1,7 @@
 //! JSON Web Tokens (RFC 7519) in compact form, with the checks that a receiver of webhooks needs.
 //!
-//! The scheme, never the token, decides which algorithms are allowed. A token without an expiry is accepted only if its
-//! scheme checks another time claim, or if it contains the hash of the body.
+//! The scheme, never the token, decides which algorithms are allowed. A token without an expiry is
+//! accepted only if its scheme checks another time claim, or if it contains the hash of the body.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -1,7 +1,7 @@
 //! Derives keys from secrets: a keyed HMAC state, a public key, or a token to compare with.
 //!
-//! Keys are derived once, when a source is built. A secret that a scheme cannot use is not an error here, because it
-//! may belong to another scheme of the same provider.
+//! Keys are derived once, when a source is built. A secret that a scheme cannot use is not an error
+//! here, because it may belong to another scheme of the same provider.
 
 use base64::Engine as _;
 use hmac::{Hmac, KeyInit, Mac};
@@ -22,10 +22,12 @@ use crate::secret::Secret;
 /// A key that verifies signatures.
 #[derive(Clone)]
 pub(crate) enum VerifyingKey {
-    // These states are already keyed. Hashing the key for each request would cost more than hashing a small body.
+    // These states are already keyed.
+    // Hashing the key for each request would cost more than hashing a small body.
     HmacMd5(Hmac<Md5>),
     HmacSha1(Hmac<Sha1>),
-    /// The most common algorithm. It uses `ring`, which is faster than `sha2` on processors without SHA instructions.
+    /// The most common algorithm. It uses `ring`, which is faster than `sha2` on processors without
+    /// SHA instructions.
     HmacSha256(ring::hmac::Key),
     HmacSha384(Hmac<Sha384>),
     HmacSha512(Hmac<Sha512>),
@@ -214,7 +216,8 @@ pub(crate) fn public_key_bits(der: &[u8]) -> Option<&[u8]> {
     (rest.is_empty() && inner_rest.is_empty() && *unused == 0).then_some(bits)
 }
 
-/// Returns the content of a DER value with this tag, and the remaining input (X.690 §8.1, definite lengths).
+/// Returns the content of a DER value with this tag, and the remaining input (X.690 §8.1, definite
+/// lengths).
 fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (first, rest) = der.split_first()?;
     let (len, rest) = rest.split_first()?;

@@ -5,8 +5,8 @@
 //! - A [`Verifier`] checks a request against one source's schemes and returns a [`Verified`] body.
 //! - A [`View`] reads ids and times from that body, using the strict [`json`] parser.
 //!
-//! The crate is synchronous and stateless, does no I/O and never reads a clock. The caller passes in the current time
-//! and any fetched keys ([`KeyDocuments`]).
+//! The crate is synchronous and stateless, does no I/O and never reads a clock.
+//! The caller passes in the current time and any fetched keys ([`KeyDocuments`]).
 //!
 //! ```
 //! use bytes::Bytes;
@@ -30,7 +30,8 @@
 
 // # Layers
 //
-// A module uses only modules on lower lines. A test compares the imports with this list. `compat`, which holds released names, is exempt.
+// A module uses only modules on lower lines. A test compares the imports with this list.
+// `compat`, which holds released names, is exempt.
 //
 // ```text
 // diagnose

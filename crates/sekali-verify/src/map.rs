@@ -90,7 +90,8 @@ impl Map {
 pub enum EventIds {
     /// The id is read from the delivery.
     From(ValueSources),
-    /// The sender has no ids. Each delivery gets a generated id, so events are applied at least once.
+    /// The sender has no ids. Each delivery gets a generated id, so events are applied at least
+    /// once.
     #[default]
     Minted,
 }
@@ -133,7 +134,8 @@ impl<'de> Deserialize<'de> for EventIds {
 pub enum Sequence {
     /// A value that increases from event to event.
     Rises(ValueSources),
-    /// Events include their previous values. An event follows the one whose current values match them.
+    /// Events include their previous values.
+    /// An event follows the one whose current values match them.
     Follows(Change),
 }
 

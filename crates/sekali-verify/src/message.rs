@@ -1,8 +1,9 @@
 //! HTTP Message Signatures (RFC 9421) with content digests (RFC 9530).
 //!
-//! The sender lists the signed components in `Signature-Input`, and this module rebuilds the signed text from the
-//! request. The receiver's rules list the required components. Any others that the sender signed must match too. Only
-//! request components are supported, and the only component parameter is the `name` of `@query-param`.
+//! The sender lists the signed components in `Signature-Input`, and this module rebuilds the signed
+//! text from the request. The receiver's rules list the required components. Any others that the
+//! sender signed must match too. Only request components are supported, and the only component
+//! parameter is the `name` of `@query-param`.
 
 use bytes::Bytes;
 use http::HeaderName;
@@ -49,7 +50,8 @@ pub(crate) fn signatures(
         return Err(SignatureProblem::TooMany);
     }
 
-    // A signature that does not meet the rules is skipped. If none is left, the last problem is reported.
+    // A signature that does not meet the rules is skipped.
+    // If none is left, the last problem is reported.
     let mut found = Vec::new();
     let mut problem = SignatureProblem::Malformed;
     for (label, input) in &inputs {
@@ -229,8 +231,8 @@ fn parameter(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
         .ok_or(SignatureProblem::Missing)
 }
 
-/// Returns whether `Content-Digest` matches the body (RFC 9530). It must have a digest with a supported algorithm, and all
-/// such digests must match.
+/// Returns whether `Content-Digest` matches the body (RFC 9530).
+/// It must have a digest with a supported algorithm, and all such digests must match.
 pub(crate) fn digest_matches(request: &Request<'_>) -> Result<bool, SignatureProblem> {
     let digests = dictionary(request.headers, "content-digest")?;
     let mut is_known = false;

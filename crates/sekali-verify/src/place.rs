@@ -1,6 +1,7 @@
 //! Value sources: the expressions in a mapping that say where a value comes from.
 //!
-//! `docs/reference/own-provider.md` describes the syntax for users. [`crate::View`] evaluates them for a delivery.
+//! `docs/reference/own-provider.md` describes the syntax for users.
+//! [`crate::View`] evaluates them for a delivery.
 
 use std::fmt;
 

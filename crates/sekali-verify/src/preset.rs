@@ -1,7 +1,7 @@
 //! The built-in providers, one TOML file each under `presets/`.
 //!
-//! Presets are data in the format of `docs/reference/own-provider.md`, and have no code of their own. A file fails to parse
-//! if it omits a required field of [`Preset`], such as the test vectors.
+//! Presets are data in the format of `docs/reference/own-provider.md`, and have no code of their
+//! own. A file fails to parse if it omits a required field of [`Preset`], such as the test vectors.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -72,7 +72,8 @@ pub struct Preset {
     pub unusable: Unusable,
     /// Body fields that may differ between deliveries of one event.
     pub volatile: Vec<Pointer>,
-    /// Event types from lowest to highest rank, which orders events with equal times. `*` matches any text.
+    /// Event types from lowest to highest rank, which orders events with equal times.
+    /// `*` matches any text.
     pub rank: Vec<String>,
     /// The resolution of event times. If it varies by event type, this is the coarsest.
     pub clock: Tick,
@@ -264,7 +265,8 @@ pub struct AnswerRules {
     pub refused_body: Option<String>,
     /// The status code for a delivery that cannot be stored.
     pub malformed: Option<u16>,
-    /// The status code of a synchronous source for a duplicate of an event that is still being processed.
+    /// The status code of a synchronous source for a duplicate of an event that is still being
+    /// processed.
     pub in_progress: Option<u16>,
     /// How long the provider waits for an answer.
     pub deadline: Option<Span>,
@@ -373,8 +375,9 @@ fn signs_leaf(scheme: &Scheme, decode: &Decode, leaf: &ValueSource) -> bool {
 
 /// Returns whether one scheme signs every value source that may be read.
 ///
-/// A fallback is read only if the earlier values are missing. A signed header is never missing, so it ends the search. A header
-/// that the scheme requires to be absent is never read, so it is skipped.
+/// A fallback is read only if the earlier values are missing. A signed header is never missing, so
+/// it ends the search. A header that the scheme requires to be absent is never read, so it is
+/// skipped.
 fn signs_in_order(
     scheme: &Scheme,
     sources: &[ValueSource],

@@ -1,7 +1,7 @@
 //! Errors in a signature or a signed timestamp.
 //!
-//! Each error has a stable code and a readable message. Neither contains a signature or reveals how close a wrong one
-//! was.
+//! Each error has a stable code and a readable message.
+//! Neither contains a signature or reveals how close a wrong one was.
 
 use thiserror::Error;
 

@@ -1,7 +1,8 @@
-//! The parts of an HTTP request that a signature can cover: method, original URL, headers and raw body.
+//! The parts of an HTTP request that a signature can cover: method, original URL, headers and raw
+//! body.
 //!
-//! Nothing is normalized. Some providers put the signature in a form or in JSON. Such a body is parsed once, on first
-//! use.
+//! Nothing is normalized. Some providers put the signature in a form or in JSON.
+//! Such a body is parsed once, on first use.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -60,11 +61,12 @@ impl<'a> Request<'a> {
         Some(kind.to_ascii_lowercase())
     }
 
-    /// Returns whether the body is a form. The payload of a GET, its query string, also counts as a form.
+    /// Returns whether the body is a form.
+    /// The payload of a GET, its query string, also counts as a form.
     ///
-    /// The media type is not signed, so it is not enough. If a JSON or XML body were relabeled as a form, user-supplied
-    /// text in it could pass for a field. Real forms never start like JSON or XML, because encoders escape those
-    /// characters.
+    /// The media type is not signed, so it is not enough. If a JSON or XML body were relabeled as a
+    /// form, user-supplied text in it could pass for a field. Real forms never start like JSON or
+    /// XML, because encoders escape those characters.
     pub(crate) fn is_form(&self) -> bool {
         let has_form_type = || {
             self.content_type()
@@ -84,7 +86,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Returns a percent-decoded segment of the path after a source's own. An empty segment counts as missing.
+/// Returns a percent-decoded segment of the path after a source's own.
+/// An empty segment counts as missing.
 #[doc(hidden)]
 pub fn tail_segment(tail: &str, index: usize) -> Option<Cow<'_, str>> {
     let segment = tail.split('/').nth(index)?;

@@ -1,8 +1,8 @@
 //! The declarative format of signature schemes.
 //!
-//! A scheme lists the signed parts, the algorithm, and the locations of the signature and the timestamp. This module
-//! parses and validates schemes. It does not compute or compare signatures. `docs/reference/own-provider.md` describes the
-//! format for users.
+//! A scheme lists the signed parts, the algorithm, and the locations of the signature and the
+//! timestamp. This module parses and validates schemes. It does not compute or compare signatures.
+//! `docs/reference/own-provider.md` describes the format for users.
 //!
 //! To add a key, give it a field in `declaration`, and let the way of signing that enforces it take
 //! it in `method`. For every other way, the key is then reported as an [`IgnoredKey`].
@@ -70,7 +70,8 @@ impl Scheme {
     /// Returns how much of the request the signature covers.
     pub fn coverage(&self) -> Coverage {
         // A hash counts even if it is unsigned or cannot be checked, of which `check` warns. The
-        // replay guard needs a covered body, and without the guard such a scheme would be weaker still.
+        // replay guard needs a covered body, and without the guard such a scheme would be weaker
+        // still.
         let has_impossible_hash =
             matches!(&self.method, SigningMethod::Token(token) if token.has_impossible_hash);
         if self.body_hash().is_some() || has_impossible_hash {
@@ -165,8 +166,9 @@ impl Scheme {
         &self.ignored_keys
     }
 
-    /// Returns whether a scheme with `each` also accepts requests that a source does not split, given
-    /// its `batch` and `batch_when`. Such a request is one event, of which only parts are signed.
+    /// Returns whether a scheme with `each` also accepts requests that a source does not split,
+    /// given its `batch` and `batch_when`. Such a request is one event, of which only parts are
+    /// signed.
     #[doc(hidden)]
     pub fn accepts_unsplit(&self, batch: &[Pattern], batch_when: &[Condition]) -> bool {
         let is_implied = |condition| self.when.contains(condition);
@@ -216,12 +218,14 @@ impl Scheme {
         self.when.iter().any(is_absent)
     }
 
-    /// Returns whether the request carries a signature. Otherwise it carries a token, which must be kept secret.
+    /// Returns whether the request carries a signature.
+    /// Otherwise it carries a token, which must be kept secret.
     pub fn signs_text(&self) -> bool {
         self.algorithm.signs_text()
     }
 
-    /// Returns whether the request carries a signature or a signed token, and not the secret itself.
+    /// Returns whether the request carries a signature or a signed token, and not the secret
+    /// itself.
     #[doc(hidden)]
     pub fn is_signature(&self) -> bool {
         self.algorithm != Algorithm::Equals
@@ -232,8 +236,8 @@ impl Scheme {
         &self.signature.spot
     }
 
-    /// Returns a value that is equal for schemes with interchangeable signatures. It combines the signed text, the
-    /// algorithm, the key form, and the signature's location and format.
+    /// Returns a value that is equal for schemes with interchangeable signatures. It combines the
+    /// signed text, the algorithm, the key form, and the signature's location and format.
     pub fn shape(&self) -> impl PartialEq + '_ {
         let (field, entries) = (&self.signature.spot, &self.signature.entries);
         (
@@ -283,7 +287,8 @@ impl Scheme {
         }
     }
 
-    /// Returns whether the scheme needs no secret, because it fetches its keys or gets them with the request.
+    /// Returns whether the scheme needs no secret, because it fetches its keys or gets them with
+    /// the request.
     pub fn has_outside_keys(&self) -> bool {
         self.outside_keys().is_some() || self.is_chain()
     }
@@ -348,7 +353,8 @@ pub enum Part {
     Lines(Vec<String>),
     /// The first scheme's signature of another part. Valid only in a handshake reply.
     Mac(Box<Part>),
-    /// The URL's path and query, with the query escaped and then the whole encoded, as Contentful signs it.
+    /// The URL's path and query, with the query escaped and then the whole encoded, as Contentful
+    /// signs it.
     TargetEncoded,
     /// A query parameter in lower case.
     QueryLowercase(String),

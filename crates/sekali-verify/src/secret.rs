@@ -1,7 +1,7 @@
 //! Shared secrets, and public keys that are configured as secrets.
 //!
-//! A secret is validated when it is created, and is never printed. [`crate::key`] derives keys from it. This module
-//! reads neither files nor the environment.
+//! A secret is validated when it is created, and is never printed.
+//! [`crate::key`] derives keys from it. This module reads neither files nor the environment.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub struct Secret {
 impl Secret {
     /// Creates a secret, removing the trailing newlines that files and shells add.
     ///
-    /// Other leading or trailing whitespace is refused. It could be part of the secret or a typo, and a wrong guess
-    /// would only show as signatures that never match.
+    /// Other leading or trailing whitespace is refused. It could be part of the secret or a typo,
+    /// and a wrong guess would only show as signatures that never match.
     pub fn new(text: impl Into<Vec<u8>>) -> Result<Self, WeakSecret> {
         let text = text.into();
         let key = trim_trailing_newlines(&text);

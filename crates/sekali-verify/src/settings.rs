@@ -1,4 +1,5 @@
-//! Values that an operator configures in addition to the secrets, such as a webhook id, an audience or a public key.
+//! Values that an operator configures in addition to the secrets, such as a webhook id, an audience
+//! or a public key.
 
 use std::collections::BTreeMap;
 use std::fmt;

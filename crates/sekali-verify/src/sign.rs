@@ -1,7 +1,8 @@
 //! Signs a request the way its sender does, for tests, demos and the command line.
 //!
-//! If a scheme has conditions, the result is verified to check that the scheme applies. If the signature belongs in the
-//! body, the body is re-serialized to include it. This module sends nothing.
+//! If a scheme has conditions, the result is verified to check that the scheme applies. If the
+//! signature belongs in the body, the body is re-serialized to include it. This module sends
+//! nothing.
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
@@ -107,11 +108,13 @@ impl Verifier {
         self.prove(&signed.request(), at_ms, &NoDocuments).is_ok()
     }
 
-    /// Signs a request with one scheme. Returns `None` if the request cannot be given the form that the scheme needs.
+    /// Signs a request with one scheme.
+    /// Returns `None` if the request cannot be given the form that the scheme needs.
     fn sign_with(&self, keyed: &KeyedScheme, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
         let scheme = &keyed.scheme;
 
-        // This id fills the signed fields that the request lacks. It comes from the body, so the same body gets the same id.
+        // This id fills the signed fields that the request lacks.
+        // It comes from the body, so the same body gets the same id.
         let id = format!(
             "id_{}",
             hex::encode(&digest(&SHA256, &request.body).as_ref()[..12])
@@ -162,7 +165,8 @@ impl Verifier {
         Some(draft.request)
     }
 
-    /// Computes the encoded signature of a request, or of one element of its batch, with the scheme's last key.
+    /// Computes the encoded signature of a request, or of one element of its batch, with the
+    /// scheme's last key.
     fn signature(
         &self,
         keyed: &KeyedScheme,

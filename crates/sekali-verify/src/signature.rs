@@ -1,6 +1,7 @@
 //! Finds the signatures in a request and decodes them.
 //!
-//! This module works on raw field values and limits the number of entries. It does not know what is signed.
+//! This module works on raw field values and limits the number of entries.
+//! It does not know what is signed.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -11,13 +12,15 @@ use crate::key::decode_base64;
 use crate::problem::SignatureProblem;
 use crate::scheme::{Algorithm, ElementRules, Encoding, Entries, RequestField, Signature};
 
-/// Secret rotation needs two entries, and parallel signature versions a few more. More than this indicates an attack.
+/// Secret rotation needs two entries, and parallel signature versions a few more.
+/// More than this indicates an attack.
 const MAX_ENTRIES: usize = 16;
 
 /// DocuSign numbers its headers up to 100, one for each active key.
 const MAX_NUMBERED: usize = 100;
 
-/// Collects the well-formed signatures of one request. `label` is the scheme's label, with its settings filled in.
+/// Collects the well-formed signatures of one request.
+/// `label` is the scheme's label, with its settings filled in.
 ///
 /// Entries with another label or a wrong encoding are skipped, so one usable entry is enough.
 ///
@@ -107,10 +110,12 @@ pub(crate) fn signed_elements(
     Ok(signed)
 }
 
-/// Returns whether an entry has the label's format, whatever value replaces the label's `{setting}` placeholder.
+/// Returns whether an entry has the label's format, whatever value replaces the label's `{setting}`
+/// placeholder.
 ///
-/// Example: the label is `{public_key}|`. An entry with a `|` names some key. If no entry has the configured one, the sender has
-/// used another key, which is a more useful error than a malformed signature.
+/// Example: the label is `{public_key}|`. An entry with a `|` names some key. If no entry has the
+/// configured one, the sender has used another key, which is a more useful error than a malformed
+/// signature.
 fn names_another_key(label_template: &str, entry: &[u8]) -> bool {
     let Some((_, suffix)) = label_template.rsplit_once('}') else {
         return false;
@@ -121,8 +126,8 @@ fn names_another_key(label_template: &str, entry: &[u8]) -> bool {
             .any(|part| part == suffix.as_bytes())
 }
 
-/// Returns the value of the entries with the label, such as the `1` in `t=1,v1=…`, if they all agree. Persona repeats
-/// the time for each secret. If the label is empty, returns the first entry.
+/// Returns the value of the entries with the label, such as the `1` in `t=1,v1=…`, if they all
+/// agree. Persona repeats the time for each secret. If the label is empty, returns the first entry.
 pub(crate) fn labelled<'v>(format: &Entries, value: &'v [u8]) -> Option<&'v [u8]> {
     let mut texts =
         entries(format, value).filter_map(|entry| strip_label(entry, &format.label, false));
@@ -144,8 +149,8 @@ fn entries<'v>(format: &Entries, value: &'v [u8]) -> impl Iterator<Item = &'v [u
 fn strip_label<'v>(entry: &'v [u8], label: &str, is_optional: bool) -> Option<&'v [u8]> {
     let label = label.as_bytes();
     if let Some((prefix, text)) = entry.split_at_checked(label.len()) {
-        // A label that ends in a space, such as `Bearer `, is the name of an HTTP authentication scheme. Those are
-        // case-insensitive (RFC 9110 §11.1).
+        // A label that ends in a space, such as `Bearer `, is the name of an HTTP authentication
+        // scheme. Those are case-insensitive (RFC 9110 §11.1).
         let has_label = if label.last() == Some(&b' ') {
             prefix.eq_ignore_ascii_case(label)
         } else {

@@ -1,4 +1,5 @@
-//! Reads the document of a sender whose body is one signed token. Nothing here checks a signature: see `verifier::chain`.
+//! Reads the document of a sender whose body is one signed token.
+//! Nothing here checks a signature: see `verifier::chain`.
 
 use crate::json::{Json, Pointer};
 use crate::jwt::Jwt;
@@ -15,8 +16,8 @@ pub struct SignedPayload {
 impl SignedPayload {
     /// Returns the token's claims as JSON, in which each nested token is replaced by its claims.
     ///
-    /// `check` is called for each token before its claims are used, and its error is passed on. If a token cannot be read, the error
-    /// comes from `malformed`.
+    /// `check` is called for each token before its claims are used, and its error is passed on.
+    /// If a token cannot be read, the error comes from `malformed`.
     pub(crate) fn decode<E>(
         &self,
         body: &[u8],
@@ -80,7 +81,8 @@ impl Scheme {
 }
 
 impl Opening<'_> {
-    /// Uses the claims of the body's token as the document. If the body has no token, as in a test scenario, it stays the document.
+    /// Uses the claims of the body's token as the document.
+    /// If the body has no token, as in a test scenario, it stays the document.
     #[doc(hidden)]
     #[must_use]
     pub fn with_claims(mut self, payload: &SignedPayload) -> Self {

@@ -1,7 +1,7 @@
 //! Parses providers' time formats into nanoseconds since the Unix epoch.
 //!
-//! A date and time needs an offset, either its own or the provider's default. Numbers are parsed as decimal digits and
-//! never pass through a float.
+//! A date and time needs an offset, either its own or the provider's default.
+//! Numbers are parsed as decimal digits and never pass through a float.
 
 use serde::Deserialize;
 
@@ -49,7 +49,8 @@ fn parse_number(text: &str, unit: NumberUnit) -> Option<i128> {
 
     let number: i128 = whole.parse().ok()?;
 
-    // The number of fraction digits that make a nanosecond. Finer fractions are refused, not rounded.
+    // The number of fraction digits that make a nanosecond.
+    // Finer fractions are refused, not rounded.
     let digits = match unit {
         NumberUnit::None => return None,
         NumberUnit::Seconds => 9,
@@ -68,8 +69,8 @@ fn parse_number(text: &str, unit: NumberUnit) -> Option<i128> {
 
 /// Parses an RFC 3339 time between the years 1678 and 2261 into nanoseconds since the Unix epoch.
 ///
-/// `T` and `Z` may be lower case, and a space may replace the `T` (RFC 3339 §5.6). Fraction digits after the ninth must
-/// be 0. A time without an offset is ambiguous and is refused.
+/// `T` and `Z` may be lower case, and a space may replace the `T` (RFC 3339 §5.6).
+/// Fraction digits after the ninth must be 0. A time without an offset is ambiguous and is refused.
 pub fn parse_time(text: &str) -> Option<i64> {
     let (_, offset) = split_fraction(text.get(19..)?)?;
     let is_rfc_3339 = text.get(16..17) == Some(":")

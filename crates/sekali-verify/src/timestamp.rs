@@ -1,7 +1,7 @@
 //! Parses signed timestamps and checks them against the tolerance window.
 //!
-//! The window is checked only after the signature has been verified. This module knows nothing of headers or schemes,
-//! and no input can cause an overflow.
+//! The window is checked only after the signature has been verified.
+//! This module knows nothing of headers or schemes, and no input can cause an overflow.
 
 use std::fmt;
 
@@ -15,7 +15,8 @@ use crate::times::parse_time;
 /// 18 digits fit in 64 bits. A longer number is not a plausible time in any supported unit.
 const MAX_DIGITS: usize = 18;
 
-/// One year. If a time is further from now than this, a wrong unit is more likely than a late delivery.
+/// One year. If a time is further from now than this, a wrong unit is more likely than a late
+/// delivery.
 const PLAUSIBLE_MS: i128 = 366 * 24 * 60 * 60 * 1000;
 
 /// How far a signed time may be from the current time. Both limits are inclusive.
@@ -69,11 +70,11 @@ pub(crate) struct SignedTime {
 
 /// Parses a timestamp and checks it against the window.
 ///
-/// The window limits how long a captured request can be replayed. A time outside of it is not an error here, because the caller
-/// may still answer such a request as a duplicate of a known event.
+/// The window limits how long a captured request can be replayed. A time outside of it is not an
+/// error here, because the caller may still answer such a request as a duplicate of a known event.
 ///
-/// Example: the window is five minutes, and it is 12:00:00. A request signed at 11:55:00 is fresh, and one signed at 11:54:59 is
-/// [`StaleReason::Expired`].
+/// Example: the window is five minutes, and it is 12:00:00.
+/// A request signed at 11:55:00 is fresh, and one signed at 11:54:59 is [`StaleReason::Expired`].
 pub(crate) fn read(
     text: &[u8],
     unit: TimeUnit,
@@ -105,8 +106,8 @@ pub(crate) fn read(
 
     // A wrong unit needs another remedy than a wrong clock, so it has its own error.
     //
-    // Example: the scheme expects seconds, and the sender writes 1767225600000. In seconds that is thousands of years
-    // ahead, but in milliseconds it is the start of 2026.
+    // Example: the scheme expects seconds, and the sender writes 1767225600000.
+    // In seconds that is thousands of years ahead, but in milliseconds it is the start of 2026.
     let is_implausible = stale.is_some() && age_ms.abs() > PLAUSIBLE_MS;
     if is_implausible
         && let Some(number) = number
@@ -153,14 +154,16 @@ fn parse_digits(text: &[u8]) -> Result<i128, TimestampProblem> {
 
 /// Returns whether a number is near the current time in seconds, milliseconds or microseconds.
 ///
-/// The configured unit is among those. That does no harm, because the caller has already found it implausible.
+/// The configured unit is among those.
+/// That does no harm, because the caller has already found it implausible.
 fn is_plausible_in_any_unit(number: i128, now_ms: i128) -> bool {
     [number * 1000, number, number / 1000]
         .iter()
         .any(|time_ms| (now_ms - time_ms).abs() <= PLAUSIBLE_MS)
 }
 
-/// A correctly signed body whose timestamp is outside the window. Use it only to recognize a known event.
+/// A correctly signed body whose timestamp is outside the window.
+/// Use it only to recognize a known event.
 #[derive(Error)]
 #[error("{reason}")]
 pub struct Stale {

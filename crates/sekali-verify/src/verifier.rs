@@ -1,7 +1,8 @@
 //! Verifies deliveries with one source's schemes and secrets.
 //!
-//! Keys are derived once, when the verifier is created. A source's schemes are alternatives, and those whose conditions hold are
-//! tried in order. If all fail, the rejection comes from the scheme that got furthest.
+//! Keys are derived once, when the verifier is created. A source's schemes are alternatives, and
+//! those whose conditions hold are tried in order. If all fail, the rejection comes from the scheme
+//! that got furthest.
 
 use std::sync::Arc;
 
@@ -48,7 +49,8 @@ pub struct Verifier {
     window: Window,
 }
 
-/// Returns whether a secret is PEM, or an RSA key that was pasted without the first and last line of its PEM.
+/// Returns whether a secret is PEM, or an RSA key that was pasted without the first and last line
+/// of its PEM.
 fn looks_like_public_key(secret: &Secret) -> bool {
     let text = String::from_utf8_lossy(secret.bytes());
     text.contains("-----BEGIN") || (text.starts_with("MII") && text.len() > 300)
@@ -107,8 +109,8 @@ impl Verifier {
             }
         }
 
-        // A scheme without a key can never succeed, and its rejection could hide the real reason. If no scheme has a key, all are
-        // kept, because a handshake may still bring the secret.
+        // A scheme without a key can never succeed, and its rejection could hide the real reason.
+        // If no scheme has a key, all are kept, because a handshake may still bring the secret.
         let has_key =
             |keyed: &KeyedScheme| !keyed.keys.is_empty() || keyed.scheme.has_outside_keys();
         if keyed_schemes.iter().any(has_key) {
@@ -122,8 +124,8 @@ impl Verifier {
         })
     }
 
-    /// Creates a verifier that has only settings and rejects every signature. It answers the handshakes of senders that
-    /// do not sign.
+    /// Creates a verifier that has only settings and rejects every signature.
+    /// It answers the handshakes of senders that do not sign.
     pub fn keyless(settings: Settings, window: Window) -> Self {
         Self {
             keyed_schemes: Arc::default(),
@@ -197,10 +199,12 @@ impl Verifier {
     }
 }
 
-/// Derives a scheme's key from a secret. Returns `None` if the scheme cannot or must not use the secret.
+/// Derives a scheme's key from a secret.
+/// Returns `None` if the scheme cannot or must not use the secret.
 ///
-/// Every secret is offered to each of the source's schemes. But a symmetric scheme must not use another scheme's public key as its
-/// secret. Everyone knows that key, so an attacker could compute a valid HMAC with it.
+/// Every secret is offered to each of the source's schemes. But a symmetric scheme must not use
+/// another scheme's public key as its secret. Everyone knows that key, so an attacker could compute
+/// a valid HMAC with it.
 fn derive_key(scheme: &Scheme, secret: &Secret, all_schemes: &[Scheme]) -> Option<VerifyingKey> {
     let key = VerifyingKey::new(scheme, secret)?;
     if scheme.is_asymmetric() {
@@ -216,7 +220,8 @@ fn derive_key(scheme: &Scheme, secret: &Secret, all_schemes: &[Scheme]) -> Optio
     Some(key)
 }
 
-/// Returns whether a scheme signs the URL's scheme or host, or compares a token's audience with the URL.
+/// Returns whether a scheme signs the URL's scheme or host, or compares a token's audience with the
+/// URL.
 fn needs_public_url(scheme: &Scheme, has_audience_setting: bool) -> bool {
     let text_has_url = scheme
         .signed()
@@ -241,7 +246,8 @@ fn needs_public_url(scheme: &Scheme, has_audience_setting: bool) -> bool {
     text_has_url || message_has_url || audience_is_url
 }
 
-/// Fills the settings into a scheme's label. Fails if the label or the signed text needs a setting that is missing.
+/// Fills the settings into a scheme's label.
+/// Fails if the label or the signed text needs a setting that is missing.
 fn expand_label(scheme: &Scheme, settings: &Settings) -> Result<String, CannotVerify> {
     for part in scheme.signed() {
         if let Part::Setting(name) = part
@@ -294,9 +300,11 @@ impl Verify for Verifier {
                 Err(rejection) => rejection,
             };
 
-            // The scheme that got furthest is most likely the one that the sender used. Of equal ones, the first counts.
+            // The scheme that got furthest is most likely the one that the sender used.
+            // Of equal ones, the first counts.
             //
-            // Example: one scheme misses its header, and another finds a wrong signature. The wrong signature is reported.
+            // Example: one scheme misses its header, and another finds a wrong signature.
+            // The wrong signature is reported.
             let got_further = furthest
                 .as_ref()
                 .is_none_or(|earlier| progress(&rejection) > progress(earlier));

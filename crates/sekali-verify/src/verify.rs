@@ -1,8 +1,8 @@
 //! The [`Verify`] trait and its results. The signature is checked first, then the time.
 //!
-//! Only this module creates a [`Verified`], so other code cannot skip verification by accident. Verification uses the
-//! received bytes, never a re-serialized body, and stores nothing. Implement [`Verify`] for a scheme that cannot be
-//! declared as data.
+//! Only this module creates a [`Verified`], so other code cannot skip verification by accident.
+//! Verification uses the received bytes, never a re-serialized body, and stores nothing. Implement
+//! [`Verify`] for a scheme that cannot be declared as data.
 
 use std::fmt;
 
@@ -17,8 +17,8 @@ use crate::timestamp::{SignedTime, Stale};
 
 /// Authenticates a request's sender. [`crate::Verifier`] implements this for declared schemes.
 pub trait Verify: Send + Sync + fmt::Debug {
-    /// Checks a request's signature at `now_ms`, in milliseconds since the Unix epoch. Callers should use
-    /// [`Self::verify`], which also rejects stale timestamps.
+    /// Checks a request's signature at `now_ms`, in milliseconds since the Unix epoch.
+    /// Callers should use [`Self::verify`], which also rejects stale timestamps.
     fn prove(
         &self,
         request: &Request<'_>,
@@ -34,8 +34,9 @@ pub trait Verify: Send + Sync + fmt::Debug {
 
     /// Verifies a request's signature and its signed time.
     ///
-    /// A correctly signed request whose time is outside the window may be a replay, so it never becomes a [`Verified`]. It may also
-    /// be a late retry, so [`Rejection::Stale`] keeps the body, by which the caller can recognize an event that it already has.
+    /// A correctly signed request whose time is outside the window may be a replay, so it never
+    /// becomes a [`Verified`]. It may also be a late retry, so [`Rejection::Stale`] keeps the body,
+    /// by which the caller can recognize an event that it already has.
     fn verify(
         &self,
         request: &Request<'_>,

@@ -1,7 +1,7 @@
 //! Reads values from a verified delivery: its JSON, form or XML body, its headers and its URL.
 //!
-//! A [`Decode`] extracts the document from the body. A [`View`] represents one event, which is the whole delivery or a
-//! batch element. Values are returned as written, without conversion.
+//! A [`Decode`] extracts the document from the body. A [`View`] represents one event, which is the
+//! whole delivery or a batch element. Values are returned as written, without conversion.
 
 use std::borrow::Cow;
 
@@ -191,7 +191,8 @@ impl From<Ambiguous> for Unreadable {
 }
 
 impl<'v> View<'v> {
-    /// Creates a view of a whole delivery. `url` is `None` if the delivery was stored without its URL.
+    /// Creates a view of a whole delivery.
+    /// `url` is `None` if the delivery was stored without its URL.
     pub fn whole(
         headers: &'v HeaderMap,
         url: Option<Request<'v>>,
@@ -210,7 +211,8 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Sets the event's JSON and embedded document. `lineage` lists the values from the root down to the event.
+    /// Sets the event's JSON and embedded document.
+    /// `lineage` lists the values from the root down to the event.
     pub fn with_json(self, lineage: &'v [&'v Json<'v>], inner: Option<&'v Json<'v>>) -> Self {
         Self {
             lineage,
@@ -268,7 +270,8 @@ impl<'v> View<'v> {
         self.lineage.get(last).copied()
     }
 
-    /// Returns the string or number that a value source selects, or `None` if it is missing or null.
+    /// Returns the string or number that a value source selects, or `None` if it is missing or
+    /// null.
     pub fn scalar(&self, source: &ValueSource) -> Result<Option<Scalar<'v>>, Unreadable> {
         let text = |text: Option<Cow<'v, str>>| Ok(text.map(Scalar::Text));
 
@@ -384,7 +387,8 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Returns a header's value, percent-decoded. If quoted strings are allowed, the quotes are removed first.
+    /// Returns a header's value, percent-decoded.
+    /// If quoted strings are allowed, the quotes are removed first.
     fn decoded_header(&self, name: &HeaderName) -> Result<Option<Cow<'v, str>>, Unreadable> {
         let Some(value) = self.header(name)? else {
             return Ok(None);
@@ -415,7 +419,8 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Evaluates [`ValueSource::Count`]: the number of the batch's first element, plus this element's index.
+    /// Evaluates [`ValueSource::Count`]: the number of the batch's first element, plus this
+    /// element's index.
     fn count(&self, levels: usize, path: &Path) -> Result<Option<Scalar<'v>>, Unreadable> {
         let Some(document) = self.above(levels) else {
             return Ok(None);
@@ -437,8 +442,8 @@ fn hash(bytes: &[u8]) -> Cow<'static, str> {
 
 /// Returns the nonce of a verified request, without knowing which of its signatures matched.
 ///
-/// An intermediary could add an invalid signature with another nonce. So all signatures must have the same nonce, or
-/// all must have none.
+/// An intermediary could add an invalid signature with another nonce.
+/// So all signatures must have the same nonce, or all must have none.
 fn nonce(headers: &HeaderMap) -> Result<Option<String>, Unreadable> {
     let inputs = match dictionary(headers, "signature-input") {
         Err(SignatureProblem::Missing) => return Ok(None),

@@ -5,8 +5,8 @@
 //! cargo run -p sekali --features axum --example payments -- postgres://postgres@localhost/shop
 //! ```
 //!
-//! The gateway sends to `POST /hooks/gateway`. One transaction updates the order and the stock and marks the event as
-//! processed, once per payment. A duplicate gets the stored answer.
+//! The gateway sends to `POST /hooks/gateway`. One transaction updates the order and the stock and
+//! marks the event as processed, once per payment. A duplicate gets the stored answer.
 
 use std::error::Error;
 

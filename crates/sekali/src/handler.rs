@@ -1,7 +1,8 @@
 //! Handlers are effects written in Rust.
 //!
-//! A handler gets the event and the open transaction. Its writes, its answer and the event's status commit together. So
-//! it takes effect once, however often the event is delivered or the handler is called.
+//! A handler gets the event and the open transaction. Its writes, its answer and the event's status
+//! commit together. So it takes effect once, however often the event is delivered or the handler is
+//! called.
 //!
 //! ```
 //! use sekali::event::StoredAnswer;
@@ -26,8 +27,9 @@
 //! }
 //! ```
 //!
-//! You can also run sqlx and rusqlite queries in the transaction ([`Tx::postgres`], [`Tx::mysql`], [`Tx::sqlite`]). A
-//! handler must return every database error, since the transaction is unusable after one. On SQLite it should await
-//! nothing but the transaction, because it blocks all other writers.
+//! You can also run sqlx and rusqlite queries in the transaction ([`Tx::postgres`], [`Tx::mysql`],
+//! [`Tx::sqlite`]). A handler must return every database error, since the transaction is unusable
+//! after one. On SQLite it should await nothing but the transaction, because it blocks all other
+//! writers.
 
 pub use sekali_sources::handler::{Event, Handled, Handler, HandlerError, Tx};

@@ -20,7 +20,8 @@ pub fn identify(
     Ok(events.into_iter().map(Into::into).collect())
 }
 
-/// Identifies the events of a delivery outside of the time window, only to look them up among the known ones.
+/// Identifies the events of a delivery outside of the time window, only to look them up among the
+/// known ones.
 pub fn identify_late(
     source: &Source,
     stale: &Stale,

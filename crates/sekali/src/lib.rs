@@ -1,7 +1,7 @@
 //! The engine of Sekali: every webhook, applied once.
 //!
-//! A verified delivery is identified, and stored in a durable inbox by a group commit. Its events are applied once and
-//! in order, in the transaction that marks them as done.
+//! A verified delivery is identified, and stored in a durable inbox by a group commit.
+//! Its events are applied once and in order, in the transaction that marks them as done.
 //!
 //! ```
 //! # use sekali::{Database, Engine, EngineOptions, Source, SourceSettings, Sources, Store, StoreSettings};
@@ -39,10 +39,12 @@
 //! # }
 //! ```
 //!
-//! This crate is the stable interface. It re-exports from inner crates such as `sekali-engine`, which are outside of semver.
+//! This crate is the stable interface.
+//! It re-exports from inner crates such as `sekali-engine`, which are outside of semver.
 
-// Every item is named, so that nothing becomes public by accident. Former names stay as aliases. Traits and enums are
-// re-exported instead, because an alias can neither be implemented nor have its variants imported.
+// Every item is named, so that nothing becomes public by accident. Former names stay as aliases.
+// Traits and enums are re-exported instead, because an alias can neither be implemented nor have
+// its variants imported.
 
 pub mod admission;
 pub mod clock;

@@ -1,8 +1,8 @@
 //! Webhooks over HTTP: a router to mount in an axum application.
 //!
-//! This module takes a delivery from its first byte to its answer. It enforces size, time and rate limits, finds the
-//! sender's address behind proxies, answers handshakes and fetches verification keys. Sekali's server uses it, and so
-//! can your application:
+//! This module takes a delivery from its first byte to its answer. It enforces size, time and rate
+//! limits, finds the sender's address behind proxies, answers handshakes and fetches verification
+//! keys. Sekali's server uses it, and so can your application:
 //!
 //! ```no_run
 //! # async fn start(engine: sekali::Engine) -> Result<(), Box<dyn std::error::Error>> {

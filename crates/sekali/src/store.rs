@@ -1,4 +1,5 @@
-//! Storage for the inbox and its queue, the outbox, entities, and the history of deliveries and attempts.
+//! Storage for the inbox and its queue, the outbox, entities, and the history of deliveries and
+//! attempts.
 
 mod history;
 mod recorded;

@@ -1,6 +1,8 @@
-//! Programs that were written for a release still compile. Nothing runs here: the test is that this target builds.
+//! Programs that were written for a release still compile.
+//! Nothing runs here: the test is that this target builds.
 //!
-//! Together, the modules use every public item of every release. `fixtures/released/README.md` says how.
+//! Together, the modules use every public item of every release.
+//! `fixtures/released/README.md` says how.
 
 #[rustfmt::skip]
 #[path = "../../../fixtures/released/0.1.0/items.rs"]

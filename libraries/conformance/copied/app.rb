@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
-# The conformance application for the files that users copied from 0.1.4. The test puts them beside it.
+# The conformance application for the files that users copied from 0.1.4.
+# The test puts them beside it.
 
 require_relative "../boot"
 require_relative "create_sekali_tables"

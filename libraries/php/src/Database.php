@@ -15,11 +15,15 @@ interface Database
     /** Returns what handlers get after the event. */
     public function forHandlers(): object;
 
-    /** Converts a response of its framework that a handler returned. Returns any other value as it is. */
+    /**
+     * Converts a response of its framework that a handler returned.
+     * Returns any other value as it is.
+     */
     public function toResponse(mixed $value): mixed;
 
     /**
-     * Runs work in a transaction, or in a savepoint if one is open. Commits if it returns, and rolls back otherwise.
+     * Runs work in a transaction, or in a savepoint if one is open.
+     * Commits if it returns, and rolls back otherwise.
      *
      * @template T
      * @param callable(): T $work

@@ -25,11 +25,17 @@ final class Event
     public readonly int $attempt;
     /** The seconds since a handler first threw `Wait` for this event, or 0. */
     public readonly float $waited;
-    /** An idempotency key for other systems. It is the same on every retry. Each call of a task has its own. */
+    /**
+     * An idempotency key for other systems. It is the same on every retry.
+     * Each call of a task has its own.
+     */
     public readonly string $key;
     /** @var array<string, string> */
     public readonly array $headers;
-    /** The parsed JSON or form, or null. A number that neither an int nor a float can hold is a string. */
+    /**
+     * The parsed JSON or form, or null.
+     * A number that neither an int nor a float can hold is a string.
+     */
     public readonly mixed $payload;
     /** The same as `payload`, which has only plain values in PHP. */
     public readonly mixed $json;
@@ -60,8 +66,9 @@ final class Event
     }
 
     /**
-     * Asks for a task to run after the commit, at least once, with the event and these arguments. They are stored as
-     * JSON in the event's transaction, so only an `each` or `latest` handler may call this.
+     * Asks for a task to run after the commit, at least once, with the event and these arguments.
+     * They are stored as JSON in the event's transaction, so only an `each` or `latest` handler may
+     * call this.
      */
     public function after(string $task, mixed ...$arguments): void
     {

@@ -28,7 +28,8 @@ use Throwable;
 /**
  * Registers handlers, and answers Sekali's requests with them. In a type, `*` matches any text.
  *
- * In Laravel, each function may also be a class name or `[Class::class, 'method']`, which the container builds.
+ * In Laravel, each function may also be a class name or `[Class::class, 'method']`, which the
+ * container builds.
  *
  * @phpstan-type Target callable|string|array{string, string}
  * @SuppressWarnings(PHPMD.TooManyPublicMethods) It is the library's whole interface.
@@ -71,9 +72,9 @@ final class Handlers
     }
 
     /**
-     * Runs the handler once for every event, late ones too. It gets the event, the connection, and the result of
-     * `prepare`, which runs before the transaction. If an event with the same `lock` commits meanwhile, `prepare` runs
-     * again.
+     * Runs the handler once for every event, late ones too. It gets the event, the connection, and
+     * the result of `prepare`, which runs before the transaction. If an event with the same `lock`
+     * commits meanwhile, `prepare` runs again.
      *
      * @param string|list<string> $types
      * @param Target $handler
@@ -96,7 +97,8 @@ final class Handlers
     }
 
     /**
-     * Runs the handler unless its group has handled a newer event of the entity, or of the key that `by` returns.
+     * Runs the handler unless its group has handled a newer event of the entity, or of the key that
+     * `by` returns.
      *
      * @param string|list<string> $types
      * @param Target $handler
@@ -142,7 +144,8 @@ final class Handlers
     }
 
     /**
-     * Registers a function for `$event->after()`, and returns its name. It gets the event and the call's arguments.
+     * Registers a function for `$event->after()`, and returns its name.
+     * It gets the event and the call's arguments.
      *
      * @param Target $task
      */
@@ -153,7 +156,8 @@ final class Handlers
     }
 
     /**
-     * Runs work that writes to another connection on purpose, and returns its result. A retry repeats those writes.
+     * Runs work that writes to another connection on purpose, and returns its result.
+     * A retry repeats those writes.
      *
      * @template T
      * @param callable(): T $work
@@ -182,7 +186,8 @@ final class Handlers
     }
 
     /**
-     * Handles a request, given its `Sekali-Signature`. Returns the status and the JSON of the answer.
+     * Handles a request, given its `Sekali-Signature`.
+     * Returns the status and the JSON of the answer.
      *
      * @param ?callable(Throwable): void $report gets a handler's error; by default it goes to `error_log`
      * @return array{int, string}
@@ -217,7 +222,10 @@ final class Handlers
         (new Store($this->database, false))->migrate();
     }
 
-    /** Deletes older receipts, and returns how many. Their events would run again if they came again. */
+    /**
+     * Deletes older receipts, and returns how many.
+     * Their events would run again if they came again.
+     */
     public function prune(int $days = self::KEEP_DAYS): int
     {
         if ($days < 1) {

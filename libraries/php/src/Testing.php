@@ -13,11 +13,12 @@ use Sekali\App\Internal\Head;
 final class Testing
 {
     /**
-     * Runs the handlers as for a request from Sekali, and throws what they throw. A transaction may be open.
+     * Runs the handlers as for a request from Sekali, and throws what they throw.
+     * A transaction may be open.
      *
-     * By default, events with the same type and payload have the same id, all events are about one entity, and each is
-     * newer than the one before. With `forward`, a handler's return value becomes the outcome's `response`.
-     * `waited` is in seconds.
+     * By default, events with the same type and payload have the same id, all events are about one
+     * entity, and each is newer than the one before. With `forward`, a handler's return value
+     * becomes the outcome's `response`. `waited` is in seconds.
      *
      * @param array<mixed>|string $payload a string is the raw body
      * @param array{

@@ -1,6 +1,7 @@
 <?php
 
-// A part of laravel.php: classes as handlers, in an application with the library's service provider.
+// A part of laravel.php: classes as handlers, in an application with the library's service
+// provider.
 
 declare(strict_types=1);
 
@@ -33,7 +34,8 @@ $app->register(DatabaseServiceProvider::class);
 $app->register(ServiceProvider::class);
 $app->instance(ArrayObject::class, $log = new ArrayObject());
 
-// A class is built for each event that it handles, and not for its registration, another type or a duplicate.
+// A class is built for each event that it handles, and not for its registration, another type or a
+// duplicate.
 $webhooks = $app->make(Handlers::class);
 $send($webhooks, 'class 0', ['type' => 'sent']);
 $same([], $log->getArrayCopy());

@@ -42,7 +42,8 @@ $deliver = function (string $id, callable $handler) use ($main, $callbacks): voi
     Testing::deliver($webhooks, 'shop', 'paid', [], ['id' => $id]);
 };
 
-// Laravel reconnects after a nested transaction has lost its connection. Later writes must not commit by themselves.
+// Laravel reconnects after a nested transaction has lost its connection.
+// Later writes must not commit by themselves.
 $catchesLoss = function (Event $event, Connection $database) use ($loseConnection, $write): void {
     try {
         $database->transaction(function () use ($database, $loseConnection): void {

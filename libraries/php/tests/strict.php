@@ -30,7 +30,8 @@ $ask = function (bool $strict, string $id, callable $handler, array $fields = []
 };
 $insert = fn (Connection $connection, string $id) => $connection->table('ledger')->insert(['event' => $id]);
 
-// A write is refused wherever its connection comes from, and fails the event even if the handler catches that.
+// A write is refused wherever its connection comes from, and fails the event even if the handler
+// catches that.
 $factory = new ConnectionFactory($capsule->getContainer());
 $capsule->getContainer()->instance('db.factory', $factory);
 $manager->extend('extended', fn () => $factory->make($settings, 'extended'));
@@ -60,7 +61,8 @@ $same('failed', $ask(true, 'escaped', function () use ($manager, $factory, $sett
     $insert($fresh('escaped'), 'escaped');
 })['result']);
 
-// Reads are allowed, and so are writes before and after the handlers. A savepoint takes a call back.
+// Reads are allowed, and so are writes before and after the handlers.
+// A savepoint takes a call back.
 $webhooks = $make(true);
 $webhooks->task('note', fn (Event $event, string $text) => $insert($other, "$text of $event->id"));
 $webhooks->after('shop', '*', fn () => $insert($other, 'after'));
@@ -74,7 +76,8 @@ $webhooks->each('shop', '*', function (Event $event, Connection $database) use (
 $same('done', $send($webhooks, 'free')['result']);
 $same([1, 1, 1, 1, 0], array_map($rows, ['prepare', 'job', 'task of free', 'after', 'undone of free']));
 
-// Without `strict` the write is reported, also if the event fails. So is `outside`, which needs another connection.
+// Without `strict` the write is reported, also if the event fails.
+// So is `outside`, which needs another connection.
 $answer = $ask(false, 'lax', fn () => $insert($other, 'lax') && $insert($other, 'lax too') && throw new Exception());
 $same(['failed', ['pay'], 1], [$answer['result'], $answer['beside'], $rows('lax')]);
 $answer = $ask(true, 'meant', fn () => $same(true, Handlers::outside(fn () => $insert($other, 'meant'))));

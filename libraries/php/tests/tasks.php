@@ -8,7 +8,8 @@ use Sekali\App\Event;
 use Sekali\App\Handlers;
 use Sekali\App\Testing;
 
-// Calls run in order, each with its own key. Only one that has failed runs again, and pruning keeps it.
+// Calls run in order, each with its own key.
+// Only one that has failed runs again, and pruning keeps it.
 [$webhooks, $database] = $setUp();
 $log = new ArrayObject();
 $mail = $webhooks->task('mail', function (Event $event, mixed $text) use ($log): void {

@@ -18,8 +18,9 @@ Testing::deliver($webhooks, 'shop', 'paid', [2], ['waited' => 3600]);
 Testing::deliver($webhooks, 'shop', 'paid', [3], ['waited' => 0.25]);
 $same([0.0, 1.5, 0.0, 3600.0, 0.25], $log->getArrayCopy());
 
-// Sends the event "slow". During each run of its `prepare`, the next of `$others` is handled. Returns the answer, and
-// what each handler saved: its event, and the number of the `prepare` whose result it got.
+// Sends the event "slow". During each run of its `prepare`, the next of `$others` is handled.
+// Returns the answer, and what each handler saved: its event, and the number of the `prepare` whose
+// result it got.
 $overtake = function (array $others, array $earlier = [], array $fields = []) use ($setUp, $send): array {
     [$webhooks] = $setUp();
     [$saved, $count, $isNested] = [new ArrayObject(), 0, false];

@@ -48,7 +48,8 @@ class Attempt:
         earlier = Outcome() if stored is None else self.plan.repeat(self.event.key, stored)
         if not earlier.missed:
             return earlier
-        # If the handler commits a part of its work, this receipt stays empty, and stops the next try.
+        # If the handler commits a part of its work, this receipt stays empty, and stops the next
+        # try.
         own_key = digest(self.event.key, "only", self.head["handler"])
         if not await store.open_receipt(self.tx, own_key, self.token):
             return self.plan.repeat(own_key, await store.read_receipt(self.tx, own_key) or "")
@@ -117,7 +118,8 @@ class Attempt:
 
     async def _advance(self, key: str, is_own_key: bool) -> bool:
         order = self.head["order"]
-        # A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
+        # A position remembers one entity.
+        # Times need not agree with versions, so each entity gets a position too.
         keys = [digest(key, order["entity"]), key] if is_own_key and self.event.version is not None else [key]
         for one in keys:
             if not await store.advance(self.tx, one, self.token, order):

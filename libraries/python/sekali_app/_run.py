@@ -127,7 +127,8 @@ class Run:
 
     async def _take_locks(self, tx: store.Transaction) -> None:
         self._is_locking = True
-        # In sorted order, so that two events cannot wait for each other, and before a read takes its snapshot.
+        # In sorted order, so that two events cannot wait for each other, and before a read takes
+        # its snapshot.
         for key in sorted(self.plan.locks):
             if key not in self.plan.watched_locks:
                 await store.take_lock(tx, key)

@@ -136,8 +136,9 @@ async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str
     if tx.dialect != "mysql":
         return await tx.execute(f"{_INSERT_POSITION} {_or_move(tx.dialect)}", [key, token, *place]) == 1
 
-    # MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the
-    # statement has the row twice, with different tokens. A new position counts 3, a moved one 4, a late one at most 2.
+    # MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused
+    # update, so the statement has the row twice, with different tokens. A new position counts 3, a
+    # moved one 4, a late one at most 2.
     rows = [key, "", *place, key, token, *place]
     moves = [*place, position, *place, entity, *place, at, *place]
     return await tx.execute(f"{_INSERT_POSITION}, (?, ?, ?, ?, ?) {_OR_MOVE_ON_MYSQL}", [*rows, *moves]) > 2

@@ -42,7 +42,8 @@ class Handlers(SyncHandlers):
         session = self.sessions()
         _refuse_nesting(session, is_test)
         pool = _limited_pool(session)
-        # A scoped session stays open, so that an object from `before_request` can still be used. It is read again.
+        # A scoped session stays open, so that an object from `before_request` can still be used.
+        # It is read again.
         session.expire_all()
         closing = nullcontext() if _is_scoped(self.sessions) else session
         with share_of(*pool) if pool else nullcontext(), closing, session.begin(), _without_commit(session):

@@ -4,7 +4,10 @@ import { type Database, ignore, Transaction } from "./database.js";
 import { Slots } from "./slots.js";
 
 export const DEFAULT_TIMEOUT_MS = 30_000;
-/** How long the answer waits for the rollback after the time limit. A statement that hangs holds up the rollback too. */
+/**
+ * How long the answer waits for the rollback after the time limit.
+ * A statement that hangs holds up the rollback too.
+ */
 const ROLLBACK_MS = 1000;
 /** The connections that the library uses if it cannot learn the size of the pool. */
 const CAUTIOUS_CONNECTIONS = 2;
@@ -18,7 +21,8 @@ type Around<Tx> = <T>(work: (tx: Tx) => Promise<T>) => Promise<T>;
 /** Returns the function that runs work in a new transaction. */
 export function transactions<Tx extends object>(database: Database<Tx>, isStrict: boolean, connections: number | undefined): Begin<Tx> {
   const half = database.poolSize ? Math.max(1, Math.floor(database.poolSize / 2)) : CAUTIOUS_CONNECTIONS;
-  // SQLite has one writer, and a second one would block the thread on which the first has to finish.
+  // SQLite has one writer, and a second one would block the thread on which the first has to
+  // finish.
   const limit = database.dialect === "sqlite" ? 1 : (connections ?? half);
   const slots = Slots.of(database.hook?.clients[0] ?? database);
   const around: Around<Tx> = (work) => database.transaction(database.dialect === "mysql" ? (tx) => withoutAutocommit(database, tx, work) : work);
@@ -37,7 +41,10 @@ export function savepoints<Tx extends object>(database: Database<Tx>, isStrict: 
   return limited(database, isStrict, around, false);
 }
 
-/** A deadlock ends the transaction. If a handler catches the error, its later statements must not commit by themselves. */
+/**
+ * A deadlock ends the transaction.
+ * If a handler catches the error, its later statements must not commit by themselves.
+ */
 async function withoutAutocommit<Tx extends object, T>(database: Database<Tx>, tx: Tx, work: (tx: Tx) => Promise<T>): Promise<T> {
   await database.execute(tx, "set @sekali_autocommit = @@autocommit, autocommit = 0", []);
   // This commits, so it comes after the rollback.
@@ -52,7 +59,10 @@ async function withoutAutocommit<Tx extends object, T>(database: Database<Tx>, t
   }
 }
 
-/** Runs work in a transaction that `around` opens, within the time limit. Tells that transaction how it has ended. */
+/**
+ * Runs work in a transaction that `around` opens, within the time limit.
+ * Tells that transaction how it has ended.
+ */
 function limited<Tx extends object>(database: Database<Tx>, isStrict: boolean, around: Around<Tx>, commits: boolean): Begin<Tx> {
   const timeoutMs = database.timeoutMs ?? (isStrict ? DEFAULT_TIMEOUT_MS : undefined);
   return async <T>(work: Work<Tx, T>): Promise<T> => {
@@ -89,7 +99,10 @@ class TimeLimit {
     });
   }
 
-  /** Rejects if `work` takes too long. The time runs from this call, so it leaves out the wait for a connection. */
+  /**
+   * Rejects if `work` takes too long.
+   * The time runs from this call, so it leaves out the wait for a connection.
+   */
   on<T>(work: Promise<T>): Promise<T> {
     if (!this.ms) return work;
     return new Promise((resolve, reject) => {

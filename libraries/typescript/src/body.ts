@@ -16,14 +16,20 @@ export async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8A
   return Buffer.concat(parts);
 }
 
-/** Reads the body of a request of Node. A small one has arrived after one turn of the event loop, and needs no listeners. */
+/**
+ * Reads the body of a request of Node.
+ * A small one has arrived after one turn of the event loop, and needs no listeners.
+ */
 export async function readBody(request: IncomingMessage): Promise<Uint8Array> {
   if (request.readableFlowing !== null) return collectEvents(request);
   await new Promise((resolve) => setImmediate(resolve));
   return (request.readableLength === Number(request.headers["content-length"]) && request.read()) || collectEvents(request);
 }
 
-/** Works like `collect` without an iterator, which is slow on Node's streams. A body that breaks off fails its verification. */
+/**
+ * Works like `collect` without an iterator, which is slow on Node's streams.
+ * A body that breaks off fails its verification.
+ */
 function collectEvents(request: IncomingMessage): Promise<Uint8Array> {
   const parts: Uint8Array[] = [];
   let size = 0;

@@ -1,4 +1,7 @@
-/** The calls of tasks. Each is a row of `sekali_receipts`, which loses its arguments when it has run. */
+/**
+ * The calls of tasks. Each is a row of `sekali_receipts`, which loses its arguments when it has
+ * run.
+ */
 
 import { asciiJson, digest, openReceipt, PENDING, type Tx } from "./store.js";
 
@@ -22,12 +25,17 @@ export interface Stored extends Pick<PendingCall, "task" | "source" | "event"> {
 
 export type Call = PendingCall & Stored;
 
-/** Only digits follow the event's prefix, so that its calls are one range of ids in every collation. */
+/**
+ * Only digits follow the event's prefix, so that its calls are one range of ids in every collation.
+ */
 function idOf(base: string, digits: string): string {
   return `${base.slice(0, 40)}t${digits}`;
 }
 
-/** Returns the id of a handler's `count`-th call of a task. A resend for `latest` arrives at the same one. */
+/**
+ * Returns the id of a handler's `count`-th call of a task.
+ * A resend for `latest` arrives at the same one.
+ */
 export function callId(base: string, handler: string, task: string, count: number): string {
   const hex = digest(handler, task, String(count)).slice(0, ID_DIGITS);
   return idOf(base, hex.replace(/[a-f]/g, (letter) => String(Number.parseInt(letter, 16) - 10)));
@@ -63,7 +71,10 @@ export async function readCalls(tx: Tx, base?: string): Promise<Call[]> {
   return calls.sort((one, other) => one.createdAt.getTime() - other.createdAt.getTime() || one.number - other.number);
 }
 
-/** Forgets a call's arguments, and returns 1 if it was pending. The row stays, so that the call is not made again. */
+/**
+ * Forgets a call's arguments, and returns 1 if it was pending.
+ * The row stays, so that the call is not made again.
+ */
 export function finishCall(tx: Tx, id: string): Promise<number> {
   return tx.execute(`update sekali_receipts set token = '', outcome = '{}' where id = ? and token = '${PENDING}'`, [id]);
 }

@@ -1,5 +1,8 @@
 #!/usr/bin/env node
-/** Prints the library's tables, creates them, deletes old receipts, or shows the calls of tasks that are left. */
+/**
+ * Prints the library's tables, creates them, deletes old receipts, or shows the calls of tasks that
+ * are left.
+ */
 
 import { pathToFileURL } from "node:url";
 import type { PendingCall } from "./calls.js";
@@ -28,7 +31,10 @@ async function load(file: string): Promise<Handlers<object>> {
   return webhooks;
 }
 
-/** Writes one line. A sender chooses the event's id, so its control characters must not reach the terminal. */
+/**
+ * Writes one line. A sender chooses the event's id, so its control characters must not reach the
+ * terminal.
+ */
 function describe({ id, task, source, event, createdAt }: PendingCall): string {
   return [id, task, source, event, createdAt.toISOString()].join("  ").replace(/\p{Cc}/gu, "\ufffd");
 }

@@ -5,7 +5,10 @@ import { watch } from "./watch.js";
 
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 
-/** An application's database layer. `Tx` is what handlers get. Statements have `?` for their parameters. */
+/**
+ * An application's database layer. `Tx` is what handlers get.
+ * Statements have `?` for their parameters.
+ */
 export interface Database<Tx extends object> {
   dialect: Dialect;
   /** After this time a transaction is rolled back. */
@@ -15,14 +18,23 @@ export interface Database<Tx extends object> {
   hook?: Hook<Tx>;
   /** Runs `work` on a connection of its own. Commits if it resolves, and rolls back otherwise. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
-  /** Returns the number of changed rows. If `isLast` is set, the commit may be sent with the statement. */
+  /**
+   * Returns the number of changed rows.
+   * If `isLast` is set, the commit may be sent with the statement.
+   */
   execute(tx: Tx, sql: string, values: unknown[], isLast?: boolean): Promise<number>;
   query(tx: Tx, sql: string, values: unknown[]): Promise<unknown[]>;
-  /** Wraps `tx` so that the transactions that a handler starts on it become savepoints. `expectOpen` throws once `tx` has ended. */
+  /**
+   * Wraps `tx` so that the transactions that a handler starts on it become savepoints.
+   * `expectOpen` throws once `tx` has ended.
+   */
   nesting?(tx: Tx, expectOpen: () => void, guard?: Guard): Tx;
 }
 
-/** Describes the hook that an adapter has put on the application's own client. It is outside of semver. */
+/**
+ * Describes the hook that an adapter has put on the application's own client.
+ * It is outside of semver.
+ */
 export interface Hook<Tx> {
   /** What the hook passes to `scopeOf`: the primary, and then any replicas. */
   clients: readonly object[];
@@ -32,7 +44,10 @@ export interface Hook<Tx> {
   probes: Record<Use, readonly (() => unknown)[]>;
 }
 
-/** What an application asks of its client: to run one statement, or to keep a connection for several. */
+/**
+ * What an application asks of its client: to run one statement, or to keep a connection for
+ * several.
+ */
 export type Use = "statement" | "connection";
 
 export interface AdapterOptions {
@@ -76,14 +91,20 @@ export class Transaction<Tx extends object> {
     return this.database.query(this.open(), sql, values);
   }
 
-  /** Refuses all further statements, and tells the work that was not awaited how the transaction has ended. */
+  /**
+   * Refuses all further statements, and tells the work that was not awaited how the transaction has
+   * ended.
+   */
   end(isCommitted: boolean): void {
     this.isCommitted ??= isCommitted;
     this.guard.end();
     this.resolveEnding(this.isCommitted);
   }
 
-  /** Throws if it has ended. After the time limit, the library's own work goes on too, and must stop here. */
+  /**
+   * Throws if it has ended. After the time limit, the library's own work goes on too, and must stop
+   * here.
+   */
   open(): Tx {
     if (this.isCommitted !== undefined) throw new Error("the transaction has ended");
     return this.tx;
@@ -104,7 +125,9 @@ export function isConflict(error: unknown): boolean {
   return hasCode(error, ["40001", "40P01", "1020", "1213", "P2034", "SQLITE_BUSY"]);
 }
 
-/** Returns whether a statement on PostgreSQL has conflicted with another transaction, or timed out. */
+/**
+ * Returns whether a statement on PostgreSQL has conflicted with another transaction, or timed out.
+ */
 export function isContention(error: unknown): boolean {
   return isConflict(error) || hasCode(error, ["55P03", "57014"]);
 }

@@ -19,10 +19,12 @@ interface Driver {
 const ON_NEON = "drizzle-orm/neon-serverless with a Pool, or drizzle-orm/node-postgres";
 
 /**
- * The drivers that cannot keep a transaction open, by the `entityKind` of their sessions. A minifier does not change that.
+ * The drivers that cannot keep a transaction open, by the `entityKind` of their sessions.
+ * A minifier does not change that.
  *
  * `transaction` always throws in these, except with D1, where the database refuses `begin`.
- * sqlite-proxy is not among them, because it passes `begin` to the application's own function, which may keep a connection.
+ * sqlite-proxy is not among them, because it passes `begin` to the application's own function,
+ * which may keep a connection.
  */
 const WITHOUT_TRANSACTIONS = new Map<unknown, { driver: string; instead: string }>([
   ["NeonHttpSession", { driver: "neon-http", instead: ON_NEON }],
@@ -41,7 +43,9 @@ const WITHOUT_TRANSACTIONS = new Map<unknown, { driver: string; instead: string 
 /** The transaction of a Drizzle database. */
 export type DrizzleTransaction<C extends Client> = C["transaction"] extends (work: (tx: infer Tx) => never) => unknown ? Tx & object : never;
 
-/** Runs handlers in Drizzle's transactions. The database must be on a pool, and may have replicas. */
+/**
+ * Runs handlers in Drizzle's transactions. The database must be on a pool, and may have replicas.
+ */
 export function withDrizzle<C extends Client>(given: C, { timeoutMs }: AdapterOptions = {}): Database<DrizzleTransaction<C>> {
   const { $primary: db = given, $replicas: replicas = [] } = given as { $primary?: Client; $replicas?: Client[] };
   expectTransactions(db);
@@ -50,7 +54,8 @@ export function withDrizzle<C extends Client>(given: C, { timeoutMs }: AdapterOp
   const isOneConnection = "beginTransaction" in driver || ("escapeIdentifier" in driver && !("totalCount" in driver));
   if (isOneConnection || "rollback" in db) throw new TypeError("pass a database on a pool, since each event needs a connection of its own");
   if (Reflect.get(db, "resultKind") === "sync") throw new TypeError("this driver would commit before an async handler ends; use drizzle-orm/libsql");
-  // A client of node-postgres that loses its connection emits an error, which would end the process.
+  // A client of node-postgres that loses its connection emits an error, which would end the
+  // process.
   if ("totalCount" in driver) driver.on("acquire", (client: EventEmitter) => client.off("error", ignore).on("error", ignore));
   const send = (tx: object, method: string, text: string, values: unknown[]) => Reflect.get(tx, dialect === "sqlite" ? method : "execute").call(tx, statement(text, values));
   // A strict handler also reads from its transaction, since a replica may lag.
@@ -87,7 +92,10 @@ function expectTransactions(db: object): void {
   if (unfit) throw new TypeError(`drizzle-orm/${unfit.driver} has no interactive transactions, which handlers need; use ${unfit.instead}`);
 }
 
-/** Reads the class of the database's dialect. Its own class would not do, since some prereleases of Drizzle 1.0 have no `PgDatabase`. */
+/**
+ * Reads the class of the database's dialect.
+ * Its own class would not do, since some prereleases of Drizzle 1.0 have no `PgDatabase`.
+ */
 function dialectOf(db: object): Dialect {
   const dialect: unknown = Reflect.get(db, "dialect");
   if (is(dialect, PgDialect)) return "postgresql";

@@ -15,10 +15,14 @@ export class Reject extends Error {
 }
 
 /** The payload of a handler that declares no type for it. */
-// biome-ignore lint/suspicious/noExplicitAny: as for JSON.parse, only the caller knows the payload's type
+// biome-ignore lint/suspicious/noExplicitAny: as for JSON.parse, only the caller knows the
+// payload's type
 export type AnyPayload = any;
 
-/** An event whose signature Sekali has verified. `Payload` is for the compiler, and is not checked when an event arrives. */
+/**
+ * An event whose signature Sekali has verified.
+ * `Payload` is for the compiler, and is not checked when an event arrives.
+ */
 export interface Event<Payload = AnyPayload> {
   source: string;
   tenant: string;
@@ -31,21 +35,32 @@ export interface Event<Payload = AnyPayload> {
   receivedAt: Date;
   attempt: number;
   /**
-   * The seconds since a handler first threw `Wait` for this event, or 0. Handlers always get a `number`.
+   * The seconds since a handler first threw `Wait` for this event, or 0.
+   * Handlers always get a `number`.
    *
-   * It is optional, because existing tests build events without it. An optional `number` would make `event.waited < 600` a type error, so it is `any`.
+   * It is optional, because existing tests build events without it.
+   * An optional `number` would make `event.waited < 600` a type error, so it is `any`.
    */
   // biome-ignore lint/suspicious/noExplicitAny: see above
   waited?: any;
   /** An idempotency key for other systems. It is the same on every retry. */
   key: string;
   headers: Record<string, string>;
-  /** The parsed JSON or form, or null. If a `number` would change a value, an integer is a bigint and a decimal a string. */
+  /**
+   * The parsed JSON or form, or null.
+   * If a `number` would change a value, an integer is a bigint and a decimal a string.
+   */
   payload: Payload;
-  /** The payload as `JSON.parse` reads it, so that `JSON.stringify` can write it. A long number may be rounded. */
+  /**
+   * The payload as `JSON.parse` reads it, so that `JSON.stringify` can write it.
+   * A long number may be rounded.
+   */
   readonly json: Payload;
   body: Uint8Array;
-  /** Asks for `task(event, ...values)` after the commit, at least once. The values must be plain JSON. */
+  /**
+   * Asks for `task(event, ...values)` after the commit, at least once.
+   * The values must be plain JSON.
+   */
   after<Values extends unknown[]>(task: Task<Values>, ...values: Values): void;
 }
 
@@ -99,7 +114,8 @@ function withoutBigints(_: string, value: unknown): unknown {
 export function parseJson(bytes: Uint8Array): unknown {
   const text = UTF8.decode(bytes);
   const parsed = JSON.parse(text);
-  // A double holds any 15 digits. A colon counts only after a quote, so a text such as "sha256:00…" does not cause a second parse.
+  // A double holds any 15 digits. A colon counts only after a quote, so a text such as "sha256:00…"
+  // does not cause a second parse.
   if (!/(?:^|"\s*:|[,[])\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;
   const mark = randomUUID();
   let isInString = false;

@@ -1,4 +1,7 @@
-/** Knows which statements and savepoints of a handler are running, so that none is lost or outlives its transaction. */
+/**
+ * Knows which statements and savepoints of a handler are running, so that none is lost or outlives
+ * its transaction.
+ */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -11,11 +14,17 @@ export const HAS_ENDED = "the transaction has ended; await every query in the ha
 /** The event's transaction, or one that a handler has nested in it. */
 interface Level {
   tx: object;
-  /** Ends with the last transaction that is nested in this one. Savepoints cannot overlap, so they take turns. */
+  /**
+   * Ends with the last transaction that is nested in this one.
+   * Savepoints cannot overlap, so they take turns.
+   */
   turn: Promise<unknown>;
   /** Ends with the last list of `$transaction([…])` in this one. */
   list?: Promise<unknown>;
-  /** Whether a statement from outside ran while it was open. Its rollback would undo that statement too. */
+  /**
+   * Whether a statement from outside ran while it was open.
+   * Its rollback would undo that statement too.
+   */
   isShared?: boolean;
   /** Fails its work at once. */
   abandon?(error: Error): void;
@@ -27,7 +36,10 @@ interface Statement {
   ended?: Promise<unknown>;
 }
 
-/** The levels and statements that have led to some code. A statement leads to the hooks of a Prisma extension. */
+/**
+ * The levels and statements that have led to some code.
+ * A statement leads to the hooks of a Prisma extension.
+ */
 type Path = readonly (Level | Statement)[];
 
 /** Opens a savepoint around some work. */
@@ -37,13 +49,19 @@ const paths = new AsyncLocalStorage<Path>();
 const here = (): Path => paths.getStore() ?? [];
 
 /**
- * If one branch of a `Promise.all` fails, the others go on. After the rollback, their writes would commit by themselves.
- * On PostgreSQL, one that fails just before the commit would roll the event back, and `commit` would still report success.
+ * If one branch of a `Promise.all` fails, the others go on. After the rollback, their writes would
+ * commit by themselves. On PostgreSQL, one that fails just before the commit would roll the event
+ * back, and `commit` would still report success.
  */
 export class Guard {
-  /** The first error that fails the event even if the handler catches it. The event would otherwise commit without a write. */
+  /**
+   * The first error that fails the event even if the handler catches it.
+   * The event would otherwise commit without a write.
+   */
   failure: unknown;
-  /** While it drains, the handlers have returned, and only the work that they did not await goes on. */
+  /**
+   * While it drains, the handlers have returned, and only the work that they did not await goes on.
+   */
   private stage: "open" | "draining" | "ended" = "open";
   private readonly running = new Set<Promise<unknown>>();
   private readonly statements = new Set<Statement>();
@@ -87,7 +105,10 @@ export class Guard {
     throw this.isStrict ? this.refuse(message) : new Error(message);
   }
 
-  /** Starts a statement, and makes `drain` wait for it. For a strict handler, it also records beside which savepoints it runs. */
+  /**
+   * Starts a statement, and makes `drain` wait for it.
+   * For a strict handler, it also records beside which savepoints it runs.
+   */
   start<T>(send: () => T): T {
     if (!this.isStrict) return this.counted(send());
     if (this.hasOutlivedItsLevel()) throw new Error("the nested transaction has failed; await every query in it");
@@ -102,13 +123,19 @@ export class Guard {
     return this.counted(result);
   }
 
-  /** Sends a statement once no list is running. The rollback of a failed list would undo it, although it reported success. */
+  /**
+   * Sends a statement once no list is running.
+   * The rollback of a failed list would undo it, although it reported success.
+   */
   afterLists<T>(send: () => T): T | Promise<T> {
     const { list } = this.level();
     return list ? this.counted(list.then(() => this.afterLists(send))) : send();
   }
 
-  /** Runs a write of the library that the handler does not await. It stays in the savepoint that is open just now. */
+  /**
+   * Runs a write of the library that the handler does not await.
+   * It stays in the savepoint that is open just now.
+   */
   inPlace(write: () => Promise<unknown>): void {
     if (this.hasOutlivedItsLevel()) return;
     this.afterLists(() => {
@@ -120,7 +147,10 @@ export class Guard {
     });
   }
 
-  /** Runs `work` in a savepoint, when it is its turn. Other queries wait for a list, which cannot depend on them. */
+  /**
+   * Runs `work` in a savepoint, when it is its turn.
+   * Other queries wait for a list, which cannot depend on them.
+   */
   nest<Tx extends object, T>(savepoint: Savepoint<Tx, T>, work: (inner: Tx) => T | Promise<T>, isList = false): Promise<T> {
     const parent = this.level();
     const result = this.counted(parent.turn.then(() => this.inSavepoint(parent, savepoint, work)));
@@ -133,7 +163,9 @@ export class Guard {
     return result;
   }
 
-  /** Waits for the calls that have started, and ends. Returns whether they have finished in time. */
+  /**
+   * Waits for the calls that have started, and ends. Returns whether they have finished in time.
+   */
   async drain(): Promise<boolean> {
     if (this.isOpen) this.stage = "draining";
     const finish = async (): Promise<void> => {
@@ -144,7 +176,10 @@ export class Guard {
     return this.running.size === 0;
   }
 
-  /** Lets nothing join any more. Open savepoints fail now, since later their rollback could reach another request's transaction. */
+  /**
+   * Lets nothing join any more. Open savepoints fail now, since later their rollback could reach
+   * another request's transaction.
+   */
   end(): void {
     this.stage = "ended";
     for (const level of this.nested) level.abandon?.(new Error(HAS_ENDED));
@@ -207,7 +242,10 @@ export class Guard {
     for (const level of this.nested) level.isShared ||= !here().includes(level);
   }
 
-  /** Returns whether the running code is a branch of a nested transaction that has failed. Its writes must not reach the outer one. */
+  /**
+   * Returns whether the running code is a branch of a nested transaction that has failed.
+   * Its writes must not reach the outer one.
+   */
   private hasOutlivedItsLevel(): boolean {
     return here().some((step) => this.failed.has(step));
   }

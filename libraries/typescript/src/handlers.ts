@@ -13,13 +13,19 @@ import { checkHook } from "./scope.js";
 import { pruneSome, schema } from "./store.js";
 
 export const KEEP_DAYS = 400;
-/** How long an answer waits for `onError`. A serverless function may be frozen once it has answered, but a hook that hangs must not cause a timeout. */
+/**
+ * How long an answer waits for `onError`. A serverless function may be frozen once it has answered,
+ * but a hook that hangs must not cause a timeout.
+ */
 const ON_ERROR_MS = 2000;
 
 /** What `onError` gets beside the error. */
 export interface ErrorContext {
   event: Event;
-  /** The name of the handler or task that failed. It is null if none is to blame, as when the database is down. */
+  /**
+   * The name of the handler or task that failed.
+   * It is null if none is to blame, as when the database is down.
+   */
   handler: string | null;
 }
 
@@ -27,18 +33,25 @@ export interface Settings<Tx extends object> {
   /** The secret of Sekali's destination, or several while it is being rotated. */
   secret: string | undefined | readonly (string | undefined)[];
   database: Database<Tx>;
-  /** Whether statements through the application's own client go into the event's transaction while a handler runs. */
+  /**
+   * Whether statements through the application's own client go into the event's transaction while a
+   * handler runs.
+   */
   strict?: boolean;
-  /** How many of the pool's connections events may hold at once. By default that is half of them. */
+  /**
+   * How many of the pool's connections events may hold at once. By default that is half of them.
+   */
   connections?: number;
   /** If set, requests for any other destination are refused. */
   destination?: string;
   /** A table in whose column `idempotency_key` an earlier handler stored the keys of a forward. */
   onceTable?: string;
   /**
-   * Gets each error that fails or rejects an event, in place of `console.error`. It does not get `Wait`.
+   * Gets each error that fails or rejects an event, in place of `console.error`.
+   * It does not get `Wait`.
    *
-   * It runs after the transaction has ended, and cannot change the answer. The answer waits up to 2 s for its promise.
+   * It runs after the transaction has ended, and cannot change the answer.
+   * The answer waits up to 2 s for its promise.
    */
   onError?: (error: unknown, context: ErrorContext) => unknown;
 }
@@ -51,21 +64,33 @@ type Key = string | number | bigint;
 export interface AfterOptions<Payload = AnyPayload> {
   /** The name that Sekali's console shows. By default it is the function's. */
   name?: string;
-  /** If this returns false, the handler skips the event. Unlike an early `return`, that leaves the order of `latest` as it is. */
+  /**
+   * If this returns false, the handler skips the event.
+   * Unlike an early `return`, that leaves the order of `latest` as it is.
+   */
   when?: (event: Event<Payload>) => boolean | Promise<boolean>;
 }
 
 export interface Options<Prepared, Payload = AnyPayload> extends AfterOptions<Payload> {
-  /** Events with one key run one after another, across handlers and sources. Null and undefined take no lock. */
+  /**
+   * Events with one key run one after another, across handlers and sources.
+   * Null and undefined take no lock.
+   */
   lock?: (event: Event<Payload>) => Key | null | undefined | Promise<Key | null | undefined>;
-  /** Runs before the transaction. The handler gets its result. It runs again if another event commits under the handler's `lock` meanwhile. */
+  /**
+   * Runs before the transaction. The handler gets its result.
+   * It runs again if another event commits under the handler's `lock` meanwhile.
+   */
   prepare?: (event: Event<Payload>) => Prepared | Promise<Prepared>;
 }
 
 export interface LatestOptions<Prepared, Payload = AnyPayload> extends Options<Prepared, Payload> {
   /** Handlers that write the same thing share a group. */
   group?: string;
-  /** Returns a key of your own, in place of the entity. Different entities are then compared by time. */
+  /**
+   * Returns a key of your own, in place of the entity.
+   * Different entities are then compared by time.
+   */
   by?: (event: Event<Payload>) => Key;
 }
 
@@ -76,8 +101,9 @@ type Rest<O, F> = [handler: F] | [options: O, handler: F];
 /**
  * Keeps the compiler from inferring a type argument, as `NoInfer` does since TypeScript 5.4.
  *
- * The type of one function's `event` must not spread to the others. Say a handler takes `Event<Invoice>`, and its `lock` has no annotation
- * and returns `event.payload.customer`. That compiles while the payload is `any`, but not if `Invoice` says that `customer` may be an object.
+ * The type of one function's `event` must not spread to the others. Say a handler takes
+ * `Event<Invoice>`, and its `lock` has no annotation and returns `event.payload.customer`. That
+ * compiles while the payload is `any`, but not if `Invoice` says that `customer` may be an object.
  */
 type Declared<T> = [T][T extends unknown ? 0 : never];
 
@@ -104,15 +130,24 @@ export class Handlers<Tx extends object> {
 
   /** Runs the handler once for every event, late ones too. */
   each(source: string, types: Types, handler: Handler<Tx>): void;
-  /** `Prepared` is the result of `prepare`. `Payload`, if given, is the payload's type in the handler and all of its options. */
+  /**
+   * `Prepared` is the result of `prepare`.
+   * `Payload`, if given, is the payload's type in the handler and all of its options.
+   */
   each<Prepared = undefined, Payload = AnyPayload>(source: string, types: Types, options: Options<Prepared, Declared<Payload>>, handler: Handler<Tx, Prepared, Declared<Payload>>): void;
   each(source: string, types: Types, ...rest: Rest<Options<unknown>, Handler<Tx, never>>): void {
     this.add("each", source, types, rest);
   }
 
-  /** Runs the handler unless its group has handled a newer event of the entity, or of the key from `by`. */
+  /**
+   * Runs the handler unless its group has handled a newer event of the entity, or of the key from
+   * `by`.
+   */
   latest(source: string, types: Types, handler: Handler<Tx>): void;
-  /** `Prepared` is the result of `prepare`. `Payload`, if given, is the payload's type in the handler and all of its options. */
+  /**
+   * `Prepared` is the result of `prepare`.
+   * `Payload`, if given, is the payload's type in the handler and all of its options.
+   */
   latest<Prepared = undefined, Payload = AnyPayload>(source: string, types: Types, options: LatestOptions<Prepared, Declared<Payload>>, handler: Handler<Tx, Prepared, Declared<Payload>>): void;
   latest(source: string, types: Types, ...rest: Rest<LatestOptions<unknown>, Handler<Tx, never>>): void {
     this.add("latest", source, types, rest);
@@ -123,7 +158,10 @@ export class Handlers<Tx extends object> {
     this.add("after", source, types, rest);
   }
 
-  /** Registers a function that handlers can pass to `event.after`, and returns it. Pending calls are stored under its name. */
+  /**
+   * Registers a function that handlers can pass to `event.after`, and returns it.
+   * Pending calls are stored under its name.
+   */
   task<Values extends unknown[]>(name: string, task: Task<Values>): Task<Values> {
     if (typeof name !== "string" || name === "" || !isPlainFunction(task)) throw new TypeError("write task(name, fn), with a function that returns");
     if (this.tasks.has(name)) throw new Error(`two tasks are named "${name}"`);
@@ -146,7 +184,10 @@ export class Handlers<Tx extends object> {
     response.writeHead(status, { "content-type": "application/json", "content-length": Buffer.byteLength(text) }).end(text);
   };
 
-  /** Handles a request, given its `Sekali-Signature`. Returns the status and the answer, which is to be sent as JSON. */
+  /**
+   * Handles a request, given its `Sekali-Signature`.
+   * Returns the status and the answer, which is to be sent as JSON.
+   */
   async answer(signature: string, body: Uint8Array): Promise<[number, object]> {
     let verified: [Head, Uint8Array];
     try {
@@ -168,7 +209,9 @@ export class Handlers<Tx extends object> {
     for (const statement of schema(this.settings.database.dialect)) await this.begin((tx) => tx.execute(statement));
   }
 
-  /** Deletes older receipts, and returns how many. Their events would run again if they came again. */
+  /**
+   * Deletes older receipts, and returns how many. Their events would run again if they came again.
+   */
   async prune(days: number = KEEP_DAYS): Promise<number> {
     if (!(days >= 1)) throw new RangeError("receipts must be kept for at least one day");
     const before = Math.floor(Date.now() / 1000 - days * 86400);
@@ -179,7 +222,10 @@ export class Handlers<Tx extends object> {
     }
   }
 
-  /** Lists the calls of tasks that have not run yet, oldest first. Each runs when its event is sent again. */
+  /**
+   * Lists the calls of tasks that have not run yet, oldest first.
+   * Each runs when its event is sent again.
+   */
   async pendingCalls(): Promise<PendingCall[]> {
     const calls = await this.begin((tx) => readCalls(tx));
     return calls.map(({ id, task, source, event, createdAt }) => ({ id, task, source, event, createdAt }));
@@ -287,7 +333,10 @@ function isPlainFunction(value: unknown): boolean {
   return typeof value === "function" && !/Generator/.test(value.constructor.name);
 }
 
-/** Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear. */
+/**
+ * Refuses two handlers of a source that could be mistaken for each other, or whose order would be
+ * unclear.
+ */
 function checkPair<Tx>(one: Registered<Tx>, other: Registered<Tx>): void {
   if (one.name === other.name) throw new Error(`two handlers of ${one.source} are named "${one.name}"; give each its own \`name\``);
   if (one.kind !== "latest" || other.kind !== "latest") return;

@@ -1,5 +1,6 @@
 /**
- * Hooks on the drivers below the adapters. Each changes the instance that the application already has, since a wrapper would leak.
+ * Hooks on the drivers below the adapters.
+ * Each changes the instance that the application already has, since a wrapper would leak.
  *
  * Installing one never fails. If it does not hold, `checkHook` finds that out.
  */
@@ -49,7 +50,9 @@ function settle(results: Promise<unknown[]>, callback: Callback | undefined): un
   return undefined;
 }
 
-/** Hooks a pool of pg, or the callback pool of mysql2, on which all of its promise pools are built. */
+/**
+ * Hooks a pool of pg, or the callback pool of mysql2, on which all of its promise pools are built.
+ */
 export function hookPool(pool: EventEmitter, connect: "connect" | "getConnection"): void {
   if (hooks.has(Reflect.get(pool, connect))) return;
   const statements = connect === "connect" ? ["query"] : ["query", "execute"];
@@ -117,7 +120,10 @@ export function hookLibsql(client: object): void {
   });
 }
 
-/** A query of postgres.js. When it is awaited, it passes itself to the `handler` of its pool or transaction. */
+/**
+ * A query of postgres.js. When it is awaited, it passes itself to the `handler` of its pool or
+ * transaction.
+ */
 interface PostgresQuery extends Promise<unknown> {
   strings: string[];
   executed: boolean;
@@ -130,7 +136,10 @@ export interface Postgres {
   unsafe(text: string): PostgresQuery;
 }
 
-/** Hooks a pool of postgres.js. That is a function, so the hook is on its queries. Returns what identifies the pool in them. */
+/**
+ * Hooks a pool of postgres.js. That is a function, so the hook is on its queries.
+ * Returns what identifies the pool in them.
+ */
 export function hookPostgres(sql: Postgres): object {
   const sample = sql.unsafe("");
   hookOwnConnection(sql, sample.handler, ["begin", "reserve", "file"]);

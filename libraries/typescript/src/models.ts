@@ -1,4 +1,7 @@
-/** The library's tables in the schema languages of Prisma and Drizzle, whose migrations drop any table that they do not know. */
+/**
+ * The library's tables in the schema languages of Prisma and Drizzle, whose migrations drop any
+ * table that they do not know.
+ */
 
 import type { Dialect } from "./database.js";
 
@@ -31,7 +34,10 @@ const DRIZZLE = {
   sqlite: { from: "sqlite-core", table: "sqliteTable", short: "text", long: "text", imports: "index, integer, primaryKey, sqliteTable, text" },
 };
 
-/** Returns tables in which drizzle-kit finds no difference from those of `migrate`. For some differences it would empty a table. */
+/**
+ * Returns tables in which drizzle-kit finds no difference from those of `migrate`.
+ * For some differences it would empty a table.
+ */
 export function drizzleTables(dialect: Dialect): string {
   const { from, table, short, long, imports } = DRIZZLE[dialect];
   const isSqlite = dialect === "sqlite";

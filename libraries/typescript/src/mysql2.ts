@@ -13,8 +13,8 @@ export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Data
   const core: Pool["pool"] | undefined = pool.pool;
   if (core) hookPool(core, "getConnection");
   const probes = { statement: [() => pool.query("select 1"), () => pool.execute("select 1")], connection: [async () => (await pool.getConnection()).release()] };
-  // `withoutAutocommit` in begin.ts ends by restoring autocommit, which usually commits. These are the connections for which the
-  // server has confirmed that. They need no `commit`.
+  // `withoutAutocommit` in begin.ts ends by restoring autocommit, which usually commits.
+  // These are the connections for which the server has confirmed that. They need no `commit`.
   const committed = new WeakSet<PoolConnection>();
   return {
     dialect: "mysql",
@@ -47,7 +47,10 @@ export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Data
   };
 }
 
-/** Turns `beginTransaction` and its `commit` or `rollback` into a savepoint. MySQL would commit the event's transaction first. */
+/**
+ * Turns `beginTransaction` and its `commit` or `rollback` into a savepoint.
+ * MySQL would commit the event's transaction first.
+ */
 function nesting(connection: PoolConnection): PoolConnection {
   let depth = 0;
   const methods: Pick<PoolConnection, "beginTransaction" | "commit" | "rollback"> = {

@@ -6,7 +6,10 @@ import { type AdapterOptions, type Database, ignore, numbered } from "./database
 import { hookPool } from "./hooks.js";
 
 export interface PgOptions extends AdapterOptions {
-  /** Whether the library's own statements are prepared. That is faster, but a transaction pooler must support it. */
+  /**
+   * Whether the library's own statements are prepared.
+   * That is faster, but a transaction pooler must support it.
+   */
   prepare?: boolean;
 }
 
@@ -19,7 +22,8 @@ interface Sent {
 /**
  * Runs handlers on a `pg` pool. They get a client.
  *
- * If the pool has `pipeline: true`, `begin` and `commit` travel with the library's first and last statement.
+ * If the pool has `pipeline: true`, `begin` and `commit` travel with the library's first and last
+ * statement.
  */
 export function withPg(pool: Pool, { prepare = false, timeoutMs }: PgOptions = {}): Database<PoolClient> {
   if (!("totalCount" in pool)) throw new TypeError("pass a Pool, since each event needs a connection of its own");
@@ -42,7 +46,8 @@ export function withPg(pool: Pool, { prepare = false, timeoutMs }: PgOptions = {
     poolSize: pool.options?.max,
     hook: { clients: [pool], connection: (client) => client, probes },
     async transaction(work) {
-      // A client that loses its connection emits an error, which would end the process. Its next query fails anyway.
+      // A client that loses its connection emits an error, which would end the process.
+      // Its next query fails anyway.
       const client = (await pool.connect()).on("error", ignore);
       const holdWrites = () => writeAtOnce(client);
       let broken: Error | undefined;
@@ -76,7 +81,10 @@ function awaitedLater<T>(promise: Promise<T>): Promise<T> {
   return promise;
 }
 
-/** Joins the next queries into one packet, so that the server wakes once. It leaves when the other events that are ready have had their turn. */
+/**
+ * Joins the next queries into one packet, so that the server wakes once.
+ * It leaves when the other events that are ready have had their turn.
+ */
 function writeAtOnce(client: PoolClient): void {
   const stream: Duplex | undefined = Reflect.get(client, "connection")?.stream;
   stream?.cork?.();

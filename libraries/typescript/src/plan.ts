@@ -27,7 +27,10 @@ export interface Plan<Tx> {
   position?: string;
   /** The id of the handler's lock. */
   lock?: string;
-  /** What `when`, `by` or `lock` threw. It does not matter if the handler has already run, perhaps deleting the row that they read. */
+  /**
+   * What `when`, `by` or `lock` threw.
+   * It does not matter if the handler has already run, perhaps deleting the row that they read.
+   */
   failure?: { error: unknown };
   prepared?: unknown;
 }
@@ -60,7 +63,10 @@ function asKey(value: unknown, problem: string): string {
   return String(value);
 }
 
-/** Returns the ids that some plans have, in the one order in which all events take them. So two events cannot wait for each other. */
+/**
+ * Returns the ids that some plans have, in the one order in which all events take them.
+ * So two events cannot wait for each other.
+ */
 export function sortedIds<Tx>(plans: Plan<Tx>[], part: "lock" | "position"): string[] {
   return [...new Set(plans.flatMap((plan) => plan[part] ?? []))].sort();
 }

@@ -1,7 +1,9 @@
 /**
- * The hook on a PrismaClient. It is on private methods, through which all extensions of the client pass.
+ * The hook on a PrismaClient. It is on private methods, through which all extensions of the client
+ * pass.
  *
- * It must stay above Prisma's dataloader. That batches the queries of several requests, which would then read each other's uncommitted rows.
+ * It must stay above Prisma's dataloader. That batches the queries of several requests, which would
+ * then read each other's uncommitted rows.
  */
 
 import { type Hook, ignore } from "./database.js";
@@ -37,7 +39,8 @@ export function hookPrisma(given: object): Hook<object> {
     const send = (routed: Request) => (scope.isStrict ? rememberingSettings(scope.transaction.guard, text, () => asUsual(routed)) : asUsual(routed));
     return route(scope, request, text, send);
   });
-  // In a transaction, Prisma batches the requests of one tick. After an error it drops the rest, and resolves them with undefined.
+  // In a transaction, Prisma batches the requests of one tick.
+  // After an error it drops the rest, and resolves them with undefined.
   wrap(client, "_executeRequest", (asUsual, [request]: [Request]) => {
     const scope = currentScope();
     if (!scope || !isIn(scope, request.transaction)) return asUsual(request);
@@ -76,7 +79,8 @@ function route(scope: Scope, request: Request, text: string, send: (request: Req
   if (transaction && !isInEvent) return scope.refuse("a transaction that began before the handler", asUsual);
   const sendIn = (transaction: TransactionId | undefined) => send({ ...request, transaction });
   if (!hasSeveralWrites(request)) return scope.send(text, sendIn, asUsual);
-  // By itself, Prisma makes these atomic. In a transaction, an error that the handler catches would leave their first part.
+  // By itself, Prisma makes these atomic.
+  // In a transaction, an error that the handler catches would leave their first part.
   const results = nestIn(scope, [{ requestTransaction: sendIn }], undefined, async () => [await asUsual()]);
   return results.then((all) => (all as unknown[])[0]);
 }
@@ -90,7 +94,10 @@ function isApplications(transaction: TransactionId | undefined): boolean {
   return transaction === undefined || lent.has(transaction);
 }
 
-/** Returns the `tx` for a callback: it has the extensions of `client`, and stays in the transaction even if it leaves the handler's scope. */
+/**
+ * Returns the `tx` for a callback: it has the extensions of `client`, and stays in the transaction
+ * even if it leaves the handler's scope.
+ */
 function lend(client: PrismaScope, inner: PrismaScope): PrismaScope {
   const transaction = { ...transactionOf(inner) } as TransactionId;
   lent.add(transaction);
@@ -110,7 +117,10 @@ function nestIn(scope: Scope, work: Work, options: Options | undefined, asUsual:
   }, asUsual);
 }
 
-/** Returns whether a request may become several writing statements: it creates many rows, or writes a relation. */
+/**
+ * Returns whether a request may become several writing statements: it creates many rows, or writes
+ * a relation.
+ */
 function hasSeveralWrites({ action, args }: Request): boolean {
   if (!WRITES.test(action)) return false;
   const { data, create, update } = Object(args);
@@ -119,7 +129,10 @@ function hasSeveralWrites({ action, args }: Request): boolean {
   return action.startsWith("createMany") || fields.some(isRelation);
 }
 
-/** Returns the SQL of `$queryRaw` and its relatives, whose first argument is a text, a template or an `Sql`. */
+/**
+ * Returns the SQL of `$queryRaw` and its relatives, whose first argument is a text, a template or
+ * an `Sql`.
+ */
 function rawText(values: unknown): string {
   const [first] = Array.isArray(values) ? values : [values];
   const { strings = first, sql } = Object(first);

@@ -26,7 +26,9 @@ export interface PrismaScope extends Partial<Interactive<PrismaScope>> {
 
 export type Work = Query[] | ((inner: PrismaScope) => Promise<unknown>);
 
-/** Returns the transaction in which a client's queries run. Prisma has no public way to learn that. */
+/**
+ * Returns the transaction in which a client's queries run. Prisma has no public way to learn that.
+ */
 export function transactionOf(scope: PrismaScope): TransactionId | undefined {
   let found: TransactionId | undefined;
   const note = async (transaction: typeof found): Promise<void> => {
@@ -37,7 +39,10 @@ export function transactionOf(scope: PrismaScope): TransactionId | undefined {
   return found;
 }
 
-/** Runs a callback or a list of queries in a savepoint of `scope`. By itself, Prisma would commit a list on another connection. */
+/**
+ * Runs a callback or a list of queries in a savepoint of `scope`.
+ * By itself, Prisma would commit a list on another connection.
+ */
 export function nestInPrisma(scope: PrismaScope, work: Work, expectOpen: () => void, guard: Guard, options?: object): Promise<unknown> {
   const begin = (inside: (inner: PrismaScope) => Promise<unknown>): Promise<unknown> => {
     const restoring = (inner: PrismaScope) => withLocalSettings(inner, () => inside(inner));
@@ -72,7 +77,10 @@ async function inSavepoint(scope: PrismaScope, work: (inner: PrismaScope) => Pro
   });
 }
 
-/** Runs queries in order, in the transaction of `scope`. That includes those that were built on the outer client. */
+/**
+ * Runs queries in order, in the transaction of `scope`.
+ * That includes those that were built on the outer client.
+ */
 async function runAll(scope: PrismaScope, queries: Query[], expectOpen: () => void): Promise<unknown[]> {
   if (!queries.every((query) => typeof query?.requestTransaction === "function")) {
     throw new TypeError("$transaction takes a list of Prisma's queries; do not await them first");

@@ -1,7 +1,8 @@
 /**
  * Ends PostgreSQL's local settings with the nested transaction that made them.
  *
- * A released savepoint keeps them. So `set_config('app.bypass_rls', 'on', true)` in `prisma.$transaction` would apply to the rest of the handler.
+ * A released savepoint keeps them. So `set_config('app.bypass_rls', 'on', true)` in
+ * `prisma.$transaction` would apply to the rest of the handler.
  */
 
 import type { Guard } from "./guard.js";
@@ -21,7 +22,10 @@ function query(tx: object, sql: string, ...values: unknown[]): Promise<unknown> 
   return withoutScope(async () => await (tx as Raw).$queryRawUnsafe(sql, ...values));
 }
 
-/** Runs the work of a nested transaction, and then restores its settings. After a failure, the rollback does that. */
+/**
+ * Runs the work of a nested transaction, and then restores its settings.
+ * After a failure, the rollback does that.
+ */
 export async function withLocalSettings<T>(inner: object, work: () => Promise<T>): Promise<T> {
   const outer = changed.get(inner);
   const own = new Map<string, unknown>();
@@ -37,7 +41,9 @@ export async function withLocalSettings<T>(inner: object, work: () => Promise<T>
   }
 }
 
-/** Sends a statement. If it changes settings in a nested transaction, their values are read first. */
+/**
+ * Sends a statement. If it changes settings in a nested transaction, their values are read first.
+ */
 export function rememberingSettings(guard: Guard, text: string, send: () => Promise<unknown>): Promise<unknown> {
   const { tx } = guard;
   const own = changed.get(tx);

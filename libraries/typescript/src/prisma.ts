@@ -12,14 +12,20 @@ interface Client extends Raw {
   $connect(): Promise<void>;
 }
 
-/** The parts of a driver adapter that the library reads. Only those for pg and Neon show more than their name. */
+/**
+ * The parts of a driver adapter that the library reads.
+ * Only those for pg and Neon show more than their name.
+ */
 interface DriverAdapter {
   adapterName?: string;
   config?: { max?: number };
   options?: { schema?: string };
 }
 
-/** The methods that this version of Prisma hides in a transaction. It keeps `$transaction` if it nests them. */
+/**
+ * The methods that this version of Prisma hides in a transaction.
+ * It keeps `$transaction` if it nests them.
+ */
 type Hidden<C> = "$connect" | "$disconnect" | "$extends" | "$on" | "$use" | (C extends { $transaction(work: (tx: infer Tx) => never): unknown } ? Exclude<"$transaction", keyof Tx> : "$transaction");
 
 /** The client of an interactive transaction. It fits `Prisma.TransactionClient`. */
@@ -44,7 +50,8 @@ export function withPrisma<C extends Client>(client: C, options: PrismaOptions =
   const adapter: DriverAdapter = Object(Object(Reflect.get(client, "_engineConfig")).adapter);
   expectTransactions(adapter);
   const spell = dialect === "postgresql" ? forPostgres(adapter.options?.schema) : (_: Raw, sql: string) => sql;
-  // The library's own limit comes first. Prisma's would return a connection to the pool with autocommit off.
+  // The library's own limit comes first.
+  // Prisma's would return a connection to the pool with autocommit off.
   const limits = { maxWait: timeoutMs, timeout: timeoutMs + 3_600_000 };
   return {
     dialect,
@@ -58,7 +65,10 @@ export function withPrisma<C extends Client>(client: C, options: PrismaOptions =
   };
 }
 
-/** Throws if the adapter has no interactive transactions. Prisma would fail every event, or with D1 over HTTP commit each statement by itself. */
+/**
+ * Throws if the adapter has no interactive transactions.
+ * Prisma would fail every event, or with D1 over HTTP commit each statement by itself.
+ */
 function expectTransactions(adapter: DriverAdapter): void {
   const problem = "has no interactive transactions, which handlers need";
 
@@ -73,7 +83,8 @@ function expectTransactions(adapter: DriverAdapter): void {
 /**
  * Returns the function that spells the library's statements for PostgreSQL.
  *
- * Prisma puts its models into the adapter's `schema`, but runs raw SQL with the search path. Receipts that are on that path stay in use.
+ * Prisma puts its models into the adapter's `schema`, but runs raw SQL with the search path.
+ * Receipts that are on that path stay in use.
  */
 function forPostgres(schema: string | undefined): (tx: Raw, sql: string) => string | Promise<string> {
   if (!schema) return (_, sql) => numbered(sql);

@@ -12,7 +12,10 @@ import { currentScope, type Notes, Scope } from "./scope.js";
 import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, lockIfUnchanged, openAndAdvance, openReceipt, readLockToken, readReceipt, wasForwarded } from "./store.js";
 
 const MAX_TRIES = 8;
-/** How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait for its lock. */
+/**
+ * How long an event keeps trying for its locks.
+ * At REPEATABLE READ, each commit fails all that wait for its lock.
+ */
 const LOCK_MS = 10_000;
 /** How often one request runs `prepare` while other events keep committing under its lock. */
 const MAX_PREPARES = 2;
@@ -52,7 +55,10 @@ export interface Failure {
 /** Ends the transaction of a request that only tries the handlers. */
 class RolledBack extends Error {}
 
-/** Ends the transaction because another event has committed under a handler's lock since its `prepare` began. */
+/**
+ * Ends the transaction because another event has committed under a handler's lock since its
+ * `prepare` began.
+ */
 class StalePrepare extends Error {
   constructor(readonly handler: string) {
     super(`the result of prepare of ${handler} is stale`);
@@ -74,7 +80,10 @@ export class Run<Tx extends object> {
   outcome = nothing();
   /** The handler or task that is to blame for an error. */
   running: string | null = null;
-  /** Whether an error is a matter of this event, such as a busy lock. Otherwise the tables are out of reach, which may pause the destination. */
+  /**
+   * Whether an error is a matter of this event, such as a busy lock.
+   * Otherwise the tables are out of reach, which may pause the destination.
+   */
   isOwnFault = false;
   readonly notes: Notes = { beside: new Set(), outside: new Set() };
   /** The event's calls that have not run yet. */
@@ -82,7 +91,10 @@ export class Run<Tx extends object> {
   /** What tasks and `after` handlers threw after the one that the answer names. */
   laterFailures: Failure[] = [];
   readonly event: Event;
-  /** What the ids of the event's calls start with. A resend for `latest` shares them with the first request. */
+  /**
+   * What the ids of the event's calls start with.
+   * A resend for `latest` shares them with the first request.
+   */
   private readonly base: string;
   /** The `each` and `latest` handlers that want the event. */
   private inside: Plan<Tx>[] = [];
@@ -118,9 +130,10 @@ export class Run<Tx extends object> {
   /**
    * Runs each `prepare` and then the transaction, unless the event is a duplicate.
    *
-   * `prepare` runs before the lock is taken, so that a slow call holds no connection. Its result may therefore be stale.
-   * Example: event A fetches a subscription as "active", and the answer is slow. Event B fetches it as "canceled", and commits.
-   * A now finds that the lock's token has changed. It fetches again, and saves "canceled" too.
+   * `prepare` runs before the lock is taken, so that a slow call holds no connection. Its result
+   * may therefore be stale. Example: event A fetches a subscription as "active", and the answer is
+   * slow. Event B fetches it as "canceled", and commits. A now finds that the lock's token has
+   * changed. It fetches again, and saves "canceled" too.
    */
   private async prepareAndCommit(): Promise<void> {
     const staleHandlers: string[] = [];
@@ -143,7 +156,10 @@ export class Run<Tx extends object> {
     }
   }
 
-  /** Returns whether the transaction is needed. Looks for the receipt first, unless the transaction's own insert will do. */
+  /**
+   * Returns whether the transaction is needed.
+   * Looks for the receipt first, unless the transaction's own insert will do.
+   */
   private async hasWork(): Promise<boolean> {
     const { action, key } = this.head;
     const mayRun = action !== "inspect" && this.inside.length > 0;
@@ -222,7 +238,8 @@ export class Run<Tx extends object> {
   private async apply(tx: Transaction<Tx>, token: string): Promise<Outcome> {
     const { action, first_key, once_key, latest_only } = this.head;
     const outcome = nothing();
-    // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the earlier receipt.
+    // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the
+    // earlier receipt.
     const earlierKey = action === "only" ? this.head.key : latest_only ? null : first_key;
     const key = action === "only" ? digest(this.head.key, "only", String(this.head.handler)) : this.head.key;
     if (action === "only") {
@@ -267,7 +284,8 @@ export class Run<Tx extends object> {
 
   private async advance(tx: Transaction<Tx>, key: string, token: string): Promise<boolean> {
     const { order, version } = this.head;
-    // A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
+    // A position remembers one entity.
+    // Times need not agree with versions, so each entity gets a position too.
     const isOwnKey = version !== null && this.inside.some(({ handler, position }) => handler.by && position === key);
     return (!isOwnKey || (await advance(tx, digest(key, order.entity), token, order))) && advance(tx, key, token, order);
   }
@@ -326,7 +344,10 @@ export class Run<Tx extends object> {
     if (known.length > 0) await closeReceipt(tx, earlierKey, token, asciiJson({ ...earlier, ran: [...earlier.ran, ...added(ran)], late: [...earlier.late, ...added(late)] }));
   }
 
-  /** Returns the outcome that a receipt has stored, and finds the calls that are left. Their handlers may be gone. */
+  /**
+   * Returns the outcome that a receipt has stored, and finds the calls that are left.
+   * Their handlers may be gone.
+   */
   private async repeat(tx: Transaction<Tx>, key: string, stored: string | undefined): Promise<Outcome> {
     this.isOwnFault = true;
     if (stored === "") {
@@ -342,7 +363,10 @@ export class Run<Tx extends object> {
     return { ...nothing(), ...receipt, missed, duplicate: true };
   }
 
-  /** Runs the pending calls, and each `after` handler that has no mark yet. One that fails does not hold up the others. */
+  /**
+   * Runs the pending calls, and each `after` handler that has no mark yet.
+   * One that fails does not hold up the others.
+   */
   private async followUp(after: Plan<Tx>[]): Promise<void> {
     const failures: Failure[] = [];
     const attempt = (handler: string, work: () => Promise<void>): Promise<void> =>

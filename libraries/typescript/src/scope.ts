@@ -1,8 +1,9 @@
 /**
  * Tells the hooks on the application's own client which handler is running.
  *
- * With `strict`, a hook sends that handler's statements into the event's transaction. Without it, the hook only notes its writes.
- * Only handlers run in a scope. `prepare`, tasks and `after` handlers do not.
+ * With `strict`, a hook sends that handler's statements into the event's transaction. Without it,
+ * the hook only notes its writes. Only handlers run in a scope. `prepare`, tasks and `after`
+ * handlers do not.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -22,7 +23,10 @@ interface Probe {
 const WRITE = /(^|;)\s*(replace|truncate|create|alter|drop|call|copy|do|load)\b|(^|[;()])\s*(insert|update|delete|merge)\b(?!\s*\()/i;
 const COMMENT_OR_TEXT = /--.*|\/\*[\s\S]*?\*\/|'[^']*'/g;
 
-/** Returns a value that all copies of this library in a process share. Next.js loads a module more than once. */
+/**
+ * Returns a value that all copies of this library in a process share.
+ * Next.js loads a module more than once.
+ */
 export function shared<T>(name: string, create: () => T): T {
   const [values, key] = [globalThis as Record<symbol, T>, Symbol.for(`sekali-app.${name}`)];
   values[key] ??= create();
@@ -43,7 +47,10 @@ export class Scope {
     return this.transaction.isStrict;
   }
 
-  /** Runs the handler. A query that it returns starts only when it is awaited, so that happens in the scope too. */
+  /**
+   * Runs the handler. A query that it returns starts only when it is awaited, so that happens in
+   * the scope too.
+   */
   run(handler: () => unknown): Promise<unknown> {
     return storage.run(this, async () => await handler());
   }
@@ -63,7 +70,10 @@ export class Scope {
     return this.whileOpen(() => Promise.reject(this.transaction.guard.refuse(problem)), asUsual);
   }
 
-  /** Work that the handler did not await runs as usual after a commit. After a rollback, the retry would repeat it. */
+  /**
+   * Work that the handler did not await runs as usual after a commit.
+   * After a rollback, the retry would repeat it.
+   */
   async whileOpen<T>(inside: () => Promise<T>, asUsual: () => T | Promise<T>): Promise<T> {
     if (!this.transaction.guard.hasEnded) return inside();
     if (await this.transaction.ending) return asUsual();
@@ -86,7 +96,10 @@ export function currentScope(): Scope | undefined {
   return scope && "transaction" in scope ? scope : undefined;
 }
 
-/** Returns the scope in which a hooked client is being used, if the handler's transaction is one of that client. */
+/**
+ * Returns the scope in which a hooked client is being used, if the handler's transaction is one of
+ * that client.
+ */
 export function scopeOf(client: object, use: Use): Scope | undefined {
   const scope = storage.getStore();
   if (scope && "seen" in scope) {
@@ -101,7 +114,10 @@ export function withoutScope<T>(work: () => T): T {
   return storage.run(undefined, work);
 }
 
-/** Lets `work` use the application's client beside the event's transaction. Its writes stay after a rollback, and a retry repeats them. */
+/**
+ * Lets `work` use the application's client beside the event's transaction.
+ * Its writes stay after a rollback, and a retry repeats them.
+ */
 export async function outside<T>(work: () => T): Promise<Awaited<T>> {
   currentScope()?.note("outside");
   return await withoutScope(async () => await work());

@@ -1,4 +1,7 @@
-/** Limits how many of a pool's connections the library holds, so that a backlog leaves the others to the application. */
+/**
+ * Limits how many of a pool's connections the library holds, so that a backlog leaves the others to
+ * the application.
+ */
 
 import { shared } from "./scope.js";
 

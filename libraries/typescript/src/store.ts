@@ -1,4 +1,7 @@
-/** The library's two tables and their statements. Every decision is made by a write, because a read on MySQL may see an old snapshot. */
+/**
+ * The library's two tables and their statements.
+ * Every decision is made by a write, because a read on MySQL may see an old snapshot.
+ */
 
 import { createHash } from "node:crypto";
 import type { Dialect, Transaction } from "./database.js";
@@ -35,8 +38,9 @@ const OR_MOVE = { postgresql: orMove('collate "C"'), sqlite: orMove("") };
 
 const IS_NEWER_ON_MYSQL = "case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end";
 /**
- * Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
- * The event's entity, position and time are parameters, since MariaDB changes `values(column)` when it assigns a `text`.
+ * Each assignment sees the earlier ones. In this order, the condition has the same result for all
+ * four. The event's entity, position and time are parameters, since MariaDB changes
+ * `values(column)` when it assigns a `text`.
  */
 const OR_MOVE_ON_MYSQL = `on duplicate key update entity_order = if(${IS_NEWER_ON_MYSQL}, ?, entity_order), entity = if(${IS_NEWER_ON_MYSQL}, ?, entity),
   time_order = if(${IS_NEWER_ON_MYSQL}, ?, time_order), token = if(${IS_NEWER_ON_MYSQL}, values(token), token)`;
@@ -50,7 +54,10 @@ export function schema(dialect: Dialect): string[] {
     : [`${receipts} text not null)`, "create index if not exists sekali_receipts_age on sekali_receipts (created_at)", positions];
 }
 
-/** Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end. */
+/**
+ * Inserts a receipt, and returns whether its key is new.
+ * A twin waits for the first transaction to end.
+ */
 export async function openReceipt(tx: Tx, id: string, token: string, outcome = ""): Promise<boolean> {
   const sql = tx.dialect === "mysql" ? `insert ignore ${INTO_RECEIPTS}` : `insert ${INTO_RECEIPTS} on conflict do nothing`;
   return (await tx.execute(sql, [id, token, nowSeconds(), outcome])) === 1;
@@ -60,13 +67,19 @@ const OPEN_AND_ADVANCE = `with receipt as (insert ${INTO_RECEIPTS} on conflict d
   moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt ${OR_MOVE.postgresql} returning 1)
   select true as written from receipt union all select true from moved`;
 
-/** Does the work of `openReceipt` and `advance` in one statement, on PostgreSQL. A known key moves no position. */
+/**
+ * Does the work of `openReceipt` and `advance` in one statement, on PostgreSQL.
+ * A known key moves no position.
+ */
 export async function openAndAdvance(tx: Tx, key: string, id: string, token: string, order: Head["order"]): Promise<{ isNew: boolean; isNewest: boolean }> {
   const written = await tx.query(OPEN_AND_ADVANCE, [key, token, nowSeconds(), "", id, token, order.entity, order.position, order.time]);
   return { isNew: written.length > 0, isNewest: written.length > 1 };
 }
 
-/** Stores the outcome. Returns false if the receipt is gone, because its transaction was rolled back. */
+/**
+ * Stores the outcome. Returns false if the receipt is gone, because its transaction was rolled
+ * back.
+ */
 export async function closeReceipt(tx: Tx, id: string, token: string, outcome: string, isLast = false): Promise<boolean> {
   return (await tx.execute("update sekali_receipts set outcome = ? where id = ? and token = ?", [outcome, id, token], isLast)) === 1;
 }
@@ -82,7 +95,10 @@ export async function claimReceipt(tx: Tx, id: string, token: string): Promise<s
   return count === 1 ? readReceipt(tx, id) : undefined;
 }
 
-/** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
+/**
+ * Returns whether an earlier handler has stored the key.
+ * A mark tells the keys that the library adds.
+ */
 export async function wasForwarded(tx: Tx, table: string, onceKey: string): Promise<boolean> {
   const mark = digest("once", onceKey);
   const known = await tx.query(`select idempotency_key from ${table} where idempotency_key = ?`, [onceKey]);
@@ -92,7 +108,10 @@ export async function wasForwarded(tx: Tx, table: string, onceKey: string): Prom
   return false;
 }
 
-/** Holds a lock until the transaction ends. The row changes, so a waiter with an older snapshot has to start again. */
+/**
+ * Holds a lock until the transaction ends.
+ * The row changes, so a waiter with an older snapshot has to start again.
+ */
 export async function lock(tx: Tx, id: string, token: string): Promise<void> {
   const orUpdate = tx.dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
   await tx.execute(`${INSERT_POSITION} values (?, ?, '', '', '') ${orUpdate} token = ?`, [id, token, token]);
@@ -104,7 +123,10 @@ export async function readLockToken(tx: Tx, id: string): Promise<string | null> 
   return row ? String(Object.values(row)[0]) : null;
 }
 
-/** Takes a lock as `lock` does. Returns false if another event has committed under it since `readLockToken` returned `seen`. */
+/**
+ * Takes a lock as `lock` does. Returns false if another event has committed under it since
+ * `readLockToken` returned `seen`.
+ */
 export async function lockIfUnchanged(tx: Tx, id: string, token: string, seen: string | null): Promise<boolean> {
   if (seen !== null) {
     return (await tx.execute("update sekali_positions set token = ? where id = ? and token = ?", [token, id, seen])) === 1;
@@ -122,8 +144,9 @@ export async function advance(tx: Tx, id: string, token: string, { entity, posit
   const place = [entity, position, time];
   if (tx.dialect !== "mysql") return (await tx.execute(`${insert} ${OR_MOVE[tx.dialect]}`, [id, token, ...place])) === 1;
 
-  // MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused update, so the statement has the row twice,
-  // with different tokens. A new position then counts 3, a moved one 4, and a late event at most 2.
+  // MySQL counts 1 for an insert and 2 for an update. Some drivers also count 1 for a refused
+  // update, so the statement has the row twice, with different tokens. A new position then counts
+  // 3, a moved one 4, and a late event at most 2.
   const rows = [id, "", ...place, id, token, ...place];
   const moves = [...place, position, ...place, entity, ...place, time, ...place];
   return (await tx.execute(`${insert}, (?, ?, ?, ?, ?) ${OR_MOVE_ON_MYSQL}`, [...rows, ...moves])) > 2;

@@ -1,4 +1,7 @@
-/** The `tx` that handlers get: a proxy that shows each of its queries to the guard, and refuses them once the handlers are done. */
+/**
+ * The `tx` that handlers get: a proxy that shows each of its queries to the guard, and refuses them
+ * once the handlers are done.
+ */
 
 import { AsyncResource } from "node:async_hooks";
 import { type Guard, HAS_ENDED } from "./guard.js";
@@ -36,7 +39,10 @@ function call(guard: Guard, name: string, method: Method, values: unknown[]): un
   return guard.start(() => method(...values.map((value) => (typeof value === "function" ? AsyncResource.bind(value as Method) : value))));
 }
 
-/** Returns whether a method's result is a query that starts when it is awaited, or one of Drizzle's steps towards such a query. */
+/**
+ * Returns whether a method's result is a query that starts when it is awaited, or one of Drizzle's
+ * steps towards such a query.
+ */
 function isUnsent(method: string, result: unknown): boolean {
   if (result instanceof Promise) return false;
   const { then, constructor: type } = Object(result);

@@ -1,4 +1,5 @@
-// Each adapter on the database of DATABASE_URL, with the forms in which an application uses its own client.
+// Each adapter on the database of DATABASE_URL, with the forms in which an application uses its own
+// client.
 import { AsyncResource } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";

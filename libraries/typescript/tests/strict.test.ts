@@ -1,4 +1,5 @@
-// The application's own client inside a handler. DATABASE_URL chooses the database, and so the adapters.
+// The application's own client inside a handler.
+// DATABASE_URL chooses the database, and so the adapters.
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -198,7 +199,10 @@ describe.each(stacks)("%s", (name, connect) => {
     await expect(Promise.race([count(), sleep(15_000, "the connection is still held", { ref: false })])).resolves.toBe(0);
   });
 
-  /** Adds a handler with `prepare` and `lock` for the source `remote`. Each run of `prepare` first calls the next of the event's `meanwhile`. */
+  /**
+   * Adds a handler with `prepare` and `lock` for the source `remote`.
+   * Each run of `prepare` first calls the next of the event's `meanwhile`.
+   */
   async function setUpRefresh() {
     const { webhooks, add, count } = await setUp({});
     const owner = randomUUID();

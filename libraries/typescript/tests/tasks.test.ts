@@ -1,4 +1,5 @@
-// `when`, `lock`, tasks, and the requests with an action. The conformance suite has their races and kills.
+// `when`, `lock`, tasks, and the requests with an action.
+// The conformance suite has their races and kills.
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -150,7 +151,10 @@ test("json has plain values, and an event can be cloned", async () => {
   await deliver(webhooks, "shop", "paid", Buffer.from('{"id": 9007199254740993}'));
 });
 
-/** Sets up a handler of each kind. `log` shows the mails, and whether the options of the other handlers were called. */
+/**
+ * Sets up a handler of each kind.
+ * `log` shows the mails, and whether the options of the other handlers were called.
+ */
 async function setUpShop() {
   const { webhooks, receipts } = await setUp();
   const log = [];

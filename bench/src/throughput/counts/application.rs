@@ -1,4 +1,5 @@
-//! A stand-in for an application with one handler. It uses no database, so that only Sekali's work is counted.
+//! A stand-in for an application with one handler.
+//! It uses no database, so that only Sekali's work is counted.
 
 use axum::Router;
 use bytes::Bytes;

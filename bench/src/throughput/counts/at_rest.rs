@@ -1,7 +1,8 @@
 //! Counts the bytes that an event keeps on PostgreSQL if it arrives alone, as most do.
 //!
-//! The figure is the growth of the tables with their indexes over many events. PostgreSQL uses the space of a row's former version
-//! again only after a vacuum. Its own would come at most once a minute, so this runs one at about the same share of dead rows.
+//! The figure is the growth of the tables with their indexes over many events. PostgreSQL uses the
+//! space of a row's former version again only after a vacuum. Its own would come at most once a
+//! minute, so this runs one at about the same share of dead rows.
 
 use sekali_model::clock::Clock;
 
@@ -54,7 +55,8 @@ pub(super) async fn measure(harness: &mut Harness<'_>) -> Result<String> {
     Ok(table("Bytes at rest on PostgreSQL", &columns, &rows))
 }
 
-/// Sends events about this many entities one by one, and returns the bytes of one event in each group.
+/// Sends events about this many entities one by one, and returns the bytes of one event in each
+/// group.
 async fn count(product: &Product, entities: usize) -> Result<Vec<String>> {
     const QUEUED: &str = "select count(*) from webhook_parcels";
     let signer = Signer::new(Shape::Document)?;

@@ -65,7 +65,8 @@ impl Cost {
         self
     }
 
-    /// Keeps the lower of each count. Periodic work may fall into a round, but nothing makes one cheaper than it is.
+    /// Keeps the lower of each count.
+    /// Periodic work may fall into a round, but nothing makes one cheaper than it is.
     pub(super) fn keep_least(&mut self, other: Self) {
         for (count, amount) in other.0 {
             let least = self.0.entry(count).or_insert(amount);

@@ -16,7 +16,8 @@ pub(super) fn prepare(db: &BenchDatabase) {
     }
 }
 
-/// Keeps InnoDB from purging old versions while the session lives. It would log that in a later round.
+/// Keeps InnoDB from purging old versions while the session lives.
+/// It would log that in a later round.
 pub(super) fn prevent_purge(db: &BenchDatabase) -> Result<Option<Session>> {
     let BenchDatabase::MySql(_) = db else {
         return Ok(None);

@@ -1,7 +1,8 @@
 //! Counts the statements of a node that gets no events, and reads what else it holds.
 //!
-//! The nodes run side by side. Each has the console and alerts, and has applied one event. The count starts two minutes later, and
-//! lasts `--minutes`. The default of ten includes all that a node does periodically, except a daily scan for old rows.
+//! The nodes run side by side. Each has the console and alerts, and has applied one event. The
+//! count starts two minutes later, and lasts `--minutes`. The default of ten includes all that a
+//! node does periodically, except a daily scan for old rows.
 
 use std::time::Duration;
 

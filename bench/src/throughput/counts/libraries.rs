@@ -1,6 +1,7 @@
 //! Counts the round trips that each library adds to an event with one `latest` handler.
 //!
-//! The handler is empty, so all that the application sends to its database is the library's, `begin` and `commit` included.
+//! The handler is empty, so all that the application sends to its database is the library's,
+//! `begin` and `commit` included.
 
 use super::table;
 use crate::error::Result;
@@ -43,7 +44,8 @@ async fn count(language: Language, store: Store, servers: &mut Servers) -> Resul
     let mode = Mode::Handlers(application.address.port());
     let product = Product::start(mode, BenchDatabase::File, 0)?;
 
-    // The first event only opens the application's connection. The third is a newer one of the second's entity.
+    // The first event only opens the application's connection.
+    // The third is a newer one of the second's entity.
     let events = [0, 1, ENTITIES + 1];
     let mut round_trips = Vec::new();
     for first in events {

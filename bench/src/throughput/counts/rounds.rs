@@ -1,8 +1,9 @@
 //! Makes a receiver do exactly the same work in each round.
 //!
-//! A batch is whatever arrives during the previous commit. So the database is held while two duplicates, the *plugs*, occupy
-//! admission. The batch queues up behind them, and their own cost is subtracted. The only worker is reserved for a plug,
-//! so it has to claim the batch, as it does at full load.
+//! A batch is whatever arrives during the previous commit. So the database is held while two
+//! duplicates, the *plugs*, occupy admission. The batch queues up behind them, and their own cost
+//! is subtracted. The only worker is reserved for a plug, so it has to claim the batch, as it does
+//! at full load.
 
 use std::time::Duration;
 
@@ -180,7 +181,8 @@ impl<'c> Subject<'c> {
         for _ in 0..WARM_UP_ROUNDS {
             self.round(len).await?;
         }
-        // At least one round must be free of periodic work. In a single event's instructions, even a timer shows.
+        // At least one round must be free of periodic work.
+        // In a single event's instructions, even a timer shows.
         let rounds = match (&self.callgrind, len) {
             (None, _) => 9,
             (Some(_), 1) => 15,
@@ -264,7 +266,8 @@ impl<'c> Subject<'c> {
         self.session.wait_for_zero(&unfinished).await
     }
 
-    /// Sends one event alone, or any other number behind the plugs, and waits until they are applied.
+    /// Sends one event alone, or any other number behind the plugs, and waits until they are
+    /// applied.
     async fn deliver(&mut self, len: usize) -> Result<()> {
         let events = self.next_events(len);
         if let [alone] = events[..] {

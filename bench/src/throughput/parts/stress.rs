@@ -1,4 +1,5 @@
-//! Parts that compare Sekali with itself under stress: many sources, slow effects, sustained load and large inboxes.
+//! Parts that compare Sekali with itself under stress: many sources, slow effects, sustained load
+//! and large inboxes.
 
 use crate::contender::ContenderKind;
 use crate::part::{ADMIT, APPLY, Case, Part, Ratio, Scenario};

@@ -167,7 +167,8 @@ async fn parse_call<Q: EndpointInput>(
         .iter()
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
 
-    // A change takes its input from the JSON body, and a read from the query. Both add the parameters of the path.
+    // A change takes its input from the JSON body, and a read from the query.
+    // Both add the parameters of the path.
     let input = if is_change {
         let body = read_body(body, MAX_BODY_BYTES).await.map_err(invalid)?;
         actor.request = request_key(&actor.person, &parts, &body)?;

@@ -56,7 +56,8 @@ struct Events {
     events: Vec<EventRow>,
     /// The value of `before` for the next page. Null if no more events can match.
     next: Option<i64>,
-    /// The numbers of the events that were not searched for `text`, because their bodies are damaged.
+    /// The numbers of the events that were not searched for `text`, because their bodies are
+    /// damaged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     damaged: Vec<i64>,
 }
@@ -89,7 +90,8 @@ struct EventLookup {
     id: String,
     /// The source, if the id is ambiguous.
     source: Option<String>,
-    /// Whether to include the body. Private values stay hidden, and the access is recorded in the audit log.
+    /// Whether to include the body. Private values stay hidden, and the access is recorded in the
+    /// audit log.
     #[serde(default)]
     body: bool,
 }
@@ -142,7 +144,8 @@ struct RedriveAll {
 struct Redriven {
     /// The number of events that will be retried.
     count: usize,
-    /// The number of events that were skipped, because a later event of their entity was applied first. Absent if none.
+    /// The number of events that were skipped, because a later event of their entity was applied
+    /// first. Absent if none.
     #[serde(skip_serializing_if = "Option::is_none")]
     overtaken: Option<usize>,
     /// Explains the skipped events.
@@ -210,7 +213,8 @@ async fn dismiss_event(call: ApiCall<DismissOne>) -> ApiResult<Changed> {
     Ok(Changed { count: 1 })
 }
 
-/// A request to accept or dismiss a variant, which is different content under a known event id, or a known body under a new one.
+/// A request to accept or dismiss a variant, which is different content under a known event id, or
+/// a known body under a new one.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct VariantAction {

@@ -1,7 +1,8 @@
 //! The examples in the OpenAPI document.
 //!
-//! `examples.json` has an `input` and an `output` for each operation id. A string such as `"@event"` is replaced by
-//! that entry of `rows`. Tests send the inputs to a server, and compare the outputs with their schemas.
+//! `examples.json` has an `input` and an `output` for each operation id. A string such as
+//! `"@event"` is replaced by that entry of `rows`. Tests send the inputs to a server, and compare
+//! the outputs with their schemas.
 
 use std::sync::LazyLock;
 

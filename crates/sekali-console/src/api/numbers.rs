@@ -1,8 +1,10 @@
 //! Adds a twin field beside each integer that can exceed 2^53, which JavaScript would round.
 //!
-//! A twin has the same value in a safe form: `occurred_at_ms` has milliseconds, and `version_str` is a string.
+//! A twin has the same value in a safe form: `occurred_at_ms` has milliseconds, and `version_str`
+//! is a string.
 //!
-//! The store's rows are public structs that cannot get new fields, so twins are added to their JSON, by field name.
+//! The store's rows are public structs that cannot get new fields, so twins are added to their
+//! JSON, by field name.
 
 use serde_json::{Value, json};
 
@@ -36,7 +38,8 @@ pub(super) fn add_twins(value: &mut Value) {
 
 /// Returns the name and the value of a field's twin, if the field needs one.
 fn twin(name: &str, value: &Value) -> Option<(String, Value)> {
-    // The name alone is not enough, because some objects are keyed by source id, and a source may be called `version`.
+    // The name alone is not enough, because some objects are keyed by source id, and a source may
+    // be called `version`.
     let number = if value.is_null() {
         None
     } else {

@@ -126,7 +126,8 @@ fn request(input: &Value, path: &str, is_change: bool, is_list: bool, example: &
         required.is_some_and(|required| required.iter().any(|known| known == name))
     };
 
-    // A change takes everything but its path parameters as members of the JSON body. The example is split in the same way.
+    // A change takes everything but its path parameters as members of the JSON body.
+    // The example is split in the same way.
     let mut parameters = Vec::new();
     let mut members = Map::new();
     let mut body = example.as_object().cloned().unwrap_or_default();

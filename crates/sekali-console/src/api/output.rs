@@ -59,7 +59,8 @@ pub(super) struct Page<L> {
 }
 
 impl<T> Page<Vec<T>> {
-    /// Keeps the first `limit` rows. Callers read one row more, which shows whether there is a next page.
+    /// Keeps the first `limit` rows. Callers read one row more, which shows whether there is a next
+    /// page.
     pub(super) fn first(mut rows: Vec<T>, limit: i64, after: impl FnOnce(&T) -> NextPage) -> Self {
         let has_more = rows.len() > limit as usize;
         rows.truncate(limit as usize);
@@ -104,7 +105,8 @@ impl<L: BareList> EndpointOutput for Page<L> {
     }
 }
 
-/// Returns the URL of the next page, with the request's filters. It has no host, because a proxy may have rewritten `Host`.
+/// Returns the URL of the next page, with the request's filters.
+/// It has no host, because a proxy may have rewritten `Host`.
 fn next_url(path: &str, query: &[(String, String)], next: &[(&str, String)]) -> String {
     let kept = query
         .iter()

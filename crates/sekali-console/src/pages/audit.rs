@@ -1,6 +1,7 @@
 //! The audit log: who changed or viewed what, in the console, the API or the command line.
 //!
-//! The table has no index but its primary key. Entries are filtered here and not in SQL, so that a search matches the displayed text.
+//! The table has no index but its primary key.
+//! Entries are filtered here and not in SQL, so that a search matches the displayed text.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ const PAGE_LEN: usize = 100;
 const BATCH_LEN: usize = 1000;
 /// The most queries for one page.
 const MAX_BATCHES: usize = 10;
-/// How far the entries' times may differ from the order of their ids. An entry gets its time before it gets its id.
+/// How far the entries' times may differ from the order of their ids.
+/// An entry gets its time before it gets its id.
 const MAX_DISORDER_MS: i64 = 120_000;
 
 /// The plain words for each action code.
@@ -222,7 +224,8 @@ fn row(entry: &AuditRow) -> Vec<Markup> {
     ]
 }
 
-/// Formats a subject for display. A JSON filter becomes a list of its fields, and any other subject stays as it is.
+/// Formats a subject for display.
+/// A JSON filter becomes a list of its fields, and any other subject stays as it is.
 fn readable(subject: &str) -> String {
     let Ok(Value::Object(fields)) = serde_json::from_str::<Value>(subject) else {
         return subject.to_owned();

@@ -1,4 +1,5 @@
-//! Bar charts over time. The bars are SVG that stretches, and the labels are HTML, which stays readable at any width.
+//! Bar charts over time. The bars are SVG that stretches, and the labels are HTML, which stays
+//! readable at any width.
 
 use jiff::Timestamp;
 use maud::{Markup, html};
@@ -223,7 +224,8 @@ impl Chart {
     }
 }
 
-/// Returns a round number for the top of an axis. The number is even, because the axis also shows its half.
+/// Returns a round number for the top of an axis.
+/// The number is even, because the axis also shows its half.
 fn round_up(highest: i64) -> i64 {
     let step = 10_i64.pow(highest.ilog10()).max(2);
     (highest + step - 1) / step * step

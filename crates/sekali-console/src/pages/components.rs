@@ -48,7 +48,8 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
     }
 }
 
-/// Renders the part of a page that its filters choose. The script replaces it when a filter changes.
+/// Renders the part of a page that its filters choose.
+/// The script replaces it when a filter changes.
 pub(super) fn filtered(content: Markup) -> Markup {
     html! { div #filtered { (content) } }
 }
@@ -66,7 +67,8 @@ pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! { dl { @for (name, value) in known { dt { (name) } dd { (value) } } } }
 }
 
-/// Renders a value to which the script adds a copy button. It does that for any element with `data-copy`.
+/// Renders a value to which the script adds a copy button.
+/// It does that for any element with `data-copy`.
 pub(super) fn copyable(value: &str) -> Markup {
     html! { code data-copy=(value) { (value) } }
 }
@@ -102,7 +104,8 @@ pub(super) fn advice(text: &str) -> Markup {
     }
 }
 
-/// Renders Unix milliseconds as a relative time, with UTC on hover. The script keeps it current and adds local time.
+/// Renders Unix milliseconds as a relative time, with UTC on hover.
+/// The script keeps it current and adds local time.
 pub(super) fn at(at_ms: i64) -> Markup {
     let (utc, age_ms) = (time(at_ms), Clock::System.now_ms().saturating_sub(at_ms));
     html! {
@@ -116,7 +119,8 @@ pub(super) fn at(at_ms: i64) -> Markup {
     }
 }
 
-/// Renders the time of the next attempt, or "due now" if that time has passed and the attempt waits for its turn.
+/// Renders the time of the next attempt, or "due now" if that time has passed and the attempt waits
+/// for its turn.
 pub(super) fn due_at(at_ms: i64) -> Markup {
     if at_ms > Clock::System.now_ms() {
         at(at_ms)
@@ -146,7 +150,8 @@ pub(super) fn status(code: &str) -> Markup {
 
 /// Returns the code to display for an event or an attempt.
 ///
-/// That is its status, except that `processed` becomes `unchanged` if no row changed. Otherwise it would be labelled "applied".
+/// That is its status, except that `processed` becomes `unchanged` if no row changed.
+/// Otherwise it would be labelled "applied".
 pub(super) fn shown_status<'c>(status: &'c str, reason: Option<&'c str>) -> &'c str {
     let is_processed = status == Status::Processed.code();
     reason
@@ -154,7 +159,8 @@ pub(super) fn shown_status<'c>(status: &'c str, reason: Option<&'c str>) -> &'c 
         .unwrap_or(status)
 }
 
-/// Returns the label of a status or outcome. If an event's result has the same meaning, the label is that of the result.
+/// Returns the label of a status or outcome.
+/// If an event's result has the same meaning, the label is that of the result.
 pub(super) fn status_label(code: &str) -> String {
     match code {
         "processed" => "applied",
@@ -187,7 +193,8 @@ pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str
     )
 }
 
-/// Renders a type or another name, which never breaks inside a word. If it is truncated, hovering shows all of it.
+/// Renders a type or another name, which never breaks inside a word.
+/// If it is truncated, hovering shows all of it.
 pub(super) fn name(text: &str) -> Markup {
     html! { @if !text.is_empty() { span.name title=(text) { (text) } } }
 }

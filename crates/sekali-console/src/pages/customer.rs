@@ -115,7 +115,8 @@ fn look_further(why: &str, stop: LookedBack, further: &str) -> Markup {
     }
 }
 
-/// Warns that the customer's newest events may be missing, because their objects are not fetched yet.
+/// Warns that the customer's newest events may be missing, because their objects are not fetched
+/// yet.
 fn waiting_notices(timeline: &Timeline) -> Markup {
     let notices = [
         ("source", &*timeline.source),
@@ -155,7 +156,8 @@ fn owner(timeline: &Timeline) -> Markup {
     html! { "of " (timeline.source) @if !timeline.scope.is_empty() { ", tenant " (timeline.scope) } }
 }
 
-/// Returns the path of a customer's page. The path lists the events that were found in bodies, so that the next page has them too.
+/// Returns the path of a customer's page.
+/// The path lists the events that were found in bodies, so that the next page has them too.
 fn page(timeline: &Timeline, more: &[(&str, &str)]) -> String {
     let found = Vec::from_iter(timeline.found.iter().map(i64::to_string)).join(",");
     let customer = [

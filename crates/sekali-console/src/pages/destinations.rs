@@ -156,7 +156,8 @@ fn page(id: &str) -> String {
     format!("/destinations/{}", url_encode(id))
 }
 
-/// Renders the configured destinations, and those that are no longer configured but still have messages.
+/// Renders the configured destinations, and those that are no longer configured but still have
+/// messages.
 pub(super) async fn list(console: &ConsoleState, visitor: &Visitor, health: &Health) -> PageResult {
     let configured = console
         .destinations

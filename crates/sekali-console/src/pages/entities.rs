@@ -1,4 +1,5 @@
-//! The lists of entities: the recently changed ones, all of one source, and those that wait for a version.
+//! The lists of entities: the recently changed ones, all of one source, and those that wait for a
+//! version.
 
 use std::sync::Arc;
 

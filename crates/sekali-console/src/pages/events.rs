@@ -32,13 +32,15 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
     let fields = filters::in_use(query(request));
     let mut which: EventQuery = read(fields.clone())?;
 
-    // Sekali's own alerts are events too. They are hidden unless the user filters by source, id, entity or type.
+    // Sekali's own alerts are events too.
+    // They are hidden unless the user filters by source, id, entity or type.
     let names_events = [&which.source, &which.id, &which.entity, &which.event_type]
         .iter()
         .any(|filter| filter.is_some());
     which.hides_alerts = !names_events && console.sources.get(ALERTS).is_some();
 
-    // Each change would be listed twice, as its notice and as its event. A user who asks for notices still gets them all.
+    // Each change would be listed twice, as its notice and as its event.
+    // A user who asks for notices still gets them all.
     which.hides_fetched_notices =
         which.id.is_none() && which.event_type.as_deref() != Some(NOTICE_TYPE);
 
@@ -88,7 +90,8 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
         }
     };
     let list = html! {
-        // While the user reads the list, the script leaves its rows in place and shows this link instead.
+        // While the user reads the list, the script leaves its rows in place and shows this link
+        // instead.
         div.notice aria-live="polite" { a #new-events .button.primary href=(page_below("")) hidden {} }
         div #events data-refresh=[is_live.then_some(2)] { (list) }
     };

@@ -1,4 +1,5 @@
-//! What failed, and why: the failures of effects, handlers and destinations, grouped by source and cause.
+//! What failed, and why: the failures of effects, handlers and destinations, grouped by source and
+//! cause.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ const PAGE_LEN: usize = 50;
 struct FailuresQuery {
     /// Empty for all sources.
     source: String,
-    /// Shows only the group that contains this event, and lists its events. A URL cannot name the cause, whose text may be private.
+    /// Shows only the group that contains this event, and lists its events.
+    /// A URL cannot name the cause, whose text may be private.
     like: Option<i64>,
     /// Like `like`, for the group that contains this message.
     like_message: Option<i64>,
@@ -169,7 +171,8 @@ fn part(group: &FailureGroup) -> Markup {
     }
 }
 
-/// Describes why a group's events failed. For a cause that the health check knows, it uses the same text and advice.
+/// Describes why a group's events failed.
+/// For a cause that the health check knows, it uses the same text and advice.
 fn cause(group: &FailureGroup, result: ResultKind) -> String {
     let reason = Reason::from_code(&group.reason);
     let known = reason
@@ -178,7 +181,8 @@ fn cause(group: &FailureGroup, result: ResultKind) -> String {
     match (known, group.detail, reason) {
         (Some(cause), ..) => format!("{cause}; {}.", cause.advice()),
         (None, Some(detail), _) => detail.sentence().to_owned(),
-        // The usual sentence for this reason calls the refusal permanent, which is wrong for a message that is retried.
+        // The usual sentence for this reason calls the refusal permanent, which is wrong for a
+        // message that is retried.
         (None, None, Some(Reason::MessageRefused)) if result == ResultKind::Retrying => {
             "it refuses the message.".to_owned()
         }

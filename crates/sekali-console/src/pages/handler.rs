@@ -1,4 +1,5 @@
-//! The steps that page handlers share: checking the session, reading a form, and building the response.
+//! The steps that page handlers share: checking the session, reading a form, and building the
+//! response.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,7 +27,8 @@ use crate::state::ConsoleState;
 /// The size limit of a form.
 const MAX_FORM_BYTES: usize = 64 << 10;
 
-/// How long a page waits for the health check and the tabs' counts. After that, the page is shown without them.
+/// How long a page waits for the health check and the tabs' counts.
+/// After that, the page is shown without them.
 const HEALTH_TIMEOUT: Timeout = Timeout::seconds(3);
 
 /// A page's main content, or the reason it cannot be shown.
@@ -78,7 +80,8 @@ pub(super) fn html_response(page: &Markup) -> Response {
     (headers, escape_text(page)).into_response()
 }
 
-/// Escapes unsafe characters between a page's tags. Attributes stay as they are, so that forms send back the real values.
+/// Escapes unsafe characters between a page's tags.
+/// Attributes stay as they are, so that forms send back the real values.
 fn escape_text(page: &Markup) -> String {
     let mut html = String::with_capacity(page.0.len());
     // maud writes angle brackets only around tags.
@@ -128,7 +131,8 @@ pub(super) async fn render_with_health(
     }
 }
 
-/// Returns the logged-in user. Without a session, the error is a redirect to the login page, which leads back to this page.
+/// Returns the logged-in user. Without a session, the error is a redirect to the login page, which
+/// leads back to this page.
 async fn visitor(console: &ConsoleState, request: &Parts) -> Result<Visitor, Response> {
     let found = console.visitor(&request.headers).await;
     found

@@ -16,10 +16,11 @@ use crate::input::fields;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-/// Reads the form of a login or logout, unless a browser sent it from another origin. Scripts send no `Origin` and need no key.
+/// Reads the form of a login or logout, unless a browser sent it from another origin.
+/// Scripts send no `Origin` and need no key.
 ///
-/// Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost, and a proxy may rewrite `Host`. If neither header shows
-/// that the form comes from the console, the form has to carry `key`.
+/// Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost, and a proxy may rewrite `Host`.
+/// If neither header shows that the form comes from the console, the form has to carry `key`.
 async fn same_origin_form(
     request: Request,
     key: Option<&str>,

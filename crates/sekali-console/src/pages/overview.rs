@@ -89,7 +89,8 @@ async fn render_overview(
     })
 }
 
-/// Renders a page with only the health verdict. The script polls it on pages that do not refresh themselves.
+/// Renders a page with only the health verdict.
+/// The script polls it on pages that do not refresh themselves.
 pub(super) async fn verdict(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&console, &request, "Verdict", async |_| Ok(html! {})).await
 }

@@ -1,4 +1,5 @@
-//! Refused deliveries: those that are lost, the requests that were kept, and the newest of all kinds.
+//! Refused deliveries: those that are lost, the requests that were kept, and the newest of all
+//! kinds.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The link of each health problem. It leads to the button that fixes the problem, or else to the page that explains it.
+//! The link of each health problem.
+//! It leads to the button that fixes the problem, or else to the page that explains it.
 
 use sekali_model::text::url_encode;
 use sekali_status::health::{Health, HealthProblem, ProblemKind};

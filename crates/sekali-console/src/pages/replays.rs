@@ -38,7 +38,8 @@ struct ReplayFields {
     until: Option<String>,
     destination: Option<String>,
     force: Option<String>,
-    /// The sequence number at which the count ended. Events that arrive after the count are not replayed.
+    /// The sequence number at which the count ended.
+    /// Events that arrive after the count are not replayed.
     before: Option<i64>,
     /// The number of events that were counted, for the progress bar.
     count: Option<i64>,
@@ -138,7 +139,8 @@ async fn render_replay(
     id: &str,
 ) -> PageResult {
     let fields: ReplayFields = read(query(request))?;
-    // Read the outcome first. Once it is final the page stops refreshing, so the status must not be older than the outcome.
+    // Read the outcome first. Once it is final the page stops refreshing, so the status must not be
+    // older than the outcome.
     let outcome = console.store.read(ReadReplayOutcome::new(id)).await?;
     let replay = console.store.read(ShowReplay::new(id)).await?;
 

@@ -23,11 +23,12 @@ use crate::input::{EventQuery, read};
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-/// The page of an outcome waits one more second between refreshes for every this many events, because reading the outcome of a
-/// larger action costs more.
+/// The page of an outcome waits one more second between refreshes for every this many events,
+/// because reading the outcome of a larger action costs more.
 const EVENTS_PER_REFRESH_SECOND: i64 = 10_000;
 
-/// Renders the form that retries all events of a list, if the visitor may and the events can be retried.
+/// Renders the form that retries all events of a list, if the visitor may and the events can be
+/// retried.
 pub(super) async fn form_for_list(
     console: &ConsoleState,
     visitor: &Visitor,
@@ -114,7 +115,8 @@ pub(super) fn form_for_listed(
     destination: Option<&str>,
     seqs: &[i64],
 ) -> Markup {
-    // The separator is a dot because a form does not percent-encode it. That keeps the largest group within the form size limit.
+    // The separator is a dot because a form does not percent-encode it.
+    // That keeps the largest group within the form size limit.
     let listed = seqs
         .iter()
         .map(i64::to_string)
@@ -154,7 +156,8 @@ pub(super) async fn redrive(
     request: Request,
 ) -> Response {
     submit_and_redirect(&console, request, async |form| {
-        // The form has either a list of sequence numbers, or a filter with the bounds of what was counted.
+        // The form has either a list of sequence numbers, or a filter with the bounds of what was
+        // counted.
         let receipt = if let Some(listed) = form.fields.get("seqs") {
             let seqs: Vec<i64> = listed
                 .split('.')

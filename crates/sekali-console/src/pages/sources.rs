@@ -1,4 +1,5 @@
-//! The configured sources, each with its event types and with the problems that an operator can dismiss.
+//! The configured sources, each with its event types and with the problems that an operator can
+//! dismiss.
 
 use std::sync::Arc;
 

@@ -113,8 +113,8 @@ impl TableColumn {
         })
     }
 
-    /// Suggests a value source that could fill the column in a new row, as an application would. Returns `None` if there is no
-    /// sensible value, as for a column that refers to another table.
+    /// Suggests a value source that could fill the column in a new row, as an application would.
+    /// Returns `None` if there is no sensible value, as for a column that refers to another table.
     #[doc(hidden)]
     pub fn starting_value(&self) -> Option<&'static str> {
         let is_id = self.name.to_ascii_lowercase().ends_with("_id") || self.name.ends_with("Id");
@@ -135,7 +135,8 @@ impl TableColumn {
         })
     }
 
-    /// Returns whether the column is SQLite's `integer` primary key, which auto-increments implicitly.
+    /// Returns whether the column is SQLite's `integer` primary key, which auto-increments
+    /// implicitly.
     pub(crate) fn is_row_number(&self, vendor: Vendor) -> bool {
         vendor == Vendor::Sqlite && self.is_primary && self.type_name == "integer"
     }
@@ -155,7 +156,8 @@ pub struct UniqueIndex {
     pub is_usable: bool,
 }
 
-// Each list has the queries for SQLite, PostgreSQL and MySQL. All three return the same column names.
+// Each list has the queries for SQLite, PostgreSQL and MySQL.
+// All three return the same column names.
 const COLUMNS: [&str; 3] = [SQLITE_COLUMNS, POSTGRES_COLUMNS, MYSQL_COLUMNS];
 
 const SQLITE_COLUMNS: &str = r#"
@@ -170,11 +172,12 @@ const SQLITE_COLUMNS: &str = r#"
     from pragma_table_xinfo(?)
     order by cid"#;
 
-/// `base` unwraps domains and arrays, one step per row. Its deepest row is the declared type: a domain over
-/// `varchar(9)[]` gives `character varying(9)[]`, and an enum gives its labels, as in `enum('new','paid')`.
+/// `base` unwraps domains and arrays, one step per row. Its deepest row is the declared type: a
+/// domain over `varchar(9)[]` gives `character varying(9)[]`, and an enum gives its labels, as in
+/// `enum('new','paid')`.
 ///
-/// `pg_get_expr` waits for the lock of the table that it is given. So it gets the table only for a computed column, whose expression
-/// cannot be printed without it.
+/// `pg_get_expr` waits for the lock of the table that it is given.
+/// So it gets the table only for a computed column, whose expression cannot be printed without it.
 const POSTGRES_COLUMNS: &str = "
     select a.attname::text as column_name,
         case t.typtype when 'e' then 'enum' else lower(format_type(a.atttypid, null)) end as type_name,

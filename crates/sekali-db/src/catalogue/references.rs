@@ -18,7 +18,8 @@ pub struct ForeignKey {
 }
 
 impl ForeignKey {
-    /// Returns whether row-level security may hide a parent row from this role. The foreign key's own check sees all rows.
+    /// Returns whether row-level security may hide a parent row from this role.
+    /// The foreign key's own check sees all rows.
     #[doc(hidden)]
     pub async fn may_hide_parents(&self, conn: &mut Conn<'_>) -> Result<bool, DbError> {
         let Conn::Postgres { .. } = conn else {
@@ -97,7 +98,8 @@ pub async fn read_foreign_keys(
     Ok(keys.collect())
 }
 
-/// Lists the tables that have a foreign key to this table. That includes the table itself, if it refers to itself.
+/// Lists the tables that have a foreign key to this table.
+/// That includes the table itself, if it refers to itself.
 pub async fn read_referrers(conn: &mut Conn<'_>, table: &str) -> Result<Vec<String>, DbError> {
     query_catalogue(conn, table, REFERRERS, |row| row.get("referrer")).await
 }

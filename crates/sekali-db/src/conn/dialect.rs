@@ -20,22 +20,25 @@ impl Conn<'_> {
         !matches!(self, Self::MySql { .. })
     }
 
-    /// Returns whether the database uses a loose index scan to list the distinct values of an index.
+    /// Returns whether the database uses a loose index scan to list the distinct values of an
+    /// index.
     #[doc(hidden)]
     pub fn has_loose_index_scan(&self) -> bool {
         matches!(self, Self::MySql { .. })
     }
 
-    /// Returns whether statements run in this process. They then need no round trip, but block all other writes.
+    /// Returns whether statements run in this process.
+    /// They then need no round trip, but block all other writes.
     #[doc(hidden)]
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Sqlite { .. })
     }
 
-    /// Returns whether the role has a privilege (`select`, `insert` or `delete`) on one of Sekali's tables.
+    /// Returns whether the role has a privilege (`select`, `insert` or `delete`) on one of Sekali's
+    /// tables.
     ///
-    /// Callers ask first because on PostgreSQL a refused statement aborts the transaction. On MySQL, this function tries a statement
-    /// that matches no row.
+    /// Callers ask first because on PostgreSQL a refused statement aborts the transaction.
+    /// On MySQL, this function tries a statement that matches no row.
     #[doc(hidden)]
     pub async fn may(&mut self, privilege: &str, table: &str) -> Result<bool, DbError> {
         const ON_POSTGRES: &str = "select has_table_privilege(?, ?)";
@@ -60,11 +63,12 @@ impl Conn<'_> {
         }
     }
 
-    /// Runs an insert of zero rows, which fails if the role may not insert. `table` is one of Sekali's and has a column `source`.
+    /// Runs an insert of zero rows, which fails if the role may not insert.
+    /// `table` is one of Sekali's and has a column `source`.
     #[doc(hidden)]
     pub async fn insert_nothing(&mut self, table: &str) -> Result<(), DbError> {
-        // MariaDB requires a value for each column without a default, even if there are no rows. PostgreSQL refuses a value for an
-        // identity column.
+        // MariaDB requires a value for each column without a default, even if there are no rows.
+        // PostgreSQL refuses a value for an identity column.
         let sql = match self {
             Self::MySql { .. } => format!("insert into {table} select * from {table} where 1 = 0"),
             Self::Sqlite { .. } | Self::Postgres { .. } => {
@@ -74,14 +78,17 @@ impl Conn<'_> {
         self.execute(&sql, &[]).await.map(drop)
     }
 
-    /// Returns whether a failed statement aborts the transaction. If so, a caller cannot run a statement just to see if it works.
+    /// Returns whether a failed statement aborts the transaction.
+    /// If so, a caller cannot run a statement just to see if it works.
     pub fn aborts_on_errors(&self) -> bool {
         matches!(self, Self::Postgres { .. })
     }
 
-    /// Returns whether the role may update a column of a table that Sekali both inserts into and updates.
+    /// Returns whether the role may update a column of a table that Sekali both inserts into and
+    /// updates.
     ///
-    /// Only PostgreSQL is asked. On MySQL, an insert that skips existing rows already needs that privilege on all columns.
+    /// Only PostgreSQL is asked. On MySQL, an insert that skips existing rows already needs that
+    /// privilege on all columns.
     #[doc(hidden)]
     pub async fn may_update(&mut self, table: &str, column: &str) -> Result<bool, DbError> {
         const GRANTED: &str = "select 1 where has_column_privilege(?, ?, 'update')";

@@ -7,7 +7,8 @@ use crate::error::DbError;
 use crate::rows::ValueRows;
 use crate::value::Value;
 
-/// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the `key_len` key columns.
+/// Returns the id of each input row that was inserted.
+/// Each row in `new` has the id, followed by the `key_len` key columns.
 #[expect(clippy::disallowed_methods, reason = "each insert has its own key")]
 pub(super) fn inserted_ids<'r>(
     new: impl ExactSizeIterator<Item = Row<'r>>,

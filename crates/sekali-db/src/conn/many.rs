@@ -10,10 +10,11 @@ use crate::rows::{BulkWrite, Insert, NativeStatement, Select, ValueRows};
 use crate::value::Value;
 
 impl Conn<'_> {
-    /// Inserts the rows that do not exist yet. Returns the id of each new row, and `None` for each existing one.
+    /// Inserts the rows that do not exist yet.
+    /// Returns the id of each new row, and `None` for each existing one.
     ///
-    /// The first `key_len` columns identify a row. MySQL does not report which rows are new, so there the last column must
-    /// hold a marker that is unique to this insert.
+    /// The first `key_len` columns identify a row. MySQL does not report which rows are new, so
+    /// there the last column must hold a marker that is unique to this insert.
     #[doc(hidden)]
     pub async fn insert_new(
         &mut self,
@@ -44,7 +45,8 @@ impl Conn<'_> {
         }
     }
 
-    /// Runs `changes` like [`Self::change_all`], and inserts one row in the same round trip. Also returns that row's id.
+    /// Runs `changes` like [`Self::change_all`], and inserts one row in the same round trip.
+    /// Also returns that row's id.
     #[doc(hidden)]
     pub async fn insert_after(
         &mut self,
@@ -82,10 +84,11 @@ impl Conn<'_> {
         ))
     }
 
-    /// Runs inserts as a whole transaction in one round trip. Returns the ids that the first and the last insert generated.
+    /// Runs inserts as a whole transaction in one round trip.
+    /// Returns the ids that the first and the last insert generated.
     ///
-    /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB. On a member of a
-    /// cluster it runs nothing, and returns no ids.
+    /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB.
+    /// On a member of a cluster it runs nothing, and returns no ids.
     #[doc(hidden)]
     pub async fn commit_at_once(
         &mut self,
@@ -97,7 +100,8 @@ impl Conn<'_> {
         mysql::commit_at_once(db, *wire, inserts).boxed().await
     }
 
-    /// Runs one bulk write and returns the number of affected rows. MySQL also counts unchanged rows that matched.
+    /// Runs one bulk write and returns the number of affected rows.
+    /// MySQL also counts unchanged rows that matched.
     #[doc(hidden)]
     pub async fn change(&mut self, change: BulkWrite<'_>) -> Result<u64, DbError> {
         Ok(self.change_all(&[change]).await?.into_iter().sum())
@@ -212,7 +216,8 @@ fn non_empty<'w, 'v>(changes: &'w [BulkWrite<'v>]) -> impl Iterator<Item = &'w B
     changes.iter().filter(|change| !change.rows.is_empty())
 }
 
-/// Returns how many rows each write changed. `changed` has counts only for the [`non_empty`] writes, and the others get 0.
+/// Returns how many rows each write changed.
+/// `changed` has counts only for the [`non_empty`] writes, and the others get 0.
 fn counts(changes: &[BulkWrite<'_>], changed: Vec<u64>) -> Vec<u64> {
     let mut changed = changed.into_iter();
     let count = |change: &BulkWrite<'_>| {
@@ -225,7 +230,8 @@ fn counts(changes: &[BulkWrite<'_>], changed: Vec<u64>) -> Vec<u64> {
     changes.iter().map(count).collect()
 }
 
-/// Returns the index of the input row that a result row belongs to. Servers number the input rows from 1.
+/// Returns the index of the input row that a result row belongs to.
+/// Servers number the input rows from 1.
 fn input_index(row: &Row<'_>) -> Result<usize, DbError> {
     let number: i64 = NamedRow::new(row).get("n")?;
     Ok(usize::try_from(number - 1).unwrap_or_default())

@@ -1,8 +1,8 @@
-//! Runs statements on MySQL and MariaDB. Inserts send their rows as literals, other bulk statements as one JSON
-//! document.
+//! Runs statements on MySQL and MariaDB.
+//! Inserts send their rows as literals, other bulk statements as one JSON document.
 //!
-//! Several statements can share one packet, and so one round trip. MariaDB gets the statements of a short packet as one [`block`].
-//! Apart from that, only features that both servers have are used.
+//! Several statements can share one packet, and so one round trip. MariaDB gets the statements of a
+//! short packet as one [`block`]. Apart from that, only features that both servers have are used.
 
 use std::fmt::Write as _;
 use std::pin::pin;
@@ -51,7 +51,8 @@ fn bound_all<'q>(sql: &str, rows: &ValueRows<'_>) -> MySqlQuery<'q> {
     sqlx::query(AssertSqlSafe(sql.to_owned())).bind(json(rows))
 }
 
-/// Encodes rows as a JSON array of arrays. Bytes become base64. Integers become strings, so that no digit is lost.
+/// Encodes rows as a JSON array of arrays. Bytes become base64.
+/// Integers become strings, so that no digit is lost.
 fn json(rows: &ValueRows<'_>) -> String {
     let mut out = String::with_capacity(rows.len() * 256);
     out.push('[');
@@ -144,8 +145,8 @@ pub(super) async fn change_all(
         .collect();
 
     if block::suits(wire, &statements) {
-        // A block has only one answer, so it must collect the counts with `row_count()`. An insert needs no such call, because
-        // it adds or matches each of its rows.
+        // A block has only one answer, so it must collect the counts with `row_count()`.
+        // An insert needs no such call, because it adds or matches each of its rows.
         let mut counts: Vec<u64> = changes
             .iter()
             .map(|change| change.rows.len() as u64)
@@ -177,7 +178,8 @@ pub(super) fn literal_change(change: &BulkWrite<'_>) -> String {
         .unwrap_or_else(|| literal::rendered(sql, [&Value::Text(&json(&change.rows))]))
 }
 
-/// Runs a query once per input row, in one round trip. Each result starts with its input row's number, from 1.
+/// Runs a query once per input row, in one round trip.
+/// Each result starts with its input row's number, from 1.
 pub(super) async fn fetch_each(
     db: &mut MySqlConnection,
     sql: &str,
@@ -208,8 +210,8 @@ pub(super) async fn insert_new(
         .replacen('?', &literal::rows(rows.iter()), 1);
 
     if rows.len() == 1 {
-        // The server returns the id of a new row, and 0 for an existing one. An existing row that a trigger changed
-        // counts as two affected rows.
+        // The server returns the id of a new row, and 0 for an existing one.
+        // An existing row that a trigger changed counts as two affected rows.
         let done = sqlx::raw_sql(AssertSqlSafe(inserting)).execute(db).await?;
         return Ok(vec![
             i64::try_from(done.last_insert_id())
@@ -218,7 +220,8 @@ pub(super) async fn insert_new(
         ]);
     }
 
-    // All rows have the same marker, so a query right after the insert can select those that the insert created.
+    // All rows have the same marker, so a query right after the insert can select those that the
+    // insert created.
     let marker = rows.iter().next().and_then(|row| row.last().copied());
     let len = i64::try_from(rows.len()).unwrap_or(i64::MAX);
     let marker_and_limit = [marker.unwrap_or(Value::Null(Kind::Key)), len.into()];
@@ -230,8 +233,8 @@ pub(super) async fn insert_new(
     inserted_ids(new.iter().map(|row| Row::MySql(row, 0)), key_len, rows)
 }
 
-/// Resets `last_insert_id`. An insert without new rows keeps the earlier id, and the search for new rows would then
-/// scan from there.
+/// Resets `last_insert_id`. An insert without new rows keeps the earlier id, and the search for new
+/// rows would then scan from there.
 const RESET_LAST_INSERT_ID: &str = "do last_insert_id(9223372036854775807)";
 
 /// The result of one statement in a multi-statement query.
@@ -277,9 +280,11 @@ pub(crate) async fn run_several(
     Ok(all)
 }
 
-/// Runs inserts as a whole transaction in one packet. Returns the ids that the first and the last insert generated.
+/// Runs inserts as a whole transaction in one packet.
+/// Returns the ids that the first and the last insert generated.
 ///
-/// A member of a cluster may roll back between two statements of the packet, so there it runs nothing and returns no ids.
+/// A member of a cluster may roll back between two statements of the packet, so there it runs
+/// nothing and returns no ids.
 pub(super) async fn commit_at_once(
     db: &mut MySqlConnection,
     wire: ConnectionState<'_>,
@@ -317,7 +322,8 @@ pub(super) async fn commit_at_once(
         Ok(ids) => ids,
         Err(error) => {
             let rollback = script(db, &closing(session, CommitMode::Plain, "rollback")).await;
-            // If the rollback fails, the transaction may still be open. An I/O error makes the pool close the connection.
+            // If the rollback fails, the transaction may still be open.
+            // An I/O error makes the pool close the connection.
             rollback.map_err(|_| sqlx::Error::Io(std::io::Error::other(error.to_string())))?;
             return Err(error);
         }

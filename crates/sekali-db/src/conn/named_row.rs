@@ -1,8 +1,9 @@
 //! Reads the columns of a result row by name.
 //!
-//! A plain column keeps its name, without the table's prefix. Every expression needs an alias, because each database names
-//! expressions differently. Choose an alias that is not reserved on MySQL. The alias must also differ from the columns in
-//! `order by`, `group by` and `having`, because the database would read such a column's name as the alias.
+//! A plain column keeps its name, without the table's prefix. Every expression needs an alias,
+//! because each database names expressions differently. Choose an alias that is not reserved on
+//! MySQL. The alias must also differ from the columns in `order by`, `group by` and `having`,
+//! because the database would read such a column's name as the alias.
 
 #![expect(clippy::disallowed_methods, reason = "turns names into positions")]
 
@@ -36,8 +37,8 @@ impl<'r> NamedRow<'r> {
 
     /// Returns the value of a column. Names are compared without regard to case.
     ///
-    /// The search starts after the column that was read last. Any order works, and the query's own order costs one
-    /// comparison per column.
+    /// The search starts after the column that was read last.
+    /// Any order works, and the query's own order costs one comparison per column.
     pub fn get<T: FromColumn>(&self, name: &str) -> Result<T, DbError> {
         let index = self.find(name)?;
         T::from_column(self.row, index)?.ok_or_else(|| unreadable(name, UnexpectedNullError))
@@ -81,7 +82,8 @@ impl<'r> NamedRow<'r> {
     }
 }
 
-/// Wraps the rows of one result. All rows have the same column names, so only the first row is checked for duplicate names.
+/// Wraps the rows of one result. All rows have the same column names, so only the first row is
+/// checked for duplicate names.
 #[derive(Default)]
 pub(super) struct ResultNames {
     are_checked: bool,
@@ -105,7 +107,8 @@ fn unreadable(column: &str, problem: impl Into<sqlx::error::BoxDynError>) -> DbE
     })
 }
 
-/// Reads a [`NamedRow`] into a struct. A field without an expression is read from the column that has the field's name.
+/// Reads a [`NamedRow`] into a struct.
+/// A field without an expression is read from the column that has the field's name.
 ///
 /// ```
 /// # use sekali_db::{NamedRow, error::DbError, from_row};
@@ -166,8 +169,8 @@ impl FromColumn for Vec<u8> {
     }
 }
 
-/// Implements [`FromColumn`] for enums that are stored as codes. A code is always read as an `Option`, because a later release may
-/// have written a code that this release does not know.
+/// Implements [`FromColumn`] for enums that are stored as codes. A code is always read as an
+/// `Option`, because a later release may have written a code that this release does not know.
 macro_rules! codes {
     ($($name:ident::$parse:ident),+) => {$(
         impl FromColumn for Option<$name> {

@@ -1,4 +1,5 @@
-//! Runs statements on PostgreSQL: numbers the placeholders, binds rows as arrays and caches the user's column types.
+//! Runs statements on PostgreSQL: numbers the placeholders, binds rows as arrays and caches the
+//! user's column types.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,12 +20,14 @@ use crate::value::Value;
 /// Selects the server's time in milliseconds UTC.
 pub(super) const NOW: &str = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
 
-/// Selects the id of the oldest open write transaction. Readers have no id, however old their snapshot is.
+/// Selects the id of the oldest open write transaction.
+/// Readers have no id, however old their snapshot is.
 pub(super) const OLDEST_TRANSACTION_ID: &str =
     "select pg_snapshot_xmin(pg_current_snapshot())::text::bigint";
 
-/// Allocates a transaction id. Only a new id is higher than those of all running transactions. A snapshot's `xmax` is
-/// just one past the last completed transaction, and may belong to a running one.
+/// Allocates a transaction id. Only a new id is higher than those of all running transactions. A
+/// snapshot's `xmax` is just one past the last completed transaction, and may belong to a running
+/// one.
 pub(super) const NEXT_TRANSACTION_ID: &str = "select pg_current_xact_id()::text::bigint";
 
 type PostgresQuery<'q> = Query<'q, Postgres, PgArguments>;
@@ -171,7 +174,8 @@ pub(super) async fn change_all(
     change_together(db, changes, None).await
 }
 
-/// Runs bulk writes like [`change_all`]. If `last_id` names a column, the last write returns that column's value instead of a count.
+/// Runs bulk writes like [`change_all`].
+/// If `last_id` names a column, the last write returns that column's value instead of a count.
 pub(super) async fn change_together(
     db: &mut PgConnection,
     changes: &[&BulkWrite<'_>],
@@ -226,7 +230,8 @@ pub(super) async fn check(db: &mut PgConnection, sql: &str) -> Result<(), DbErro
     Ok(())
 }
 
-/// A cache of the column types of the user's tables. Values are bound as text and cast to these types.
+/// A cache of the column types of the user's tables.
+/// Values are bound as text and cast to these types.
 #[derive(Debug, Default)]
 pub struct ColumnTypes {
     cached: Mutex<HashMap<String, CachedTypes>>,

@@ -1,7 +1,7 @@
 //! Reads result rows by position, as integers, text or bytes.
 //!
-//! This is for users' programs, and for queries whose columns are only known at run time. Everything else reads a
-//! [`NamedRow`](super::NamedRow).
+//! This is for users' programs, and for queries whose columns are only known at run time.
+//! Everything else reads a [`NamedRow`](super::NamedRow).
 
 #![expect(clippy::disallowed_methods, reason = "defines these methods")]
 
@@ -12,7 +12,8 @@ use sqlx::{Row as _, TypeInfo as _, ValueRef as _};
 
 use crate::error::DbError;
 
-/// One row of a query result. In a server's row, the `usize` is the number of leading columns to skip.
+/// One row of a query result. In a server's row, the `usize` is the number of leading columns to
+/// skip.
 pub enum Row<'r> {
     /// A row of SQLite.
     Sqlite(&'r rusqlite::Row<'r>),

@@ -20,7 +20,8 @@ pub struct ConnectionState<'c> {
     pub(super) now: Option<i64>,
     /// The statement batches installed in the session.
     pub(crate) functions: &'c SessionFunctions,
-    /// The epoch of table definitions in which a pooled connection prepared its statements. See [`TableWatch`](crate::TableWatch).
+    /// The epoch of table definitions in which a pooled connection prepared its statements.
+    /// See [`TableWatch`](crate::TableWatch).
     pub(crate) prepared_in: Option<&'c AtomicU64>,
     /// The settings of a pooled connection.
     pub(super) session: Option<&'c SessionSettings>,

@@ -6,7 +6,8 @@ use sqlx::{AssertSqlSafe, Column as _, Row};
 use super::Conn;
 use crate::error::DbError;
 
-/// The result of a query. Each value is in the database's own text form. Bytes that are not UTF-8 become `\x` and hex digits.
+/// The result of a query. Each value is in the database's own text form.
+/// Bytes that are not UTF-8 become `\x` and hex digits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextRows {
     /// The names of the columns. A server reports them only if there is a row.
@@ -16,7 +17,8 @@ pub struct TextRows {
 }
 
 impl Conn<'_> {
-    /// Runs a query without parameters. The query is not prepared, because only then does a server send every type as text.
+    /// Runs a query without parameters.
+    /// The query is not prepared, because only then does a server send every type as text.
     #[doc(hidden)]
     pub async fn text_rows(&mut self, sql: &str) -> Result<TextRows, DbError> {
         let query = AssertSqlSafe(sql.to_owned());

@@ -23,12 +23,14 @@ pub enum Cell {
     Int(i64),
     /// A string value, such as a JSON string.
     Text(String),
-    /// Untyped text: the exact digits of a number that is not an `i64`, a list, an object, a form field or a literal.
+    /// Untyped text: the exact digits of a number that is not an `i64`, a list, an object, a form
+    /// field or a literal.
     Raw(String),
 }
 
 impl Cell {
-    /// Converts a JSON value. Returns `None` for a string that cannot be stored, because it has an unpaired surrogate or a NUL.
+    /// Converts a JSON value. Returns `None` for a string that cannot be stored, because it has an
+    /// unpaired surrogate or a NUL.
     pub fn from_json(json: &Json<'_>) -> Option<Self> {
         Some(match json {
             Json::Null => Self::Null,
@@ -60,8 +62,8 @@ impl Cell {
         }
     }
 
-    /// Returns the cell to bind for a placeholder. PostgreSQL fixes the types of a statement's parameters when the statement is first
-    /// prepared, so PostgreSQL always gets text.
+    /// Returns the cell to bind for a placeholder. PostgreSQL fixes the types of a statement's
+    /// parameters when the statement is first prepared, so PostgreSQL always gets text.
     pub(crate) fn bound_on(&self, vendor: Vendor) -> Self {
         match (vendor, self.as_value()) {
             (Vendor::Postgres, Value::Int(number)) => Self::Text(number.to_string()),
@@ -94,7 +96,8 @@ impl fmt::Display for Cell {
         const MAX_CHARS: usize = 120;
         let text = self.to_text().unwrap_or("null".into());
         match (self, text.chars().count()) {
-            // A long value is left out and not truncated, because redaction would not recognise a part of a private value.
+            // A long value is left out and not truncated, because redaction would not recognise a
+            // part of a private value.
             (_, len @ MAX_CHARS..) => write!(f, "a value of {len} characters"),
             (Self::Text(_), _) | (_, 0) => write!(f, "\"{text}\""),
             _ => f.write_str(&text),

@@ -120,12 +120,14 @@ impl ColumnType {
         }
     }
 
-    /// Returns whether a column of this type holds digits after the point. `declared` is the type with its sizes.
+    /// Returns whether a column of this type holds digits after the point.
+    /// `declared` is the type with its sizes.
     pub(crate) fn has_decimals(&self, declared: &str) -> bool {
         matches!(self, Self::Number { .. }) && !declared.replace(' ', "").contains(",0)")
     }
 
-    /// Returns whether the column holds numbers. Booleans count, because MySQL and SQLite store them as numbers.
+    /// Returns whether the column holds numbers.
+    /// Booleans count, because MySQL and SQLite store them as numbers.
     pub fn is_numeric(&self) -> bool {
         matches!(
             self,

@@ -9,7 +9,8 @@ pub(crate) enum Conversion {
     Fits,
     /// This value is written instead.
     Becomes(Cell),
-    /// The value is written as it is, but the database may refuse it. The error message then names it as a possible cause.
+    /// The value is written as it is, but the database may refuse it.
+    /// The error message then names it as a possible cause.
     Doubtful,
     /// The value is not written, for this reason.
     Refused(&'static str),

@@ -1,4 +1,5 @@
-//! Decides whether a column already has a value, even if the database has rounded that value or formats it differently.
+//! Decides whether a column already has a value, even if the database has rounded that value or
+//! formats it differently.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +17,13 @@ pub enum Likeness {
     Same,
     /// The column has another value.
     Different,
-    /// The texts differ, but they may be the same value. Only the database knows how it formats this type.
+    /// The texts differ, but they may be the same value.
+    /// Only the database knows how it formats this type.
     Unknown,
 }
 
-/// Compares a converted value with the text of a stored one. `declared` is the column's type with its sizes.
+/// Compares a converted value with the text of a stored one.
+/// `declared` is the column's type with its sizes.
 pub(crate) fn likeness(
     column: &ColumnType,
     declared: &str,
@@ -71,7 +74,8 @@ fn is_same(column: &ColumnType, declared: &str, written: &str, stored: &str) -> 
         }
         ColumnType::Date | ColumnType::Timestamp { .. } => {
             let written = instant(written)?;
-            // The column may keep fewer decimals of a second, so the times may differ by less than the last stored digit.
+            // The column may keep fewer decimals of a second, so the times may differ by less than
+            // the last stored digit.
             let digits = stored.split_once('.').map_or(0, |(_, rest)| {
                 rest.bytes().take_while(u8::is_ascii_digit).count()
             });
@@ -169,7 +173,8 @@ fn is_same_json(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// Parses a time or a date as nanoseconds since 1970. A time without an offset is in UTC, as Sekali's sessions are.
+/// Parses a time or a date as nanoseconds since 1970.
+/// A time without an offset is in UTC, as Sekali's sessions are.
 fn instant(text: &str) -> Option<i64> {
     match Cell::Raw(text.to_owned()).to_time() {
         Some(time) => parse_time(&format!("{}Z", time.to_utc(Some("Z"))?.replace(' ', "T"))),

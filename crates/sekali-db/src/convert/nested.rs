@@ -17,7 +17,8 @@ pub(super) fn to_json(cell: &Cell, text: &str) -> Conversion {
         // `jsonb` refuses some escapes, such as that of NUL.
         Cell::Raw(_) if text.contains("\\u") && is_json() => Conversion::Doubtful,
         Cell::Raw(_) if is_json() => Conversion::Fits,
-        // Some providers send a JSON document inside a string. Other strings stay strings, even a postcode that is valid JSON.
+        // Some providers send a JSON document inside a string.
+        // Other strings stay strings, even a postcode that is valid JSON.
         Cell::Text(_) if text.trim_start().starts_with(['{', '[']) && is_json() => Conversion::Fits,
         Cell::Text(_) | Cell::Raw(_) => {
             Conversion::Becomes(Cell::Raw(serde_json::Value::from(text).to_string()))
@@ -36,7 +37,8 @@ pub(super) fn to_set(text: &str) -> Conversion {
             Some(members) => Conversion::Becomes(Cell::Text(members.join(","))),
             None => Conversion::Doubtful,
         },
-        // The value is bound as text. MySQL looks up numeric text among the set's members first, but reads a number as a bit mask.
+        // The value is bound as text. MySQL looks up numeric text among the set's members first,
+        // but reads a number as a bit mask.
         _ => Conversion::Becomes(Cell::Text(text.to_owned())),
     }
 }

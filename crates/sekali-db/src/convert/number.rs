@@ -46,8 +46,9 @@ pub(super) fn plain_decimal(text: &str) -> Option<String> {
     shift_decimal(text, 0)
 }
 
-/// Divides a number by ten to the power of `places`, exactly. The result has at least that many decimals: `1990` and 2 give
-/// `19.90`. Returns `None` if the text is not a number, or if the result would be too long.
+/// Divides a number by ten to the power of `places`, exactly. The result has at least that many
+/// decimals: `1990` and 2 give `19.90`. Returns `None` if the text is not a number, or if the
+/// result would be too long.
 pub fn shift_decimal(text: &str, places: u8) -> Option<String> {
     const MAX_ZEROS: u64 = 1000;
     let (digits, exponent) =
@@ -63,7 +64,8 @@ pub fn shift_decimal(text: &str, places: u8) -> Option<String> {
     Some(format!("{sign}{whole}{point}{fraction}"))
 }
 
-/// Splits a number into its digits without trailing zeros and their power of ten: `-1.50e3` is `-15` and 2.
+/// Splits a number into its digits without trailing zeros and their power of ten: `-1.50e3` is
+/// `-15` and 2.
 fn split_decimal(text: &str) -> Option<(String, i64)> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -82,7 +84,8 @@ fn split_decimal(text: &str) -> Option<(String, i64)> {
     Some((digits.to_owned(), i64::from(exponent) + shift))
 }
 
-/// Checks a value for a decimal or float column. The value is never rewritten, so its digits stay as they were sent.
+/// Checks a value for a decimal or float column.
+/// The value is never rewritten, so its digits stay as they were sent.
 pub(super) fn to_number(cell: &Cell, text: &str, whole_digits: i32, vendor: Vendor) -> Conversion {
     let is_in_range = text
         .parse::<f64>()

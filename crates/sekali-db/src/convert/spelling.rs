@@ -1,4 +1,5 @@
-//! Normalises the values of a key, so that two events which name the same row agree on the text of its key.
+//! Normalises the values of a key, so that two events which name the same row agree on the text of
+//! its key.
 
 use super::Converter;
 use super::cell::Cell;
@@ -7,9 +8,11 @@ use super::number::plain_decimal;
 use crate::value::Value;
 
 impl Converter<'_> {
-    /// Returns the canonical text of a key's value, or `None` for null. Writing that text to the column gives the same value.
+    /// Returns the canonical text of a key's value, or `None` for null.
+    /// Writing that text to the column gives the same value.
     ///
-    /// Text keeps its case, whatever the column's collation is. `sekali check` warns about a collation that ignores case.
+    /// Text keeps its case, whatever the column's collation is.
+    /// `sekali check` warns about a collation that ignores case.
     pub(crate) fn spell(self, cell: &Cell, column: &ColumnType) -> Option<String> {
         let converted = self.convert_key(cell, column).applied_to(cell);
         let text = match converted.as_ref().unwrap_or(cell).as_value() {

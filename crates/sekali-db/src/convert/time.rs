@@ -14,8 +14,9 @@ const NO_TIME: Conversion = Conversion::Refused("it is not a time");
 const WORDS: [&str; 6] = ["now", "today", "tomorrow", "yesterday", "epoch", "infinity"];
 
 impl Cell {
-    /// Parses the value as a time. An integer is a Unix time. A string of digits is a Unix time only if it is about as
-    /// long as a current one, because `2026` and `02012026` do not mean a day in 1970.
+    /// Parses the value as a time. An integer is a Unix time. A string of digits is a Unix time
+    /// only if it is about as long as a current one, because `2026` and `02012026` do not mean a
+    /// day in 1970.
     pub fn to_time(&self) -> Option<WrittenTime> {
         let text = self.to_text()?;
         let text = text.trim();
@@ -65,7 +66,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Converts a Unix time to text for a column of dates or times. On SQLite, Django would read the number as `None`.
+    /// Converts a Unix time to text for a column of dates or times.
+    /// On SQLite, Django would read the number as `None`.
     pub(crate) fn spell_unix_time(self, cell: &Cell, column: &ColumnType) -> Option<String> {
         let is_time = matches!(column, ColumnType::Date | ColumnType::Timestamp { .. });
         let text = is_time.then(|| cell.to_text())??;
@@ -79,7 +81,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Classifies text that Sekali cannot parse as a time. The databases read more formats, such as `January 2, 2026`.
+    /// Classifies text that Sekali cannot parse as a time.
+    /// The databases read more formats, such as `January 2, 2026`.
     fn unknown_spelling(self, text: &str) -> Conversion {
         let is_word = self.vendor == Vendor::Postgres
             && WORDS
@@ -114,7 +117,8 @@ fn is_date(text: &str) -> bool {
     }
 }
 
-/// Parses a time without separators, such as `20260102030405`. As a Unix time, that would be in the 27th century.
+/// Parses a time without separators, such as `20260102030405`.
+/// As a Unix time, that would be in the 27th century.
 fn compact(text: &str) -> Option<WrittenTime> {
     text.split('.')
         .next()

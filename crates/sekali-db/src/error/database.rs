@@ -39,8 +39,8 @@ pub enum DbError {
     Gone,
 }
 
-/// The error for a stored order of events that cannot be decoded. [`DbError`] is released and cannot get another variant, so this is
-/// wrapped in the driver's decoding error.
+/// The error for a stored order of events that cannot be decoded. [`DbError`] is released and
+/// cannot get another variant, so this is wrapped in the driver's decoding error.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct UndecodableOrder(pub(super) String);
@@ -94,7 +94,8 @@ impl fmt::Display for DbError {
             Self::Network(sqlx::Error::Decode(cause)) if self.is_undecodable_order() => {
                 write!(f, "{cause}")
             }
-            // The driver would append a line number of PostgreSQL's source code, which users mistake for a line of their SQL.
+            // The driver would append a line number of PostgreSQL's source code, which users
+            // mistake for a line of their SQL.
             Self::Network(error) => match from_postgres(error) {
                 Some(error) => write!(f, "error returned from database: {}", error.message()),
                 None => error.fmt(f),
@@ -140,7 +141,8 @@ impl DbError {
         matches!(self, Self::Network(sqlx::Error::Decode(cause)) if cause.is::<UndecodableOrder>())
     }
 
-    /// Returns the line of `sql` that caused the error, if the database names a position. `sql` is the text that was run.
+    /// Returns the line of `sql` that caused the error, if the database names a position.
+    /// `sql` is the text that was run.
     pub fn line_in(&self, sql: &str) -> Option<usize> {
         let Self::Network(error) = self else {
             return None;
@@ -157,11 +159,13 @@ impl DbError {
         )
     }
 
-    /// Returns whether a foreign key refused the write: the parent is missing, or children still refer to the row.
+    /// Returns whether a foreign key refused the write: the parent is missing, or children still
+    /// refer to the row.
     #[doc(hidden)]
     pub fn violates_foreign_key(&self) -> bool {
         match self {
-            // `on delete restrict` fails with a trigger's error code, so only the message identifies every case.
+            // `on delete restrict` fails with a trigger's error code, so only the message
+            // identifies every case.
             Self::Sqlite(rusqlite::Error::SqliteFailure(_, Some(message))) => {
                 message == "FOREIGN KEY constraint failed"
             }
@@ -203,7 +207,8 @@ impl DbError {
         }
     }
 
-    /// Returns whether a constraint that is checked at the commit can cause this error. SQLite defers only foreign keys.
+    /// Returns whether a constraint that is checked at the commit can cause this error.
+    /// SQLite defers only foreign keys.
     #[doc(hidden)]
     pub fn may_be_deferred_constraint(&self) -> bool {
         match self {
@@ -212,7 +217,8 @@ impl DbError {
         }
     }
 
-    /// Returns whether a column's type refused a value. A refusal by a constraint or a trigger does not count.
+    /// Returns whether a column's type refused a value.
+    /// A refusal by a constraint or a trigger does not count.
     #[doc(hidden)]
     pub fn is_about_value(&self) -> bool {
         match self {
@@ -312,8 +318,8 @@ fn of_postgres(code: &str) -> DbErrorKind {
         "P0001" => DbErrorKind::Constraint,
         _ => match code.get(..2) {
             Some("22" | "23") => DbErrorKind::Constraint,
-            // Connection, authentication, resources (including disk), operator intervention, system error, and a
-            // transaction ended by a timeout.
+            // Connection, authentication, resources (including disk), operator intervention, system
+            // error, and a transaction ended by a timeout.
             Some("08" | "28" | "53" | "57" | "58" | "25") => DbErrorKind::Unavailable,
             _ => DbErrorKind::Other,
         },
@@ -326,17 +332,18 @@ fn of_mysql(number: u16, state: &str) -> DbErrorKind {
         1213 | 1205 | 1020 => DbErrorKind::Contended,
         // Interrupted, and the statement timeouts of MySQL and MariaDB.
         1317 | 3024 | 1969 => DbErrorKind::Interrupted,
-        // Too many connections, access denied, shutting down, killed, out of disk or memory, read-only, cluster node
-        // not ready.
+        // Too many connections, access denied, shutting down, killed, out of disk or memory,
+        // read-only, cluster node not ready.
         1040 | 1203 | 1045 | 1053 | 1927 | 1021 | 1026 | 1037 | 1041 | 1114 | 1290 | 1792
         | 1836 | 1047 | 4031 => DbErrorKind::Unavailable,
-        // Missing privilege on the database, table or column, or a missing administrative privilege.
+        // Missing privilege on the database, table or column, or a missing administrative
+        // privilege.
         1044 | 1142 | 1143 | 1227 => DbErrorKind::Forbidden,
         // A user's trigger refused the row.
         1644 => DbErrorKind::Constraint,
         1264 | 1690 => DbErrorKind::OutOfRange,
-        // Values that do not fit their column, and check constraints. An illegal mix of collations means that the text
-        // has a character outside the column's character set.
+        // Values that do not fit their column, and check constraints. An illegal mix of collations
+        // means that the text has a character outside the column's character set.
         1267 | 1270 | 1271 | 1048 | 1265 | 1292 | 1364 | 1366 | 1406 | 3819 | 4025 => {
             DbErrorKind::Constraint
         }

@@ -1,7 +1,8 @@
 //! Finds locks on MySQL and MariaDB.
 //!
-//! Detecting a lock needs no privilege. The lock's holder, though, is listed only in system tables that the role may not be allowed to
-//! read, and that differ between the two servers. So the query for each server is tried in turn.
+//! Detecting a lock needs no privilege. The lock's holder, though, is listed only in system tables
+//! that the role may not be allowed to read, and that differ between the two servers. So the query
+//! for each server is tried in turn.
 
 use super::foreign_lock::{ForeignLock, LockScope, describe_session};
 use super::tables::{UsedTable, names_own_table};
@@ -9,8 +10,8 @@ use crate::conn::Conn;
 use crate::error::{DbError, DbErrorKind};
 use crate::quoting::quoted;
 
-/// The start of a query that waits for a lock as briefly as each server allows. Only MariaDB runs the first SQL comment, and only
-/// MySQL reads the second.
+/// The start of a query that waits for a lock as briefly as each server allows.
+/// Only MariaDB runs the first SQL comment, and only MySQL reads the second.
 const PROBE: &str = "/*M! set statement lock_wait_timeout = 0, innodb_lock_wait_timeout = 0 for */ \
     select /*+ SET_VAR(lock_wait_timeout = 1) */ 1";
 
@@ -20,8 +21,8 @@ const TABLE_HOLDERS: [&str; 2] = [
      where m.object_type = 'TABLE' and m.object_schema = {schema} and m.object_name = {table} \
      and m.lock_type in ('SHARED_READ_ONLY', 'SHARED_NO_WRITE', 'SHARED_NO_READ_WRITE', 'EXCLUSIVE') \
      order by m.lock_status <> 'GRANTED'",
-    // This table comes from MariaDB's plugin `metadata_lock_info`. It lists only granted locks. An `alter table` that is still
-    // waiting shows up with its upgradable lock.
+    // This table comes from MariaDB's plugin `metadata_lock_info`. It lists only granted locks.
+    // An `alter table` that is still waiting shows up with its upgradable lock.
     "select thread_id from information_schema.metadata_lock_info where table_schema = {schema} and table_name = {table} \
      and lock_mode in ('MDL_SHARED_READ_ONLY', 'MDL_SHARED_UPGRADABLE', 'MDL_SHARED_NO_WRITE', 'MDL_SHARED_NO_READ_WRITE', 'MDL_EXCLUSIVE')",
 ];
@@ -61,7 +62,8 @@ pub(super) async fn locked(
     Ok(locked)
 }
 
-/// Returns whether a table is locked. It opens the table as the effect's statement would, without touching a row.
+/// Returns whether a table is locked.
+/// It opens the table as the effect's statement would, without touching a row.
 async fn is_locked(conn: &mut Conn<'_>, used: &UsedTable) -> Result<bool, DbError> {
     let mode = if used.is_written { " for update" } else { "" };
     let sql = format!("{PROBE} from {} limit 0{mode}", quoted(&used.name, '`'));
@@ -109,8 +111,9 @@ pub(super) async fn awaited(
 
 /// Returns whether any session of the server is waiting for a row lock.
 ///
-/// A thread's state does not show that it waits for a row, but this global counter does, and needs no privilege. The price is that a
-/// statement that is merely slow counts as waiting if any other statement waits at that moment. It then gets one more try.
+/// A thread's state does not show that it waits for a row, but this global counter does, and needs
+/// no privilege. The price is that a statement that is merely slow counts as waiting if any other
+/// statement waits at that moment. It then gets one more try.
 async fn is_any_row_awaited(conn: &mut Conn<'_>) -> Result<bool, DbError> {
     const WAITS: &str = "show global status like 'Innodb_row_lock_current_waits'";
     let row = first_row(conn, WAITS).await?;

@@ -5,7 +5,8 @@ use super::tables::{UsedTable, names_own_table};
 use crate::conn::Conn;
 use crate::error::DbError;
 
-/// Selects the table locks that block writers. A lock that is not granted yet counts too, since later statements queue behind it.
+/// Selects the table locks that block writers.
+/// A lock that is not granted yet counts too, since later statements queue behind it.
 const STRONG_LOCKS: &str = "
     select n.nspname::text as schema_name, c.relname::text as table_name, pg_table_is_visible(c.oid) as is_visible,
         l.mode = 'AccessExclusiveLock' as stops_readers, coalesce(l.pid, 0)::bigint as holder
@@ -17,8 +18,9 @@ const STRONG_LOCKS: &str = "
         and l.mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
     order by l.granted desc, l.pid";
 
-/// Selects the lock that a session waits for. A wait for a row shows as a wait for another transaction, which names no table. But the
-/// waiting session usually holds a `tuple` lock meanwhile, and that lock names the table.
+/// Selects the lock that a session waits for. A wait for a row shows as a wait for another
+/// transaction, which names no table. But the waiting session usually holds a `tuple` lock
+/// meanwhile, and that lock names the table.
 const AWAITED: &str = "
     select w.locktype as lock_type, (pg_blocking_pids(w.pid))[1]::bigint as holder, a.query as statement_text,
         (
@@ -115,7 +117,8 @@ pub(super) async fn awaited(
     }))
 }
 
-/// Describes a session and the session that blocks it, if any. The usual case is a migration that queues behind a long report.
+/// Describes a session and the session that blocks it, if any.
+/// The usual case is a migration that queues behind a long report.
 async fn describe_holder(conn: &mut Conn<'_>, pid: i64) -> Result<String, DbError> {
     let (holder, blocker) = read_session(conn, pid).await?;
     Ok(match blocker {

@@ -5,7 +5,8 @@ use crate::migrations::relations;
 /// A table that an effect uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UsedTable {
-    /// The table's name, with its schema if the user wrote one. It has only letters, digits and `_.$`.
+    /// The table's name, with its schema if the user wrote one.
+    /// It has only letters, digits and `_.$`.
     pub(crate) name: String,
     /// Whether the effect writes the table. Some locks block only writers.
     pub(crate) is_written: bool,

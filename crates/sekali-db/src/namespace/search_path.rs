@@ -9,16 +9,19 @@ use sqlx::postgres::PgRow;
 use super::{identifier, literal};
 use crate::migrations;
 
-/// The role's own search path, extended by Sekali's namespace. The methods return the statements that set it.
+/// The role's own search path, extended by Sekali's namespace.
+/// The methods return the statements that set it.
 ///
-/// The namespace usually comes last: `public` becomes `public, sekali`. So the user's names resolve as they do without it, and
-/// a new table is still created in `public`. It comes first if a table in `public` would hide one of Sekali's.
+/// The namespace usually comes last: `public` becomes `public, sekali`. So the user's names resolve
+/// as they do without it, and a new table is still created in `public`. It comes first if a table
+/// in `public` would hide one of Sekali's.
 #[derive(Clone, Debug)]
 pub(crate) struct SearchPath {
     pub(super) namespace: String,
     /// The role's own search path, as SQL. It may be empty.
     pub(super) users: String,
-    /// The tables on that path that have the same name as one of Sekali's, such as `public.webhook_deliveries`.
+    /// The tables on that path that have the same name as one of Sekali's, such as
+    /// `public.webhook_deliveries`.
     pub(super) namesakes: Vec<String>,
     /// Whether a setting ends with the transaction, as it must behind a transaction pooler.
     pub(super) is_local: bool,
@@ -31,7 +34,8 @@ impl SearchPath {
         &self.namespace
     }
 
-    /// Warns if Sekali's tables hide others, so that a name means different tables in an effect and in the user's application.
+    /// Warns if Sekali's tables hide others, so that a name means different tables in an effect and
+    /// in the user's application.
     pub(super) fn warning(&self) -> Option<Warning> {
         let tables = match &self.namesakes[..] {
             [] => return None,
@@ -41,7 +45,8 @@ impl SearchPath {
         Some(self.hiding_warning(&tables))
     }
 
-    /// Logs a warning if the rows show that the statement of [`Self::own_first_if_hidden`] has found a namesake.
+    /// Logs a warning if the rows show that the statement of [`Self::own_first_if_hidden`] has
+    /// found a namesake.
     pub(crate) fn warn_if_hidden(&self, rows: &[PgRow]) {
         if let Some(table) = rows
             .iter()
@@ -64,7 +69,8 @@ impl SearchPath {
         Warning::new(WarningCode::HiddenTable, message)
     }
 
-    /// Sets the path for a session that runs both Sekali's statements and the user's. The first statement also evaluates `others`.
+    /// Sets the path for a session that runs both Sekali's statements and the user's.
+    /// The first statement also evaluates `others`.
     pub(crate) fn for_both(&self, others: &[String]) -> String {
         let with_others = |select: String| [&[select], others].concat().join(", ");
         if self.namesakes.is_empty() {
@@ -85,10 +91,12 @@ impl SearchPath {
         self.set(&[&identifier(&self.namespace), &self.users])
     }
 
-    /// Puts Sekali's namespace first, but only if a table earlier on the path hides one of Sekali's.
+    /// Puts Sekali's namespace first, but only if a table earlier on the path hides one of
+    /// Sekali's.
     ///
-    /// This keeps a running node on its tables if such a table is created later. An older release creates a second installation
-    /// without asking, and an application may create its own `webhook_deliveries`.
+    /// This keeps a running node on its tables if such a table is created later. An older release
+    /// creates a second installation without asking, and an application may create its own
+    /// `webhook_deliveries`.
     pub(crate) fn own_first_if_hidden(&self) -> String {
         static NAMES: LazyLock<String> =
             LazyLock::new(|| Vec::from_iter(migrations::relations()).join(","));

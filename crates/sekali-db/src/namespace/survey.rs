@@ -1,4 +1,5 @@
-//! Finds the installations of Sekali in a database, and decides which one a configuration may use. It changes nothing.
+//! Finds the installations of Sekali in a database, and decides which one a configuration may use.
+//! It changes nothing.
 //!
 //! Throughout this module, `key` is the value of `store.schema`.
 
@@ -118,7 +119,8 @@ impl NamespaceSurvey {
         self.may_create_namespaces && self.may_create_tables_in(name)
     }
 
-    /// Returns the namespace of an existing installation, if a configuration with this key would create a second one beside it.
+    /// Returns the namespace of an existing installation, if a configuration with this key would
+    /// create a second one beside it.
     pub fn other_installation(&self, key: Option<&str>) -> Option<&str> {
         if self.installation_for(key).is_some() {
             return None;
@@ -129,8 +131,8 @@ impl NamespaceSurvey {
         Some(&other.name)
     }
 
-    /// Returns whether a sandbox should use the namespace that the key names. A test database may have Sekali's tables elsewhere, or
-    /// may not allow a new namespace.
+    /// Returns whether a sandbox should use the namespace that the key names.
+    /// A test database may have Sekali's tables elsewhere, or may not allow a new namespace.
     pub(crate) fn suits_sandbox(&self, key: &str) -> bool {
         match self.installation_for(Some(key)) {
             Some(installation) => installation.may_use,
@@ -138,7 +140,8 @@ impl NamespaceSurvey {
         }
     }
 
-    /// Fails if the settings lead to a second installation, or to a namespace that the role may not use.
+    /// Fails if the settings lead to a second installation, or to a namespace that the role may not
+    /// use.
     pub(crate) fn check(&self, settings: &StoreSettings) -> Result<()> {
         let key = settings.postgres_schema.as_deref();
         // PostgreSQL would skip such a namespace on the search path, without an error.
@@ -180,8 +183,8 @@ impl NamespaceSurvey {
         }
     }
 
-    /// Warns if `store.schema` is not set, but has placed another installation. An older release ignores that installation, and
-    /// creates a second one without asking.
+    /// Warns if `store.schema` is not set, but has placed another installation.
+    /// An older release ignores that installation, and creates a second one without asking.
     fn second_installation_warning(&self) -> Option<Warning> {
         let used = &self
             .installation_for(None)
@@ -245,8 +248,9 @@ impl NamespaceSurvey {
 
     /// Returns whether Sekali's namespace is on the path only because the role has the same name.
     ///
-    /// The default path is `"$user", public`. For a role `sekali`, a namespace `sekali` would come first. Then
-    /// `create table if not exists orders` would hide `public.orders` behind an empty table.
+    /// The default path is `"$user", public`. For a role `sekali`, a namespace `sekali` would come
+    /// first. Then `create table if not exists orders` would hide `public.orders` behind an empty
+    /// table.
     pub(crate) fn is_on_path_by_accident(&self, namespace: &str) -> bool {
         namespace == self.role
             && !self.role_has_tables

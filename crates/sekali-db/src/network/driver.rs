@@ -20,7 +20,8 @@ pub(crate) type DriverOptions<DB> = <<DB as sqlx::Database>::Connection as Conne
 pub(crate) struct BeginReply {
     /// The server's time, in milliseconds UTC. It is not read for [`CommitMode::Autocommit`].
     pub(crate) now_ms: Option<i64>,
-    /// The server's id for the session. It is needed because a pooler may choose another session for each transaction.
+    /// The server's id for the session.
+    /// It is needed because a pooler may choose another session for each transaction.
     pub(crate) backend: Option<i64>,
 }
 
@@ -32,7 +33,8 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     /// Parses a database URL.
     fn read_url(url: &str) -> sqlx::Result<DriverOptions<Self>>;
 
-    /// Returns the options for a second try with or without TLS, if the database's standard client would retry after this error.
+    /// Returns the options for a second try with or without TLS, if the database's standard client
+    /// would retry after this error.
     fn tls_fallback(
         _options: DriverOptions<Self>,
         _error: &sqlx::Error,
@@ -40,7 +42,8 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         None
     }
 
-    /// Returns whether a connection leads through a transaction pooler. Leaves nothing in the session.
+    /// Returns whether a connection leads through a transaction pooler.
+    /// Leaves nothing in the session.
     fn is_pooled(
         _db: &mut Self::Connection,
         _options: &DriverOptions<Self>,
@@ -74,7 +77,8 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         statement_timeout: Duration,
     ) -> impl Future<Output = sqlx::Result<BeginReply>> + Send;
 
-    /// Commits the transaction that [`Self::begin`] started. Fails if the server has silently ended it and begun another.
+    /// Commits the transaction that [`Self::begin`] started.
+    /// Fails if the server has silently ended it and begun another.
     fn commit(
         db: &mut Self::Connection,
         session: &SessionSettings,
@@ -101,7 +105,8 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         shared: &'c Self::Shared,
     ) -> Conn<'c>;
 
-    /// Finds Sekali's tables, or fails if the settings do not lead to them. Leaves nothing in the session.
+    /// Finds Sekali's tables, or fails if the settings do not lead to them.
+    /// Leaves nothing in the session.
     fn locate_tables(
         _db: &mut Self::Connection,
         _session: &SessionSettings,
@@ -128,7 +133,8 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         settings: &StoreSettings,
     ) -> impl Future<Output = Result<()>> + Send;
 
-    /// Raises the `fillfactor` of the tables that grow with each event, if the database has one. Leaves nothing in the session.
+    /// Raises the `fillfactor` of the tables that grow with each event, if the database has one.
+    /// Leaves nothing in the session.
     fn raise_fillfactor(
         _db: &mut Self::Connection,
         _namespace: Option<&str>,
@@ -136,6 +142,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         std::future::ready(Ok(()))
     }
 
-    /// Returns whether a connection error with this SQLSTATE or MySQL error number may be temporary.
+    /// Returns whether a connection error with this SQLSTATE or MySQL error number may be
+    /// temporary.
     fn may_be_starting(code: &str, number: Option<u16>) -> bool;
 }

@@ -1,4 +1,5 @@
-//! Watches a slow transaction from another connection, to detect whether it waits for another session's lock.
+//! Watches a slow transaction from another connection, to detect whether it waits for another
+//! session's lock.
 //!
 //! A transaction that ends within [`INTERVAL`] is never checked, so it costs no extra statement.
 
@@ -17,9 +18,11 @@ use crate::session::CommitMode;
 const INTERVAL: Duration = Duration::from_millis(400);
 
 impl<DB: Driver> NetworkStore<DB> {
-    /// Returns the lock once two checks in a row find the session waiting for a table. `last` keeps the result of the latest check.
+    /// Returns the lock once two checks in a row find the session waiting for a table.
+    /// `last` keeps the result of the latest check.
     ///
-    /// A wait for a row is left to the transaction's own timeouts, since workers often wait for each other's rows.
+    /// A wait for a row is left to the transaction's own timeouts, since workers often wait for
+    /// each other's rows.
     pub(super) async fn watch_for_table_lock(
         &self,
         backend: &OnceLock<i64>,

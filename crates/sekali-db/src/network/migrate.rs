@@ -1,6 +1,7 @@
 //! Schema migrations on PostgreSQL and MySQL. The first node migrates while the others wait.
 //!
-//! If the schema is up to date, only its version is read. So a role without DDL privileges can run the server.
+//! If the schema is up to date, only its version is read.
+//! So a role without DDL privileges can run the server.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,8 @@ use crate::migrations::{MYSQL, POSTGRES, SCHEMA_VERSION};
 use crate::namespace::{self, qualified};
 use crate::settings::{Schema, StoreSettings};
 
-/// Marks a migration whose statements run separately, outside a transaction. Each must be safe to repeat. Such a
-/// migration changes the indexes of a large table without blocking other sessions.
+/// Marks a migration whose statements run separately, outside a transaction. Each must be safe to
+/// repeat. Such a migration changes the indexes of a large table without blocking other sessions.
 const CONCURRENTLY: &str = "-- concurrently";
 pub(super) const STEP: &str = "bring the schema up to date";
 /// How long a node waits for another node's migration.
@@ -49,11 +50,13 @@ pub(super) async fn run<DB: Driver>(
         })
 }
 
-/// The schema versions whose nodes do not report in `webhook_nodes`. Such nodes keep running after a migration.
+/// The schema versions whose nodes do not report in `webhook_nodes`.
+/// Such nodes keep running after a migration.
 const RELEASED_WITHOUT_REPORTS: std::ops::Range<i64> = 1..16;
 
-/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. While the row exists, the health verdict
-/// does not mistake their silence for an outage, and no body is stored in a form that they cannot read.
+/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. While
+/// the row exists, the health verdict does not mistake their silence for an outage, and no body is
+/// stored in a form that they cannot read.
 const NOTE_OLDER_NODES: &str =
     "insert into webhook_nodes (id, seen_at, report) values ('older', 0, '')";
 
@@ -66,14 +69,17 @@ pub(super) fn find_older_nodes(namespace: Option<&str>) -> String {
 /// The schema versions whose nodes would run every effect for a notice or an imported object.
 const RELEASED_WITHOUT_IMPORTS: std::ops::Range<i64> = 1..20;
 
-/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. The row is in `webhook_cursors`, because
-/// those nodes would show another row of `webhook_nodes` as a node.
+/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. The row
+/// is in `webhook_cursors`, because those nodes would show another row of `webhook_nodes` as a
+/// node.
 const NOTE_NODES_WITHOUT_IMPORTS: &str = "insert into webhook_cursors (name, last_id) select 'older nodes', 0 \
     from (select count(*) as notes from webhook_cursors where name = 'older nodes') c where notes = 0";
 
-/// Returns the statement that records older nodes, if one must run before the migration to `version`.
+/// Returns the statement that records older nodes, if one must run before the migration to
+/// `version`.
 ///
-/// The row is written as early as possible. A later migration may be interrupted, and the next run would start from another version.
+/// The row is written as early as possible.
+/// A later migration may be interrupted, and the next run would start from another version.
 fn note_before(version: i64, start_version: i64) -> Option<&'static str> {
     if RELEASED_WITHOUT_REPORTS.contains(&start_version)
         && version == RELEASED_WITHOUT_REPORTS.end + 1
@@ -94,7 +100,8 @@ pub(crate) async fn script(db: &mut PgConnection, sql: String) -> Result<(), DbE
     Ok(())
 }
 
-/// Brings the schema up to date within the open transaction, which blocks other sessions until it ends.
+/// Brings the schema up to date within the open transaction, which blocks other sessions until it
+/// ends.
 pub(crate) async fn postgres_in_transaction(db: &mut PgConnection) -> Result<()> {
     let current = postgres_schema_version(db, None).await.step(STEP)?;
     if !needs_migration(Schema::Make, current)? {
@@ -178,8 +185,8 @@ async fn drop_invalid_indexes(db: &mut PgConnection) -> Result<(), DbError> {
     Ok(())
 }
 
-/// Alters a busy table. A session that waits for a table lock blocks all sessions queued behind it, so the statement is
-/// retried with a short lock timeout.
+/// Alters a busy table. A session that waits for a table lock blocks all sessions queued behind it,
+/// so the statement is retried with a short lock timeout.
 pub(crate) async fn alter_with_retries(
     db: &mut PgConnection,
     statement: &str,
@@ -199,13 +206,14 @@ pub(crate) async fn alter_with_retries(
     }
 }
 
-/// Takes the migration lock by polling. A blocking call would be an open transaction, and the other node's concurrent
-/// index build would wait for it.
+/// Takes the migration lock by polling. A blocking call would be an open transaction, and the other
+/// node's concurrent index build would wait for it.
 pub(super) async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
     db.execute("set lock_timeout = 0").await?;
     let deadline = Instant::now() + MIGRATION_LOCK_TIMEOUT;
     loop {
-        // The lock is released when the connection closes. The connection is not used for anything else.
+        // The lock is released when the connection closes.
+        // The connection is not used for anything else.
         let locked = sqlx::query("select pg_try_advisory_lock($1)").bind(LOCK);
         if locked.fetch_one(&mut *db).await?.try_get(0)? {
             return Ok(());
@@ -275,8 +283,8 @@ pub(super) async fn mysql_schema_version(db: &mut MySqlConnection) -> Result<Opt
     Ok(version.await?.try_get(0)?)
 }
 
-/// Runs the missing migrations. MySQL commits each statement separately. All statements are safe to repeat, so the next start
-/// finishes an interrupted migration.
+/// Runs the missing migrations. MySQL commits each statement separately.
+/// All statements are safe to repeat, so the next start finishes an interrupted migration.
 async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
     db.execute(
         "create table if not exists webhook_schema (version bigint primary key) engine = innodb",
@@ -313,8 +321,8 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
     Ok(())
 }
 
-/// Adds columns to a busy table, as [`alter_with_retries`] does on PostgreSQL. An index build is not run this way, because
-/// it locks the table at its end, and a timeout would discard the build.
+/// Adds columns to a busy table, as [`alter_with_retries`] does on PostgreSQL. An index build is
+/// not run this way, because it locks the table at its end, and a timeout would discard the build.
 async fn add_columns_with_retries(
     db: &mut MySqlConnection,
     statement: &'static str,
@@ -354,7 +362,8 @@ async fn run_idempotently(
     }
 }
 
-/// Returns whether to migrate. Fails if the schema is newer than this program, or older than `schema` allows.
+/// Returns whether to migrate. Fails if the schema is newer than this program, or older than
+/// `schema` allows.
 fn needs_migration(schema: Schema, current: Option<i64>) -> Result<bool> {
     let current = usize::try_from(current.unwrap_or(0)).unwrap_or(0);
     let problem = match schema {

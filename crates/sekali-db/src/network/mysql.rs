@@ -1,12 +1,14 @@
 //! The [`Driver`] for MySQL and MariaDB.
 //!
-//! On MySQL, a transaction can end without an error, in two ways. A user's statement can commit it. And a member of a Galera cluster
-//! rolls it back if another member's commit conflicts with it between two statements of one packet. The remaining statements would then
-//! autocommit without the first half. To prevent this, autocommit is off during a transaction. A savepoint is also set at its start, and
-//! the commit fails if that savepoint is gone.
+//! On MySQL, a transaction can end without an error, in two ways. A user's statement can commit it.
+//! And a member of a Galera cluster rolls it back if another member's commit conflicts with it
+//! between two statements of one packet. The remaining statements would then autocommit without the
+//! first half. To prevent this, autocommit is off during a transaction. A savepoint is also set at
+//! its start, and the commit fails if that savepoint is gone.
 //!
-//! A [plain](CommitMode::Plain) transaction skips those statements. It has neither risk, because it runs only Sekali's own statements
-//! on a server that is not in a cluster. Admission, workers and the relay use plain transactions when they can.
+//! A [plain](CommitMode::Plain) transaction skips those statements. It has neither risk, because it
+//! runs only Sekali's own statements on a server that is not in a cluster. Admission, workers and
+//! the relay use plain transactions when they can.
 
 use std::time::Duration;
 
@@ -33,7 +35,8 @@ impl Driver for MySql {
             None => url.to_owned(),
         };
         let options: MySqlConnectOptions = url.parse()?;
-        // The driver would log the text of a slow statement, and with it the bodies in its literals.
+        // The driver would log the text of a slow statement, and with it the bodies in its
+        // literals.
         Ok(options
             .statement_cache_capacity(256)
             .disable_statement_logging())

@@ -1,5 +1,5 @@
-//! Notifications between nodes on PostgreSQL. A node sends NOTIFY after it admits events, and nodes with workers
-//! LISTEN.
+//! Notifications between nodes on PostgreSQL.
+//! A node sends NOTIFY after it admits events, and nodes with workers LISTEN.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ pub enum ListenerEvent {
 }
 
 impl Conn<'_> {
-    /// Wakes all nodes when this transaction commits. An operator's command needs this, or idle nodes notice it late.
+    /// Wakes all nodes when this transaction commits.
+    /// An operator's command needs this, or idle nodes notice it late.
     #[doc(hidden)]
     pub async fn wake_nodes(&mut self) -> Result<()> {
         if let Self::Postgres { .. } = self {
@@ -61,7 +62,8 @@ impl PostgresStore {
         notify.await.step("notify the other nodes")
     }
 
-    /// Calls `on_event` for each notification, and reconnects if the connection is lost. Never returns.
+    /// Calls `on_event` for each notification, and reconnects if the connection is lost.
+    /// Never returns.
     pub(crate) async fn listen(&self, mut on_event: impl FnMut(ListenerEvent) + Send) {
         loop {
             if let Err(error) = self.listen_until_disconnected(&mut on_event).await {

@@ -1,6 +1,8 @@
-//! Opens a store on a server: connects, detects a pooler, checks the server's settings and migrates.
+//! Opens a store on a server: connects, detects a pooler, checks the server's settings and
+//! migrates.
 //!
-//! The order matters. Nothing may change the session until it is clear that no other client shares that session through a pooler.
+//! The order matters. Nothing may change the session until it is clear that no other client shares
+//! that session through a pooler.
 
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -22,17 +24,20 @@ use crate::session::durability::Durability;
 use crate::session::server_traits::ServerTraits;
 use crate::settings::{Compression, OtherTables, Pooler, Schema, StoreSettings};
 
-/// The size of admission's pool. More connections would make batches smaller without making them cheaper.
+/// The size of admission's pool. More connections would make batches smaller without making them
+/// cheaper.
 const ADMISSION_CONNECTIONS: usize = 2;
 /// The size of the pool for everything else.
 const NORMAL_CONNECTIONS: usize = 8;
-/// The size of the pool for queries for secrets. A source runs one at a time, and a connection is opened only if it is needed.
+/// The size of the pool for queries for secrets.
+/// A source runs one at a time, and a connection is opened only if it is needed.
 const READ_ONLY_CONNECTIONS: usize = 4;
-/// Admission's lock timeout and idle transaction timeout. A node that freezes during admission holds locks on keys that
-/// other nodes need to insert.
+/// Admission's lock timeout and idle transaction timeout.
+/// A node that freezes during admission holds locks on keys that other nodes need to insert.
 const ADMISSION_TIMEOUT: Timeout = Timeout::seconds(4);
-/// The lock timeout of all other statements. On MySQL it only ends the statement, and a frozen node keeps its earlier
-/// locks until the idle timeout. So other nodes may wait for the sum of both timeouts.
+/// The lock timeout of all other statements. On MySQL it only ends the statement, and a frozen node
+/// keeps its earlier locks until the idle timeout. So other nodes may wait for the sum of both
+/// timeouts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const STEP: &str = "begin a session";
@@ -71,8 +76,9 @@ impl<DB: Driver> NetworkStore<DB> {
             search_path: None,
         };
         let mut normal = SessionSettings {
-            // One session of a frozen node may be waiting for a lock of a second session of that node. The first must give up before
-            // the database ends the second. Otherwise the first would get the lock, and hold it for another idle timeout.
+            // One session of a frozen node may be waiting for a lock of a second session of that
+            // node. The first must give up before the database ends the second. Otherwise the first
+            // would get the lock, and hold it for another idle timeout.
             lock_wait: LOCK_TIMEOUT.min(settings.lease / 2),
             idle: settings.lease,
             is_admission: false,
@@ -125,7 +131,8 @@ impl<DB: Driver> NetworkStore<DB> {
         Ok(Self {
             admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
             lookout: ConnectionPool::new(&options, 1, normal.clone()),
-            // The driver would log the text of a slow query, which may have a key that decrypts the secrets.
+            // The driver would log the text of a slow query, which may have a key that decrypts the
+            // secrets.
             read_only: ConnectionPool::new(
                 &options.clone().disable_statement_logging(),
                 READ_ONLY_CONNECTIONS,
@@ -143,8 +150,8 @@ impl<DB: Driver> NetworkStore<DB> {
         })
     }
 
-    /// Returns the configured compression, or none if a node of 0.1.1 may still be running. Such a node would send the compressed
-    /// bytes as if they were the body.
+    /// Returns the configured compression, or none if a node of 0.1.1 may still be running.
+    /// Such a node would send the compressed bytes as if they were the body.
     async fn compression(
         db: &mut DB::Connection,
         settings: &StoreSettings,
@@ -164,16 +171,18 @@ impl<DB: Driver> NetworkStore<DB> {
                  cannot read compressed bodies; \
                  once none of them runs, run `sekali migrate --finish` and restart",
             )),
-            // The role may not read `webhook_nodes`. Either it still has the grants of 0.1.1, which causes a separate warning, or it
-            // stores no events.
+            // The role may not read `webhook_nodes`. Either it still has the grants of 0.1.1, which
+            // causes a separate warning, or it stores no events.
             Err(_) => {}
         }
         Compression::None
     }
 
-    /// Migrates the schema, over `store.direct_url` if that is set. Returns the warnings about that URL.
+    /// Migrates the schema, over `store.direct_url` if that is set.
+    /// Returns the warnings about that URL.
     ///
-    /// A migration cannot run through a transaction pooler, because the migration lock belongs to a session.
+    /// A migration cannot run through a transaction pooler, because the migration lock belongs to a
+    /// session.
     async fn migrate(
         db: &mut DB::Connection,
         session: &SessionSettings,

@@ -15,7 +15,8 @@ const MOVE: &str = "move Sekali's tables";
 
 /// Prepares the namespace for migrations. Returns its search path if `store.schema` is set.
 ///
-/// The caller holds the migration lock. So if two nodes have different values of `store.schema`, only one creates an installation.
+/// The caller holds the migration lock.
+/// So if two nodes have different values of `store.schema`, only one creates an installation.
 async fn prepare(db: &mut PgConnection, settings: &StoreSettings) -> Result<Option<SearchPath>> {
     let key = settings.postgres_schema.as_deref();
     let survey = NamespaceSurvey::read(db).await?;
@@ -29,7 +30,8 @@ async fn prepare(db: &mut PgConnection, settings: &StoreSettings) -> Result<Opti
     Ok(key.map(|key| survey.search_path(key, false)))
 }
 
-/// Starts an installation in a namespace by creating its `webhook_schema`, unless the namespace already has one.
+/// Starts an installation in a namespace by creating its `webhook_schema`, unless the namespace
+/// already has one.
 pub(crate) async fn create(
     db: &mut PgConnection,
     survey: &NamespaceSurvey,
@@ -49,8 +51,8 @@ pub(crate) async fn create(
         .map_err(|error| migrate::migration_error(error, None))
 }
 
-/// Returns the statement that creates a namespace, or an empty string if it exists. `create schema if not exists` would need the
-/// privilege to create schemas even then.
+/// Returns the statement that creates a namespace, or an empty string if it exists.
+/// `create schema if not exists` would need the privilege to create schemas even then.
 fn create_namespace(survey: &NamespaceSurvey, name: &str) -> Result<String> {
     if survey.find(name).is_some() {
         return Ok(String::new());
@@ -68,7 +70,8 @@ fn create_namespace(survey: &NamespaceSurvey, name: &str) -> Result<String> {
     Ok(statement + ";")
 }
 
-/// Moves an installation in one transaction. That only changes the catalogue, so the size of the tables does not matter.
+/// Moves an installation in one transaction.
+/// That only changes the catalogue, so the size of the tables does not matter.
 async fn move_installation(
     db: &mut PgConnection,
     survey: &NamespaceSurvey,
@@ -103,7 +106,8 @@ async fn move_installation(
         ));
     }
 
-    // This fails for the schema of a newer release, which may have tables that this release would leave behind.
+    // This fails for the schema of a newer release, which may have tables that this release would
+    // leave behind.
     migrate::is_needed::<sqlx::Postgres>(db, Some(from), Schema::Any).await?;
 
     let mut sql = create_namespace(survey, to)? + &move_objects(installation, to, key.is_some());
@@ -112,8 +116,8 @@ async fn move_installation(
     }
     migrate::alter_with_retries(db, &sql).await.step(MOVE)?;
 
-    // The former namespace has the role's name, so it comes first on the default search path. Sekali no longer takes it off that
-    // path, so the user's new tables would be created in it.
+    // The former namespace has the role's name, so it comes first on the default search path.
+    // Sekali no longer takes it off that path, so the user's new tables would be created in it.
     if installation.is_placed && survey.is_on_path_by_accident(from) {
         let dropped = migrate::script(db, format!("drop schema {}", identifier(from))).await;
         dropped.step("drop the former schema after moving the tables; it has the role's name, so it hides the default schema")?;
@@ -121,7 +125,8 @@ async fn move_installation(
     Ok(())
 }
 
-/// Returns the statements that move an installation. Indexes, sequences, triggers and grants follow their tables.
+/// Returns the statements that move an installation.
+/// Indexes, sequences, triggers and grants follow their tables.
 fn move_objects(installation: &Namespace, to: &str, is_placed: bool) -> String {
     let from = identifier(&installation.name);
     let to = identifier(to);
@@ -142,8 +147,8 @@ fn move_objects(installation: &Namespace, to: &str, is_placed: bool) -> String {
     sql
 }
 
-/// Lists the roles that can use a table of the installation, quoted as SQL. They need `usage` on the new namespace, or their grants
-/// on the tables would be useless.
+/// Lists the roles that can use a table of the installation, quoted as SQL.
+/// They need `usage` on the new namespace, or their grants on the tables would be useless.
 async fn grantees(db: &mut PgConnection, namespace: &str) -> Result<Vec<String>, DbError> {
     let namespace = literal(namespace);
     let tables = Vec::from_iter(migrations::relations()).join("', '");

@@ -1,8 +1,9 @@
 //! A connection pool that does not ping busy connections.
 //!
-//! A ping before and after each use would add two round trips to every transaction. Instead, a dead connection shows
-//! when a transaction fails to begin. Nothing has run at that point, so the caller takes another connection. An
-//! autocommit statement has no such step, so a connection that has been idle is pinged before it.
+//! A ping before and after each use would add two round trips to every transaction. Instead, a dead
+//! connection shows when a transaction fails to begin. Nothing has run at that point, so the caller
+//! takes another connection. An autocommit statement has no such step, so a connection that has
+//! been idle is pinged before it.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,12 +22,14 @@ use crate::session::{SessionFunctions, SessionSettings};
 
 /// How long a transaction waits for a connection.
 const ACQUIRE_TIMEOUT: Timeout = Timeout::seconds(5);
-/// The maximum lifetime of a connection, so that a recovered server gets its part of the load again.
+/// The maximum lifetime of a connection, so that a recovered server gets its part of the load
+/// again.
 const MAX_AGE: Duration = Duration::from_secs(1800);
 /// How long an unused connection stays in the pool.
 const MAX_IDLE: Duration = Duration::from_secs(600);
-/// A connection that was used this recently needs no ping. No server restarts that fast: even a small PostgreSQL takes 150
-/// milliseconds. A busy connection is reused within this time, so it is never pinged.
+/// A connection that was used this recently needs no ping. No server restarts that fast: even a
+/// small PostgreSQL takes 150 milliseconds. A busy connection is reused within this time, so it is
+/// never pinged.
 const PING_AFTER: Duration = Duration::from_millis(10);
 
 /// A bounded pool of connections with the same settings. Clones share it.
@@ -50,8 +53,8 @@ impl<DB: Driver> Clone for ConnectionPool<DB> {
 
 struct OpenConnection<DB: Driver> {
     db: DB::Connection,
-    /// The server's id for the session. `None` behind a transaction pooler, because the id would soon belong to another
-    /// client.
+    /// The server's id for the session.
+    /// `None` behind a transaction pooler, because the id would soon belong to another client.
     backend: Option<i64>,
     server: ServerTraits,
     functions: SessionFunctions,
@@ -117,7 +120,8 @@ impl<DB: Driver> ConnectionPool<DB> {
         })
     }
 
-    /// Closes a connection whose statement still runs, and terminates its session in the background over another connection.
+    /// Closes a connection whose statement still runs, and terminates its session in the background
+    /// over another connection.
     pub(super) fn abandon(&self, pooled: PooledConnection<DB>) {
         let Some(backend) = pooled.backend() else {
             return;

@@ -1,8 +1,9 @@
 //! Detects a transaction pooler in front of PostgreSQL.
 //!
-//! Such a pooler lends a server session to a client for one transaction. Whatever the client leaves in the session reaches
-//! the next client: settings, temporary functions, prepared statements. Poolers do not announce themselves, so this module
-//! compares the ids of the server processes that answer. It only sends simple queries, which leave nothing behind.
+//! Such a pooler lends a server session to a client for one transaction. Whatever the client leaves
+//! in the session reaches the next client: settings, temporary functions, prepared statements.
+//! Poolers do not announce themselves, so this module compares the ids of the server processes that
+//! answer. It only sends simple queries, which leave nothing behind.
 
 use std::time::Duration;
 
@@ -18,10 +19,12 @@ pub(super) const FOUND: &str =
 
 /// How often the session is checked, because a busy pooler may assign the same one again by chance.
 const ROUNDS: usize = 4;
-/// The timeout for the second client, which a session pooler keeps waiting if it has no free session.
+/// The timeout for the second client, which a session pooler keeps waiting if it has no free
+/// session.
 const SECOND_CLIENT_WITHIN: Duration = Duration::from_secs(3);
 
-/// Returns whether a connection moves between sessions, or shares its session with a second connection.
+/// Returns whether a connection moves between sessions, or shares its session with a second
+/// connection.
 pub(super) async fn detect(
     db: &mut PgConnection,
     options: &PgConnectOptions,

@@ -17,24 +17,28 @@ use crate::session::{CommitMode, SessionFunctions, SessionSettings};
 use crate::settings::StoreSettings;
 use crate::statement_batch::StatementBatch;
 
-/// Every statement finds its rows by key, a batch at a time, so none needs a sequential scan. Without this setting, the planner would
-/// choose a scan for a new, small table, and keep that plan after the table has grown.
+/// Every statement finds its rows by key, a batch at a time, so none needs a sequential scan.
+/// Without this setting, the planner would choose a scan for a new, small table, and keep that plan
+/// after the table has grown.
 const NO_SEQSCAN: (&str, &str) = ("enable_seqscan", "off");
-/// JIT compiles a statement with a high cost estimate on every execution. A claim on a large inbox has such an
-/// estimate, although it only reads the head of an index.
+/// JIT compiles a statement with a high cost estimate on every execution.
+/// A claim on a large inbox has such an estimate, although it only reads the head of an index.
 const NO_JIT: (&str, &str) = ("jit", "off");
-/// Admission has a few statements whose plans do not depend on their values, and which take long to plan.
+/// Admission has a few statements whose plans do not depend on their values, and which take long to
+/// plan.
 const GENERIC_PLANS: &str = "force_generic_plan";
-/// Flushes a session's writes early. Otherwise they pile up until a checkpoint syncs them all, which stalls concurrent
-/// commits. At the same rate, the measured stall was 0.6 seconds without this setting and 0.14 with it.
+/// Flushes a session's writes early. Otherwise they pile up until a checkpoint syncs them all,
+/// which stalls concurrent commits. At the same rate, the measured stall was 0.6 seconds without
+/// this setting and 0.14 with it.
 const FLUSH_AFTER: &str = "256kB";
-/// Makes the server notice within a moment that the pooler closed the connection of an abandoned statement. Otherwise the
-/// statement keeps its locks until `statement_timeout`. PostgreSQL has this since version 14, and not on every system.
+/// Makes the server notice within a moment that the pooler closed the connection of an abandoned
+/// statement. Otherwise the statement keeps its locks until `statement_timeout`. PostgreSQL has
+/// this since version 14, and not on every system.
 const WATCH_CLIENT: &str = "case when current_setting('client_connection_check_interval', true) = '0' \
     and version() like '%linux%' then set_config('client_connection_check_interval', '250', true) end";
 
-/// Allocates the transaction id before reading the time. Once no transaction with a lower id is running, no row with an
-/// earlier time can still be written.
+/// Allocates the transaction id before reading the time. Once no transaction with a lower id is
+/// running, no row with an earlier time can still be written.
 const TRANSACTION_ID_AND_TIME: &str = "select pg_current_xact_id()::text, \
     (extract(epoch from clock_timestamp()) * 1000)::bigint as now_ms, pg_backend_pid()::bigint as backend";
 
@@ -45,7 +49,8 @@ impl Driver for Postgres {
         let options: PgConnectOptions = url.parse()?;
         Ok(options
             .application_name("sekali")
-            // PgBouncer refuses this start-up parameter. Floats are exact without it since PostgreSQL 12.
+            // PgBouncer refuses this start-up parameter.
+            // Floats are exact without it since PostgreSQL 12.
             .extra_float_digits(None)
             .statement_cache_capacity(256))
     }
@@ -199,7 +204,8 @@ impl Driver for Postgres {
     }
 }
 
-/// Runs the statements that begin a session or a transaction. Logs a warning if they find a table that hides one of Sekali's.
+/// Runs the statements that begin a session or a transaction.
+/// Logs a warning if they find a table that hides one of Sekali's.
 async fn set_up(
     db: &mut PgConnection,
     session: &SessionSettings,
@@ -214,7 +220,8 @@ async fn set_up(
 
 /// Returns the SQL that applies Sekali's settings, and evaluates the expressions `others` too.
 ///
-/// Behind a transaction pooler, the settings last only for one transaction. They share one statement, because every poll repeats them.
+/// Behind a transaction pooler, the settings last only for one transaction.
+/// They share one statement, because every poll repeats them.
 fn settings(session: &SessionSettings, others: &[&str]) -> String {
     let is_local = session.is_pooled;
     let plans = if session.is_admission {
@@ -241,29 +248,33 @@ fn settings(session: &SessionSettings, others: &[&str]) -> String {
     };
     calls.push(set_if("backend_flush_after", "'0'", FLUSH_AFTER));
     if session.durability.is_required {
-        // A role or a database may have set `synchronous_commit` to `off`, or to `local`, which does not wait for the standby.
+        // A role or a database may have set `synchronous_commit` to `off`, or to `local`, which
+        // does not wait for the standby.
         calls.push(set_if("synchronous_commit", "'off', 'local'", "on"));
     }
 
     calls.extend(others.iter().map(ToString::to_string));
 
     match &session.search_path {
-        // Admission runs none of the user's statements, so Sekali's namespace can always come first.
+        // Admission runs none of the user's statements, so Sekali's namespace can always come
+        // first.
         Some(path) if session.is_admission => format!("{}, {}", path.own_first(), calls.join(", ")),
         Some(path) => path.for_both(&calls),
         None => format!("select {}", calls.join(", ")),
     }
 }
 
-/// Returns the expression that changes one of the server's settings, for the session or only for the transaction.
+/// Returns the expression that changes one of the server's settings, for the session or only for
+/// the transaction.
 fn set_config(name: &str, value: impl Display, is_local: bool) -> String {
     format!("set_config('{name}', '{value}', {is_local})")
 }
 
 /// Ends a transaction with `statement`.
 ///
-/// Behind a transaction pooler, its prepared statements are closed first. So the pooler does not have to track
-/// them. The price is that each transaction prepares its statements again, one round trip each.
+/// Behind a transaction pooler, its prepared statements are closed first. So the pooler does not
+/// have to track them. The price is that each transaction prepares its statements again, one round
+/// trip each.
 async fn end(
     db: &mut PgConnection,
     session: &SessionSettings,

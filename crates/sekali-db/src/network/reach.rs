@@ -60,7 +60,8 @@ pub(crate) async fn reach<DB: Driver>(
                 return Err(Error::Unreachable { problem });
             }
             Ok(Err(error)) if !is_transient::<DB>(&error) => {
-                // For an unknown user, MySQL picks an authentication plugin at random, even a disabled one.
+                // For an unknown user, MySQL picks an authentication plugin at random, even a
+                // disabled one.
                 let step = if mysql_number(&error) == Some(PLUGIN_NOT_LOADED) {
                     "connect to the database, which denied the login (the user is unknown, or needs caching_sha2_password)"
                 } else {
@@ -102,7 +103,8 @@ pub(crate) async fn reach<DB: Driver>(
     }
 }
 
-/// Connects. If that fails and `sslmode` leaves the choice to the client, tries once more with TLS switched on or off.
+/// Connects. If that fails and `sslmode` leaves the choice to the client, tries once more with TLS
+/// switched on or off.
 pub(super) async fn connect<DB: Driver>(
     options: DriverOptions<DB>,
     mut warnings: Vec<Warning>,
@@ -136,7 +138,8 @@ pub(super) async fn connect<DB: Driver>(
                 warnings,
             })
         }
-        // The server refuses the fallback too. Report the error for the mode that the user preferred.
+        // The server refuses the fallback too.
+        // Report the error for the mode that the user preferred.
         Err(second) if tls::is_refusal(&second) => Err(error),
         Err(second) => Err(second),
     }

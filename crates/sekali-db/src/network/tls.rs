@@ -1,7 +1,8 @@
 //! The TLS parameters of a database URL.
 //!
-//! URLs are copied from consoles and from other clients, each with its own parameter names. The driver knows one set
-//! per database and ignores the rest. This module translates the modes, and warns about parameters that have no effect.
+//! URLs are copied from consoles and from other clients, each with its own parameter names. The
+//! driver knows one set per database and ignores the rest. This module translates the modes, and
+//! warns about parameters that have no effect.
 
 use sekali_model::warning::{Warning, WarningCode};
 
@@ -90,7 +91,8 @@ fn asks_for_tls(key: &str, value: &str) -> bool {
         && !["false", "0", "disable", "disabled"].contains(&value.to_ascii_lowercase().as_str())
 }
 
-/// Returns whether connecting failed in the TLS handshake. rustls reports most of its errors as invalid data.
+/// Returns whether connecting failed in the TLS handshake. rustls reports most of its errors as
+/// invalid data.
 pub(super) fn is_handshake_error(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Tls(_) => true,
@@ -99,8 +101,8 @@ pub(super) fn is_handshake_error(error: &sqlx::Error) -> bool {
     }
 }
 
-/// Returns whether switching TLS on or off may fix an error: the handshake failed, or `pg_hba.conf` has no line
-/// for this kind of connection.
+/// Returns whether switching TLS on or off may fix an error: the handshake failed, or `pg_hba.conf`
+/// has no line for this kind of connection.
 pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
     is_handshake_error(error)
         || error

@@ -70,10 +70,11 @@ impl<'v> BulkWrite<'v> {
     }
 }
 
-/// Combines bulk writes into one PostgreSQL statement that returns how many rows each write changed.
+/// Combines bulk writes into one PostgreSQL statement that returns how many rows each write
+/// changed.
 ///
-/// All writes see the same snapshot, and no two may change the same row. If `last_id` names a column, the last write returns that
-/// column's value instead of a count.
+/// All writes see the same snapshot, and no two may change the same row.
+/// If `last_id` names a column, the last write returns that column's value instead of a count.
 pub(crate) fn combine_writes(
     changes: &[&BulkWrite<'_>],
     binding: Binding,

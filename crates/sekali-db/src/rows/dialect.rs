@@ -56,7 +56,8 @@ pub(super) fn mysql(text: &str, kinds: &[Kind]) -> String {
 pub(crate) enum Binding {
     /// As an array for each column.
     Arrays,
-    /// As the values of a single row. With arrays of one element, the server would plan the statement again every time.
+    /// As the values of a single row.
+    /// With arrays of one element, the server would plan the statement again every time.
     Values,
 }
 
@@ -71,8 +72,8 @@ impl Binding {
 
     /// Returns the rows as a table expression. If `is_numbered`, a last column numbers them from 1.
     ///
-    /// Arrays are unnested in the select list, where PostgreSQL reads them in step. After `from`, it would first copy each array
-    /// into a table of its own, which takes twice the instructions.
+    /// Arrays are unnested in the select list, where PostgreSQL reads them in step. After `from`,
+    /// it would first copy each array into a table of its own, which takes twice the instructions.
     pub(super) fn rows(self, kinds: impl Iterator<Item = Kind>, is_numbered: bool) -> String {
         let type_name = |kind| match kind {
             Kind::Int => "bigint",
@@ -90,7 +91,8 @@ impl Binding {
             .collect();
         if is_numbered {
             columns.push(match self {
-                // The inner `select` hides the length from the planner, which would otherwise plan again for each short array.
+                // The inner `select` hides the length from the planner, which would otherwise plan
+                // again for each short array.
                 Self::Arrays => format!(
                     "unnest(array(select generate_series(1::bigint, cardinality($1::{}[]))))",
                     types[0]
@@ -101,7 +103,8 @@ impl Binding {
         format!("(select {})", columns.join(", "))
     }
 
-    /// Returns the rows as the table `v`, with the columns `c0`, `c1`, … and, if `is_numbered`, `n`.
+    /// Returns the rows as the table `v`, with the columns `c0`, `c1`, … and, if `is_numbered`,
+    /// `n`.
     pub(super) fn table(self, kinds: &[Kind], is_numbered: bool) -> String {
         let names: Vec<String> = (0..kinds.len())
             .map(|index| format!("c{index}"))

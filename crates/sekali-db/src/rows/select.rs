@@ -68,8 +68,9 @@ impl Select {
         self
     }
 
-    /// Locks the first matches of each input row, and skips rows that other transactions have locked. The input column
-    /// `limit` holds the number of matches. MySQL is forced to use `index`, which must be sorted by `order`.
+    /// Locks the first matches of each input row, and skips rows that other transactions have
+    /// locked. The input column `limit` holds the number of matches. MySQL is forced to use
+    /// `index`, which must be sorted by `order`.
     pub const fn taking(self, order: &'static str, limit: usize, index: &'static str) -> Self {
         let lock = " for update skip locked";
         self.with(MatchLimit {
@@ -102,12 +103,14 @@ impl Select {
         self
     }
 
-    /// Returns whether MySQL runs the query once per input row. It cannot limit or aggregate one side of a join.
+    /// Returns whether MySQL runs the query once per input row.
+    /// It cannot limit or aggregate one side of a join.
     pub(crate) fn is_by_row_on_mysql(&self) -> bool {
         self.take.is_some() || self.sums
     }
 
-    /// Returns MySQL's query for a single input row, without the leading `select`. It avoids the cost of `json_table`.
+    /// Returns MySQL's query for a single input row, without the leading `select`.
+    /// It avoids the cost of `json_table`.
     pub(crate) fn single_row_mysql_sql(&self) -> String {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
         let (index, lock) = if self.locks {
@@ -142,7 +145,8 @@ impl Select {
 
         DialectTexts {
             sqlite: sqlite(&format!("select {columns} from {from} {first}")),
-            // The offset hides the values from the planner, so that the plan does not depend on a queue's statistics.
+            // The offset hides the values from the planner, so that the plan does not depend on a
+            // queue's statistics.
             postgres: PostgresText::new(|binding| {
                 format!(
                     "select v.n, q.* from (select * from {} offset 0) v cross join lateral (select {columns} from {from} {}{lock}) q",
@@ -165,11 +169,12 @@ impl Select {
         };
         let limit = if self.first_only { " limit 1" } else { "" };
 
-        // An offset stops PostgreSQL from flattening the subquery into a join. It runs once per row and uses the index.
+        // An offset stops PostgreSQL from flattening the subquery into a join.
+        // It runs once per row and uses the index.
         let no_flattening = if self.first_only { limit } else { " offset 0" };
 
-        // MySQL refuses to lock a table function (error 3569), and MariaDB has no `for update of`. On both, a locking
-        // clause does not reach into a derived table.
+        // MySQL refuses to lock a table function (error 3569), and MariaDB has no `for update of`.
+        // On both, a locking clause does not reach into a derived table.
         let input = if self.locks {
             format!("(select * from {}) v", json_table(self.kinds))
         } else {

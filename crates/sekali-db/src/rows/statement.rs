@@ -88,7 +88,8 @@ impl Insert {
         self.returning.split(',').next().unwrap_or_default()
     }
 
-    /// Returns the MySQL query for the rows that the preceding insert created. The query scans from the first new id.
+    /// Returns the MySQL query for the rows that the preceding insert created.
+    /// The query scans from the first new id.
     pub(crate) fn new_rows(&self) -> String {
         let (returning, table, marker) = (self.returning, self.table, self.marker);
         let id = self.id();
@@ -133,7 +134,8 @@ impl Insert {
         }
     }
 
-    /// Returns the clause that handles an existing row: first for SQLite and PostgreSQL, then for MySQL.
+    /// Returns the clause that handles an existing row: first for SQLite and PostgreSQL, then for
+    /// MySQL.
     fn conflict_clauses(&self, names: &[&str]) -> (String, String) {
         let table = self.table;
         match self.on_conflict {
@@ -170,7 +172,8 @@ impl Insert {
     }
 }
 
-/// Updates matching rows. They are found by primary key unless [`Self::by_index`] names another index.
+/// Updates matching rows. They are found by primary key unless [`Self::by_index`] names another
+/// index.
 pub struct Update {
     table: &'static str,
     set: &'static str,
@@ -208,7 +211,8 @@ impl Update {
         self.kinds.iter().copied()
     }
 
-    /// Renders the MySQL statement with `in (…)`, if the rows differ only in an integer key in their first column.
+    /// Renders the MySQL statement with `in (…)`, if the rows differ only in an integer key in
+    /// their first column.
     pub(crate) fn simple_mysql_sql(
         &self,
         rows: &ValueRows<'_>,
@@ -250,7 +254,8 @@ impl Update {
                         postgres(matching)
                     )
                 }),
-                // MySQL locks every row that it reads, and would scan all of a small table without the forced index.
+                // MySQL locks every row that it reads, and would scan all of a small table without
+                // the forced index.
                 mysql: format!(
                     "update {} straight_join {table} force index ({}) on {} set {}",
                     json_table(kinds),

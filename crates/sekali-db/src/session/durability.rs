@@ -1,6 +1,7 @@
 //! Checks that a server's settings keep commits safe if its machine crashes.
 //!
-//! Every new connection is checked, because an address may lead to another server after a fail-over.
+//! Every new connection is checked, because an address may lead to another server after a
+//! fail-over.
 
 use std::collections::HashMap;
 
@@ -13,7 +14,8 @@ use crate::settings::{Safeguard, StoreSettings};
 pub(crate) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') as setting \
     from unnest(array['fsync', 'full_page_writes', 'neon.tenant_id', 'neon.timeline_id']) name";
 
-/// Reads the settings of MySQL and MariaDB, as rows of name and value. A variable that the server does not have gives no row.
+/// Reads the settings of MySQL and MariaDB, as rows of name and value.
+/// A variable that the server does not have gives no row.
 pub(crate) const MYSQL: &str = "show global variables where variable_name in ('innodb_flush_log_at_trx_commit', \
     'innodb_doublewrite', 'log_bin', 'sync_binlog', 'binlog_format', 'binlog_storage_engine', 'max_allowed_packet', \
     'wsrep_on', 'group_replication_group_name', 'idle_transaction_timeout')";
@@ -50,7 +52,8 @@ impl ServerSettings {
         let has_binlog_files =
             self.is("log_bin", &["on"]) && !self.is("binlog_storage_engine", &["innodb"]);
 
-        // Each rule has a safeguard, the values that switch it off, and whether this server needs it.
+        // Each rule has a safeguard, the values that switch it off, and whether this server needs
+        // it.
         let rules: [(Safeguard, &[&str], bool); 5] = [
             (Safeguard::Fsync, &["off"], !is_neon),
             (Safeguard::FullPageWrites, &["off"], !is_neon),

@@ -8,8 +8,9 @@ use super::{CommitMode, SessionSettings};
 
 /// Returns the statements that begin a transaction.
 ///
-/// MySQL has no timeout for idle transactions, only `wait_timeout` for idle connections. If that were set for the whole session, the
-/// server would close the connection in every pause between deliveries. So it is set only for the duration of a transaction.
+/// MySQL has no timeout for idle transactions, only `wait_timeout` for idle connections. If that
+/// were set for the whole session, the server would close the connection in every pause between
+/// deliveries. So it is set only for the duration of a transaction.
 pub(crate) fn opening(session: &SessionSettings, mode: CommitMode) -> String {
     let idle = whole_seconds(session.idle);
     match mode {

@@ -18,17 +18,19 @@ pub struct TableChange {
     pub table: String,
     /// What happens to its rows.
     pub kind: ChangeKind,
-    /// Whether a column's new value is computed from its old one, as in `set stock = stock - 1`. For a merge, see
-    /// [`Sql::has_adding_merge`](super::Sql::has_adding_merge).
+    /// Whether a column's new value is computed from its old one, as in `set stock = stock - 1`.
+    /// For a merge, see [`Sql::has_adding_merge`](super::Sql::has_adding_merge).
     pub adds_to_a_column: bool,
-    /// Whether the statement's condition reads a column that it sets, as in `set status = 'PAID' where status <> 'PAID'`.
+    /// Whether the statement's condition reads a column that it sets, as in
+    /// `set status = 'PAID' where status <> 'PAID'`.
     pub guards_itself: bool,
-    /// The columns that the statement compares with a parameter, as in `where id = :id`, or that an insert sets to a parameter. Each
-    /// comes with the index of that parameter.
+    /// The columns that the statement compares with a parameter, as in `where id = :id`, or that an
+    /// insert sets to a parameter. Each comes with the index of that parameter.
     pub pinned: Vec<(String, usize)>,
     /// The table's name as it is written in the statement, with its schema.
     pub qualified: String,
-    /// The columns that an insert names. Empty if the insert has no column list, and so gives all columns in the table's order.
+    /// The columns that an insert names.
+    /// Empty if the insert has no column list, and so gives all columns in the table's order.
     inserted: Vec<String>,
     /// The positions at which an insert gives `null` or `default`.
     skipped: Vec<usize>,
@@ -59,7 +61,8 @@ impl TableChange {
         }
     }
 
-    /// Returns whether the statement sets a column. `position` is the column's index in its table, for inserts without a column list.
+    /// Returns whether the statement sets a column.
+    /// `position` is the column's index in its table, for inserts without a column list.
     pub fn sets(&self, column: &str, position: usize) -> bool {
         let is_column = |name: &String| name.eq_ignore_ascii_case(column);
         match &self.kind {
@@ -80,8 +83,8 @@ impl TableChange {
     }
 }
 
-/// Lists the changes of a statement and of its `with` clause. Returns `None` if they cannot be known,
-/// as for a `call`.
+/// Lists the changes of a statement and of its `with` clause.
+/// Returns `None` if they cannot be known, as for a `call`.
 pub(super) fn changes(parsed: &ParsedStatement) -> Option<Vec<TableChange>> {
     let mut all = Vec::new();
     let mut is_known = true;
@@ -95,14 +98,16 @@ pub(super) fn changes(parsed: &ParsedStatement) -> Option<Vec<TableChange>> {
         }
     });
 
-    // So far, `pinned` has the numbers of placeholders. Replace them with the indexes of their parameters.
+    // So far, `pinned` has the numbers of placeholders.
+    // Replace them with the indexes of their parameters.
     for (_, parameter) in all.iter_mut().flat_map(|change| &mut change.pinned) {
         *parameter = parsed.uses.get(*parameter)?.1;
     }
     is_known.then_some(all)
 }
 
-/// Lists the changes of a statement, without those of nested statements. Returns `None` if they cannot be known.
+/// Lists the changes of a statement, without those of nested statements.
+/// Returns `None` if they cannot be known.
 pub(super) fn of_statement(statement: &Statement) -> Option<Vec<TableChange>> {
     Some(match statement {
         Statement::Query(_) => Vec::new(),
@@ -122,8 +127,9 @@ pub(super) fn has_adding_merge(parsed: &ParsedStatement) -> bool {
     parsed.tree.iter().any(|tree| count(tree, adds) > 0)
 }
 
-/// Returns whether a merge computes a column's new value from its old one. A qualified column counts only if it belongs to the
-/// target table, because the merge's source may have a column of the same name.
+/// Returns whether a merge computes a column's new value from its old one. A qualified column
+/// counts only if it belongs to the target table, because the merge's source may have a column of
+/// the same name.
 pub(super) fn merge_adds(merge: &Merge) -> bool {
     let Some((table, alias)) = named(&merge.table) else {
         return false;
@@ -185,7 +191,8 @@ fn of_insert(insert: &Insert) -> Option<TableChange> {
     })
 }
 
-/// Lists the changes of an update. MySQL can update several joined tables. A column without a table's name then counts for each.
+/// Lists the changes of an update. MySQL can update several joined tables.
+/// A column without a table's name then counts for each.
 fn of_update(update: &Update) -> impl Iterator<Item = TableChange> {
     let is_joined = !update.table.joins.is_empty();
     tables(&update.table).filter_map(move |(table, alias)| {
@@ -222,7 +229,8 @@ fn of_update(update: &Update) -> impl Iterator<Item = TableChange> {
     })
 }
 
-/// Lists the changes of a delete. MySQL can join tables in a delete, which then names the tables to delete from.
+/// Lists the changes of a delete.
+/// MySQL can join tables in a delete, which then names the tables to delete from.
 fn of_delete(delete: &Delete) -> impl Iterator<Item = TableChange> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     let all = move || from.iter().chain(delete.using.iter().flatten());
@@ -249,8 +257,8 @@ fn of_delete(delete: &Delete) -> impl Iterator<Item = TableChange> {
     })
 }
 
-/// Lists the columns that equal a placeholder in every row that a condition matches, each with the placeholder's number. For
-/// `a = :a and (b = :b or c = :c)`, that is only `a`.
+/// Lists the columns that equal a placeholder in every row that a condition matches, each with the
+/// placeholder's number. For `a = :a and (b = :b or c = :c)`, that is only `a`.
 fn pinned(condition: Option<&Expr>) -> Vec<(String, usize)> {
     match condition {
         Some(Expr::Nested(inner)) => pinned(Some(inner)),
@@ -276,7 +284,8 @@ fn pinned(condition: Option<&Expr>) -> Vec<(String, usize)> {
     }
 }
 
-/// Returns the number of a placeholder, if the expression is one. Brackets and casts around it are ignored.
+/// Returns the number of a placeholder, if the expression is one.
+/// Brackets and casts around it are ignored.
 fn placeholder(expression: &Expr) -> Option<usize> {
     match expression {
         Expr::Value(value) if let Value::Placeholder(number) = &value.value => number.parse().ok(),
@@ -285,7 +294,8 @@ fn placeholder(expression: &Expr) -> Option<usize> {
     }
 }
 
-/// Lists the columns that are assigned. Each entry has the parts of the column's name, and the new value.
+/// Lists the columns that are assigned.
+/// Each entry has the parts of the column's name, and the new value.
 pub(super) fn targets(assignments: &[Assignment]) -> impl Iterator<Item = (Vec<&Ident>, &Expr)> {
     assignments.iter().flat_map(|assignment| {
         let names = match &assignment.target {

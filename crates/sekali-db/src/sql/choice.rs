@@ -1,7 +1,7 @@
 //! Finds the parameters by which a user's statement chooses the rows that it overwrites or deletes.
 //!
-//! The result is only used for warnings, and is found without the schema. If in doubt, a parameter counts as choosing rows. That
-//! includes all parameters in a subquery, a join or a `with` clause.
+//! The result is only used for warnings, and is found without the schema. If in doubt, a parameter
+//! counts as choosing rows. That includes all parameters in a subquery, a join or a `with` clause.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,8 @@ type PlaceholderNumbers = BTreeSet<usize>;
 pub struct RowChoice {
     /// The table's name, as it is written in the statement.
     pub table: String,
-    /// The parameters that every chosen row matches. For `a = :a and (b = :b or c = :c)`, that is `:a`.
+    /// The parameters that every chosen row matches.
+    /// For `a = :a and (b = :b or c = :c)`, that is `:a`.
     pub always: PlaceholderNumbers,
     /// The parameters that at least some chosen rows match. In the same example, that is all three.
     pub sometimes: PlaceholderNumbers,
@@ -88,8 +89,9 @@ impl MatchedPlaceholders {
 
 /// Lists the choices of a statement and of its `with` clause.
 ///
-/// It leaves out statements that give the same rows in any order of events: one that adds to a column, an insert that overwrites
-/// nothing, and a clean-up such as `delete from log where at < :at`.
+/// It leaves out statements that give the same rows in any order of events: one that adds to a
+/// column, an insert that overwrites nothing, and a clean-up such as
+/// `delete from log where at < :at`.
 pub(super) fn row_choices(parsed: &ParsedStatement) -> Vec<RowChoice> {
     let Some(tree) = &parsed.tree else {
         return Vec::new();
@@ -112,7 +114,8 @@ pub(super) fn row_choices(parsed: &ParsedStatement) -> Vec<RowChoice> {
         let around = &placeholders(tree) - &placeholders(statement);
         let matched = matched.and(&MatchedPlaceholders::all(around));
 
-        // An update without a key, such as that of a table with one row, still overwrites what another event wrote.
+        // An update without a key, such as that of a table with one row, still overwrites what
+        // another event wrote.
         let sets_parameter = matches!(statement, Statement::Update(update) if !placeholders(&update.assignments).is_empty());
         if matched.sometimes.is_empty() && !sets_parameter {
             return;
@@ -130,9 +133,11 @@ pub(super) fn row_choices(parsed: &ParsedStatement) -> Vec<RowChoice> {
     choices
 }
 
-/// Lists, for each insert that can overwrite a row, the parameters of the columns that it names as its key.
+/// Lists, for each insert that can overwrite a row, the parameters of the columns that it names as
+/// its key.
 ///
-/// MySQL's upsert and SQLite's `replace` name none. Any unique index then decides which row they overwrite.
+/// MySQL's upsert and SQLite's `replace` name none.
+/// Any unique index then decides which row they overwrite.
 pub(super) fn conflict_keys(parsed: &ParsedStatement) -> Vec<PlaceholderNumbers> {
     let Some(tree) = &parsed.tree else {
         return Vec::new();
@@ -158,7 +163,8 @@ pub(super) fn conflict_keys(parsed: &ParsedStatement) -> Vec<PlaceholderNumbers>
     keys
 }
 
-/// Returns the placeholders by which a statement chooses rows, or `None` if it overwrites and deletes nothing.
+/// Returns the placeholders by which a statement chooses rows, or `None` if it overwrites and
+/// deletes nothing.
 fn matched_by(statement: &Statement) -> Option<MatchedPlaceholders> {
     match statement {
         Statement::Update(update) => {
@@ -188,7 +194,8 @@ fn overwrites(merge: &Merge) -> bool {
     actions.any(|action| matches!(action, MergeAction::Update(_) | MergeAction::Delete { .. }))
 }
 
-/// Returns the placeholders that may decide which row an insert overwrites. Returns `None` if it overwrites none.
+/// Returns the placeholders that may decide which row an insert overwrites.
+/// Returns `None` if it overwrites none.
 fn conflicting(insert: &Insert) -> Option<PlaceholderNumbers> {
     let (key, updates): (Option<&[Ident]>, &[Assignment]) = match &insert.on {
         Some(OnInsert::DuplicateKeyUpdate(updates)) => (None, updates),
@@ -236,7 +243,8 @@ fn conflicting(insert: &Insert) -> Option<PlaceholderNumbers> {
     (!matched.is_empty()).then_some(matched)
 }
 
-/// Returns the placeholders in the source of a merge, without those of the columns that its `on` does not read.
+/// Returns the placeholders in the source of a merge, without those of the columns that its `on`
+/// does not read.
 fn joined_source(merge: &Merge) -> PlaceholderNumbers {
     let all = placeholders(&merge.source);
     let TableFactor::Derived {

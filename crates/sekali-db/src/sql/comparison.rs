@@ -2,11 +2,12 @@
 //!
 //! If the column holds text, MySQL compares both sides as floats. That has two consequences:
 //!
-//! - `820982911946154508` also finds `…509`. So a number that long is sent as text, which MySQL compares exactly with both text and
-//!   number columns.
+//! - `820982911946154508` also finds `…509`. So a number that long is sent as text, which MySQL
+//!   compares exactly with both text and number columns.
 //! - `7` also finds `007`. A statement may rely on that, so it only gets a warning.
 //!
-//! Only a plain column is recognised. In `where trim(id) = :order`, the types are the user's choice.
+//! Only a plain column is recognised.
+//! In `where trim(id) = :order`, the types are the user's choice.
 
 use std::ops::Range;
 
@@ -34,14 +35,15 @@ pub(super) struct ParameterComparison {
     placeholder: usize,
     /// The byte range of the placeholder and its cast in the SQL for MySQL.
     span: Range<usize>,
-    /// Whether the parameter is in the list of an `in`. It then stays a number, because MariaDB compares a list of texts with a
-    /// decimal column as floats.
+    /// Whether the parameter is in the list of an `in`. It then stays a number, because MariaDB
+    /// compares a list of texts with a decimal column as floats.
     is_in_list: bool,
 }
 
 impl ParameterComparison {
-    /// Lists the comparisons of a statement, in the order of its placeholders. `numbers` has an entry for each placeholder: the
-    /// parameter's name and its byte range in the SQL for MySQL, or `None` if the parameter is not a number.
+    /// Lists the comparisons of a statement, in the order of its placeholders. `numbers` has an
+    /// entry for each placeholder: the parameter's name and its byte range in the SQL for MySQL, or
+    /// `None` if the parameter is not a number.
     pub(super) fn all(tree: &Statement, numbers: &[Option<(&str, Range<usize>)>]) -> Vec<Self> {
         let mut search = ComparisonSearch {
             numbers,
@@ -64,8 +66,8 @@ impl ParameterComparison {
             .filter(|text| !self.is_in_list && is_long(text))
         {
             *cell = Cell::Text(text.into_owned());
-            // MySQL keeps the parameter types of a prepared statement. The brackets change the statement's text, so it is prepared
-            // again with the new type.
+            // MySQL keeps the parameter types of a prepared statement.
+            // The brackets change the statement's text, so it is prepared again with the new type.
             sql.replace_range(self.span.clone(), "(?)");
         }
     }
@@ -146,7 +148,8 @@ impl ComparisonSearch<'_> {
         }
     }
 
-    /// Returns the comparison if `column` is a plain column and `value` is the placeholder of a number.
+    /// Returns the comparison if `column` is a plain column and `value` is the placeholder of a
+    /// number.
     fn of(&self, column: &Expr, value: &Expr, is_in_list: bool) -> Option<ParameterComparison> {
         let Expr::Value(value) = value else {
             return None;

@@ -1,7 +1,7 @@
 //! Parses a user's statement in one database's dialect, to find its parameters and its syntax tree.
 //!
-//! The databases disagree about what is quoted. `$$a:b$$` is text on PostgreSQL, and `'it\'s :b'` and `# :b` have no
-//! parameter on MySQL.
+//! The databases disagree about what is quoted.
+//! `$$a:b$$` is text on PostgreSQL, and `'it\'s :b'` and `# :b` have no parameter on MySQL.
 
 use std::ops::Range;
 
@@ -15,14 +15,17 @@ use crate::convert::Vendor;
 
 /// A statement in one database's syntax.
 pub(super) struct ParsedStatement {
-    /// Each use of a parameter: its byte range in the text, and the parameter's index among those of the effect.
+    /// Each use of a parameter: its byte range in the text, and the parameter's index among those
+    /// of the effect.
     pub(super) uses: Vec<(Range<usize>, usize)>,
-    /// `None` if the parser does not know the syntax. A placeholder in it is named by its index in `uses`.
+    /// `None` if the parser does not know the syntax.
+    /// A placeholder in it is named by its index in `uses`.
     pub(super) tree: Option<Statement>,
 }
 
 impl ParsedStatement {
-    /// Parses a statement. The error message is meant to follow the name of the statement's configuration key.
+    /// Parses a statement. The error message is meant to follow the name of the statement's
+    /// configuration key.
     pub(super) fn of(
         text: &str,
         vendor: Vendor,
@@ -34,7 +37,8 @@ impl ParsedStatement {
             Vendor::MySql => &MySqlDialect {},
         };
 
-        // The generic dialect is a fallback, because a server may read quotes as the standard does, as with `NO_BACKSLASH_ESCAPES`.
+        // The generic dialect is a fallback, because a server may read quotes as the standard does,
+        // as with `NO_BACKSLASH_ESCAPES`.
         let mut tokens = Tokenizer::new(dialect, text)
             .tokenize_with_location()
             .or_else(|_| Tokenizer::new(&GenericDialect {}, text).tokenize_with_location())
@@ -76,7 +80,8 @@ impl ParsedStatement {
         })
     }
 
-    /// Replaces each use of a parameter. Returns the SQL, and the byte range of each replacement in it.
+    /// Replaces each use of a parameter.
+    /// Returns the SQL, and the byte range of each replacement in it.
     ///
     /// `placeholder` gets the number of the use, counted from 1, and the parameter's index.
     pub(super) fn render(

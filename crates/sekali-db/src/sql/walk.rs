@@ -1,6 +1,7 @@
 //! Walks the tree of a statement.
 //!
-//! The parser's traversal is generic, and is compiled again for each type of visitor. So this crate has only one visitor type.
+//! The parser's traversal is generic, and is compiled again for each type of visitor.
+//! So this crate has only one visitor type.
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;

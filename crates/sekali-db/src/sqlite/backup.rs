@@ -1,4 +1,5 @@
-//! Backs a SQLite file up, and restores it. Neither migrates the schema, so an older release can use the result.
+//! Backs a SQLite file up, and restores it.
+//! Neither migrates the schema, so an older release can use the result.
 
 use std::fs::{self, File};
 use std::io;
@@ -28,7 +29,8 @@ pub struct BackupSummary {
     pub migration: Option<Migration>,
 }
 
-/// Copies a consistent snapshot of a database, which may be in use, into one file. The file appears only once it is complete.
+/// Copies a consistent snapshot of a database, which may be in use, into one file.
+/// The file appears only once it is complete.
 pub fn back_up(database: &Path, to: &Path, may_replace: bool) -> Result<BackupSummary> {
     let is_database_file = FILES
         .iter()
@@ -56,10 +58,12 @@ pub fn back_up(database: &Path, to: &Path, may_replace: bool) -> Result<BackupSu
     Ok(summary)
 }
 
-/// Replaces a database with a backup. Returns the folder to which the former files were moved, if there were any.
+/// Replaces a database with a backup.
+/// Returns the folder to which the former files were moved, if there were any.
 ///
-/// While the files are moved, the new database has the suffix `-restoring`. Sekali refuses to open the database as long as that file
-/// exists. So a crash at any point leaves the old or the new database whole, or an error that asks to repeat the restore.
+/// While the files are moved, the new database has the suffix `-restoring`. Sekali refuses to open
+/// the database as long as that file exists. So a crash at any point leaves the old or the new
+/// database whole, or an error that asks to repeat the restore.
 pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<PathBuf>)> {
     let name = database.display();
     let current = beside(database, "");
@@ -82,14 +86,16 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
     inspect(from, false)?;
     let copy = VerifiedCopy::of(from, beside(database, "-restore.tmp"))?;
     if let Ok(former) = current.metadata() {
-        // If root restores, the service's user must still own the file. If another user restores, that user already owns it.
+        // If root restores, the service's user must still own the file.
+        // If another user restores, that user already owns it.
         let _ = std::os::unix::fs::chown(&copy.path, Some(former.uid()), Some(former.gid()));
         let _ = std::os::unix::fs::fchown(&serve_lock, Some(former.uid()), Some(former.gid()));
         fs::set_permissions(&copy.path, former.permissions()).map_err(failed_at(&copy.path))?;
     }
 
-    // The folder for the former files is named after the time at which the restore began. An interrupted restore has already begun
-    // to fill its folder, so its time is reused. That time is kept as the modification time of the `-restoring` file.
+    // The folder for the former files is named after the time at which the restore began. An
+    // interrupted restore has already begun to fill its folder, so its time is reused. That time is
+    // kept as the modification time of the `-restoring` file.
     let summary = copy.summary;
     let restoring = beside(database, RESTORING);
     let began = restoring
@@ -119,7 +125,8 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
     Ok((summary, kept.exists().then_some(kept)))
 }
 
-/// A copy of a database that has passed the integrity check. Its file is deleted on drop, unless it was moved.
+/// A copy of a database that has passed the integrity check.
+/// Its file is deleted on drop, unless it was moved.
 struct VerifiedCopy {
     path: PathBuf,
     summary: BackupSummary,
@@ -183,8 +190,8 @@ impl Drop for VerifiedCopy {
     }
 }
 
-/// Copies all pages in one read transaction. Returns the schema's version and the time at which the newest event arrived. The version
-/// is 0 if the database has no inbox.
+/// Copies all pages in one read transaction. Returns the schema's version and the time at which the
+/// newest event arrived. The version is 0 if the database has no inbox.
 fn copy_pages(from: &Path, to: &Path) -> Result<(i64, Option<i64>), DbError> {
     const HAS_INBOX: &str =
         "select count(*) as tables from sqlite_schema where name = 'webhook_inbox'";
@@ -195,8 +202,8 @@ fn copy_pages(from: &Path, to: &Path) -> Result<(i64, Option<i64>), DbError> {
         return Err(DbError::TooSlow(super::BUSY_TIMEOUT));
     }
 
-    // The backup is a single file without a log. If it is ever put beside a log, this setting also shows that the two do not belong
-    // together.
+    // The backup is a single file without a log.
+    // If it is ever put beside a log, this setting also shows that the two do not belong together.
     copy.pragma_update_and_check(None, "journal_mode", "delete", |_| Ok(()))?;
 
     if copy.query_row(HAS_INBOX, [], |row| row.get::<_, i64>("tables"))? == 0 {

@@ -1,8 +1,10 @@
-//! Runs checkpoints, which copy the write-ahead log into the database. They have their own thread, so deliveries do not wait for them.
+//! Runs checkpoints, which copy the write-ahead log into the database.
+//! They have their own thread, so deliveries do not wait for them.
 //!
-//! Every event changes the same few pages, and each checkpoint (a *pass*) writes those pages again. So a pass waits until the log has
-//! grown, or until writes pause. SQLite only reuses the log once all of it is copied, which never happens under steady load. The
-//! writer therefore copies the small remainder itself now and then.
+//! Every event changes the same few pages, and each checkpoint (a *pass*) writes those pages again.
+//! So a pass waits until the log has grown, or until writes pause. SQLite only reuses the log once
+//! all of it is copied, which never happens under steady load. The writer therefore copies the
+//! small remainder itself now and then.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
@@ -15,23 +17,27 @@ use sekali_model::timings::Timeout;
 
 /// The number of new pages in the log that starts a pass.
 ///
-/// A longer log means a longer queue at the disk. At half load, passes every 10, 100 and 300 ms gave a 99th percentile of 9.5, 12 and
-/// 21 ms for the answers. At that load, this many pages accumulate in a few dozen milliseconds.
+/// A longer log means a longer queue at the disk. At half load, passes every 10, 100 and 300 ms
+/// gave a 99th percentile of 9.5, 12 and 21 ms for the answers. At that load, this many pages
+/// accumulate in a few dozen milliseconds.
 const PASS_PAGES: i64 = 1024;
 /// After this long without a write, a pass runs even if there are fewer new pages.
 const PAUSE: Timeout = Timeout::seconds(30);
-/// A node's heartbeats add up to this many pages in a pause. They neither count as writes nor cause a pass.
+/// A node's heartbeats add up to this many pages in a pause.
+/// They neither count as writes nor cause a pass.
 const IDLE_PAGES: i64 = 8;
-/// The minimum time between passes while the writer is busy. Passes every 20 ms cost a tenth of the maximum throughput.
+/// The minimum time between passes while the writer is busy.
+/// Passes every 20 ms cost a tenth of the maximum throughput.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the thread checks whether the writer has become idle, while a pass is due.
 const RECHECK: Duration = Duration::from_millis(15);
-/// If the log has more pages than this, the writer copies the remainder after a pass, however busy the writer is.
+/// If the log has more pages than this, the writer copies the remainder after a pass, however busy
+/// the writer is.
 const MAX_PAGES: i64 = 65_536;
 
 thread_local! {
-    /// The log's length at this thread's last commit, and the pages that were added since they were last counted. This is a
-    /// thread-local because SQLite's hook cannot carry state.
+    /// The log's length at this thread's last commit, and the pages that were added since they were
+    /// last counted. This is a thread-local because SQLite's hook cannot carry state.
     static LOG_PAGES: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
@@ -46,7 +52,8 @@ pub(super) struct CheckpointState {
 }
 
 impl CheckpointState {
-    /// Counts the pages of the writer's last commit. Also copies the remainder of the log, if the checkpoint thread has asked for that.
+    /// Counts the pages of the writer's last commit.
+    /// Also copies the remainder of the log, if the checkpoint thread has asked for that.
     pub(super) fn committed(&self, db: &Connection) {
         let (len, added) = LOG_PAGES.get();
         LOG_PAGES.set((len, 0));
@@ -95,7 +102,8 @@ impl CheckpointState {
                 .wait_timeout(should_stop, if is_grown { RECHECK } else { PAUSE.get() })
                 .unwrap_or_else(PoisonError::into_inner);
 
-            // Writes have paused: the log has pages to copy, and only heartbeats were added during the wait.
+            // Writes have paused: the log has pages to copy, and only heartbeats were added during
+            // the wait.
             if !is_grown && pages > IDLE_PAGES && self.new_pages.load(Relaxed) - pages <= IDLE_PAGES
             {
                 break;
@@ -134,8 +142,8 @@ pub(super) fn start(
                     && last.elapsed() > BUSY_INTERVAL + 2 * RECHECK;
                 last = Instant::now();
 
-                // Ask the writer to copy the remainder, so that the log is reused. If the log keeps growing, every commit also has
-                // to write the file system's metadata.
+                // Ask the writer to copy the remainder, so that the log is reused. If the log keeps
+                // growing, every commit also has to write the file system's metadata.
                 if pass(&checkpoint_db).is_ok_and(|pages| is_calm || pages > MAX_PAGES) {
                     state.should_finish.store(true, Relaxed);
                 }
@@ -148,8 +156,8 @@ fn pass(db: &Connection) -> rusqlite::Result<i64> {
     db.query_row("pragma wal_checkpoint(passive)", [], |row| row.get("log"))
 }
 
-/// Enables the write-ahead log and returns the resulting journal mode. It retries, because SQLite ignores the busy
-/// timeout if several processes open a new file at once.
+/// Enables the write-ahead log and returns the resulting journal mode. It retries, because SQLite
+/// ignores the busy timeout if several processes open a new file at once.
 pub(super) fn enable_wal(
     db: &Connection,
     within: Duration,

@@ -1,4 +1,5 @@
-//! Makes sure that the database's path leads to the file that is open, and that only one process serves that file.
+//! Makes sure that the database's path leads to the file that is open, and that only one process
+//! serves that file.
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt as _;
@@ -28,7 +29,8 @@ impl OpenFiles {
         )
     }
 
-    /// Fails if a file was removed or replaced. Commits to such a file are lost when the process ends.
+    /// Fails if a file was removed or replaced.
+    /// Commits to such a file are lost when the process ends.
     pub(super) fn check(&self) -> Result<(), DbError> {
         match self
             .0
@@ -56,7 +58,8 @@ pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     path.metadata().ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// Returns the path of a file beside the database. Like SQLite, it follows symbolic links, even to a file that does not exist yet.
+/// Returns the path of a file beside the database.
+/// Like SQLite, it follows symbolic links, even to a file that does not exist yet.
 pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
     const MAX_LINKS: usize = 40;
     let follow = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
@@ -114,10 +117,11 @@ fn free_bytes(path: &Path) -> std::io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Refuses a file that another process has open under another hard link. Each name has its own log, and two logs would corrupt the file.
+/// Refuses a file that another process has open under another hard link.
+/// Each name has its own log, and two logs would corrupt the file.
 ///
-/// This probes SQLite's own file lock. A separate lock would need a second descriptor, and closing that would drop
-/// SQLite's locks.
+/// This probes SQLite's own file lock.
+/// A separate lock would need a second descriptor, and closing that would drop SQLite's locks.
 pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
     // A command beside a server is fine if it shares that server's log.
     let may_clash = path.metadata().is_ok_and(|file| file.nlink() > 1)
@@ -140,7 +144,8 @@ pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
 }
 
 impl Database {
-    /// Returns whether a process serves this SQLite file. Returns `None` if that is unknown, as it is for a server.
+    /// Returns whether a process serves this SQLite file.
+    /// Returns `None` if that is unknown, as it is for a server.
     #[doc(hidden)]
     pub fn is_served(&self) -> Option<bool> {
         is_served(self.file()?)

@@ -1,7 +1,8 @@
-//! Refuses a damaged file, or a file that lies beside another file's log, before SQLite opens it for writing.
+//! Refuses a damaged file, or a file that lies beside another file's log, before SQLite opens it
+//! for writing.
 //!
-//! Nothing here changes the file or its log. Call it only before this process has opened the file: closing any descriptor
-//! of a file drops the locks that SQLite holds on it.
+//! Nothing here changes the file or its log. Call it only before this process has opened the file:
+//! closing any descriptor of a file drops the locks that SQLite holds on it.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
@@ -19,7 +20,8 @@ use crate::error::{Error, Result};
 const SMALL_BYTES: u64 = 32 << 20;
 /// Above this size, indexes are not compared with their tables, which would take minutes.
 const THOROUGH_BYTES: u64 = 1 << 30;
-/// A server writes its log at least every ten seconds. A later change to the file was made by something else.
+/// A server writes its log at least every ten seconds.
+/// A later change to the file was made by something else.
 const CHANGED_AFTER_SECS: i64 = 15;
 
 /// The suffix of the restored database while a restore has not finished.
@@ -27,7 +29,8 @@ pub(super) const RESTORING: &str = "-restoring";
 
 /// Fails if a SQLite file must not be opened.
 ///
-/// A command that does not serve the file skips the search for damage, unless opening the file would apply a log.
+/// A command that does not serve the file skips the search for damage, unless opening the file
+/// would apply a log.
 pub fn inspect(path: &Path, is_serving: bool) -> Result<()> {
     let name = path.display();
     let conflict = |problem| Err(Error::Conflict { problem });
@@ -70,7 +73,8 @@ pub fn inspect(path: &Path, is_serving: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether another process holds one of SQLite's locks on the file, as every connection does in WAL mode.
+/// Returns whether another process holds one of SQLite's locks on the file, as every connection
+/// does in WAL mode.
 pub(super) fn is_open_elsewhere(path: &Path) -> bool {
     let file = File::options().read(true).write(true).open(path);
     file.is_ok_and(|file| {
@@ -107,7 +111,8 @@ pub(super) fn find_damage(path: &Path) -> Option<String> {
         tracing::info!(target: "sekali::db::sqlite", event = "store.checking", bytes, "checking the database, which has changed since it was last served");
     }
 
-    // A large file gets only the quick check. For a smaller file, the quick check is the fallback if the full check cannot run.
+    // A large file gets only the quick check.
+    // For a smaller file, the quick check is the fallback if the full check cannot run.
     let checks = ["integrity_check", "quick_check"];
     for check in &checks[usize::from(bytes > THOROUGH_BYTES)..] {
         match run_check(path, check) {
@@ -120,7 +125,8 @@ pub(super) fn find_damage(path: &Path) -> Option<String> {
             {
                 return Some(error.to_string());
             }
-            // An application's index may need a collation or function that only the application has.
+            // An application's index may need a collation or function that only the application
+            // has.
             Err(_) => {}
         }
     }
@@ -128,7 +134,8 @@ pub(super) fn find_damage(path: &Path) -> Option<String> {
 }
 
 fn run_check(path: &Path, check: &str) -> rusqlite::Result<Option<String>> {
-    // Messages with these words are about values that an application wrote, or about space that is only wasted.
+    // Messages with these words are about values that an application wrote, or about space that is
+    // only wasted.
     const HARMLESS: [&str; 5] = [
         "*** in database",
         " value in ",

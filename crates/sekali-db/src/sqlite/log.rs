@@ -1,7 +1,7 @@
 //! Reads a write-ahead log without SQLite, to check whether it can belong to the file beside it.
 //!
-//! A log does not name its database. SQLite applies any log that it finds and then deletes it, even if that log belongs to another
-//! file and corrupts this one.
+//! A log does not name its database. SQLite applies any log that it finds and then deletes it, even
+//! if that log belongs to another file and corrupts this one.
 //! The format is in <https://www.sqlite.org/fileformat.html>.
 
 use std::collections::HashSet;
@@ -11,8 +11,8 @@ use std::path::Path;
 
 /// SQLite never writes the page that holds this byte.
 const LOCK_BYTE: u64 = 1 << 30;
-/// Creating Sekali's tables changes the schema more often than this. SQLite's backup API restarts that count at 1 in the copy, so a
-/// fresh backup can be recognised.
+/// Creating Sekali's tables changes the schema more often than this.
+/// SQLite's backup API restarts that count at 1 in the copy, so a fresh backup can be recognised.
 const MIN_SCHEMA_CHANGES: u32 = 20;
 
 /// Reads a big-endian `u32`.
@@ -95,7 +95,8 @@ impl WriteAheadLog {
                 return Ok(());
             }
 
-            // A frame starts with its page number. If it ends a commit, the next field has the database's length, and otherwise 0.
+            // A frame starts with its page number.
+            // If it ends a commit, the next field has the database's length, and otherwise 0.
             uncommitted.push(number(&frame, 0));
             if number(&frame, 0) == 1 {
                 self.first_header = self.first_header.or(DatabaseHeader::parse(&frame[24..]));

@@ -1,7 +1,7 @@
 //! A store on a user's test database, whose changes are never kept.
 //!
-//! The engine's transactions run on it as on any store. They also fail as they would there, even on a deferred constraint. How they
-//! are undone depends on the database:
+//! The engine's transactions run on it as on any store. They also fail as they would there, even on
+//! a deferred constraint. How they are undone depends on the database:
 //!
 //! | database | a transaction is | undone by |
 //! | --- | --- | --- |
@@ -9,7 +9,8 @@
 //! | [`postgres`] | a savepoint in one long transaction | rolling that back |
 //! | [`mysql`] | the same | rolling that back, and dropping the tables that were created |
 //!
-//! So even a killed process leaves no row behind. The price is that there is one connection, and nothing runs concurrently.
+//! So even a killed process leaves no row behind.
+//! The price is that there is one connection, and nothing runs concurrently.
 
 use std::sync::Arc;
 
@@ -40,9 +41,11 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Connects, and changes nothing. Until [`Self::begin`], only the methods that read tables may be used.
+    /// Connects, and changes nothing.
+    /// Until [`Self::begin`], only the methods that read tables may be used.
     ///
-    /// `namespace` is `store.schema`. Only PostgreSQL uses it, so a test may run on another kind of database than the store.
+    /// `namespace` is `store.schema`.
+    /// Only PostgreSQL uses it, so a test may run on another kind of database than the store.
     pub async fn open(database: Database, namespace: Option<&str>, clock: Clock) -> Result<Self> {
         let (mut db, undo) = match &database {
             Database::Sqlite(path) => sqlite::DatabaseCopies::open(path)
@@ -79,9 +82,11 @@ impl Sandbox {
         &self.store
     }
 
-    /// Undoes everything so far, creates Sekali's tables if they are missing, and runs the set-up statements.
+    /// Undoes everything so far, creates Sekali's tables if they are missing, and runs the set-up
+    /// statements.
     ///
-    /// Returns whether the set-up statements ran. On MySQL they are skipped if they could not be undone.
+    /// Returns whether the set-up statements ran.
+    /// On MySQL they are skipped if they could not be undone.
     pub async fn begin(&self, setup: Option<&str>) -> Result<bool> {
         let mut session = self.session.enter("prepare the test database").await?;
         let SandboxSession { db, undo, .. } = &mut *session;
@@ -152,7 +157,8 @@ impl Sandbox {
         tables.step("list the tables")
     }
 
-    /// Returns the statements of all triggers on MySQL. A trigger may write a table whose changes cannot be rolled back.
+    /// Returns the statements of all triggers on MySQL.
+    /// A trigger may write a table whose changes cannot be rolled back.
     pub async fn triggers(&self) -> Result<String> {
         const SQL: &str = "select action_statement from information_schema.triggers where trigger_schema = database()";
         let mut session = self.session.0.lock().await;

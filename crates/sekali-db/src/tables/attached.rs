@@ -1,5 +1,5 @@
-//! Finds the views, triggers, grants and the like that are attached to a table itself, and not to its name. They stay with the old
-//! table if another table takes over that name.
+//! Finds the views, triggers, grants and the like that are attached to a table itself, and not to
+//! its name. They stay with the old table if another table takes over that name.
 
 use crate::catalogue::query_catalogue;
 use crate::conn::Conn;
@@ -11,12 +11,13 @@ use crate::value::Value;
 struct DependentObject {
     /// The object's kind and name, as in "view mailing_list".
     label: String,
-    /// What the object does, without its name or its table's name. `None` if another table cannot have an equivalent.
+    /// What the object does, without its name or its table's name.
+    /// `None` if another table cannot have an equivalent.
     definition: Option<String>,
 }
 
-/// The name that a table briefly gets on SQLite. SQLite records no dependencies, but a rename rewrites every view and trigger that
-/// uses the table. Those can then be found by this name.
+/// The name that a table briefly gets on SQLite. SQLite records no dependencies, but a rename
+/// rewrites every view and trigger that uses the table. Those can then be found by this name.
 const PROBE: &str = "sekali_swap_probe";
 
 const ON_SQLITE: &str = "select type || ' ' || name as label,
@@ -55,13 +56,15 @@ const ON_POSTGRES: &str = "with t as (select * from pg_class where oid = to_regc
         from t join pg_publication_rel r on r.prrelid = t.oid join pg_publication p on p.oid = r.prpubid
     union all select 'parent table ' || i.inhparent::regclass::text, null from t join pg_inherits i on i.inhrelid = t.oid";
 
-/// Only triggers stay behind on MySQL. Views and grants refer to the name, so they apply to the new table.
+/// Only triggers stay behind on MySQL.
+/// Views and grants refer to the name, so they apply to the new table.
 const ON_MYSQL: &str = "select concat('trigger ', trigger_name) as label,
         concat_ws(' ', action_timing, event_manipulation, action_statement) as definition
     from information_schema.triggers
     where event_object_schema = coalesce(nullif(?, ''), database()) and event_object_table = ?";
 
-/// Builds a statement for each sequence that the first table owns and the second uses, if PostgreSQL allows the change of owner.
+/// Builds a statement for each sequence that the first table owns and the second uses, if
+/// PostgreSQL allows the change of owner.
 const SHARED_SEQUENCES: &str = "select format('alter sequence %s owned by %s.%I', s.oid::regclass, t.oid::regclass, a.attname) as sql
     from pg_depend owned join pg_class s on owned.classid = 'pg_class'::regclass and s.oid = owned.objid and s.relkind = 'S'
     join pg_depend used on used.classid = 'pg_attrdef'::regclass and used.refobjid = s.oid
@@ -69,7 +72,8 @@ const SHARED_SEQUENCES: &str = "select format('alter sequence %s owned by %s.%I'
     join pg_class t on (t.oid, t.relowner, t.relnamespace) = (d.adrelid, s.relowner, s.relnamespace)
     where owned.deptype = 'a' and owned.refobjid = to_regclass(?) and t.oid = to_regclass(?)";
 
-/// Moves to `replacement` the ownership of the sequences that it shares with `table`, so that `table` can be dropped.
+/// Moves to `replacement` the ownership of the sequences that it shares with `table`, so that
+/// `table` can be dropped.
 ///
 /// On PostgreSQL, `create table b (like a including all)` shares the sequence of a `serial` column.
 pub async fn hand_over_sequences(
@@ -94,7 +98,8 @@ pub async fn hand_over_sequences(
 
 /// Lists the objects that are attached to `table` and have no equivalent on `replacement`.
 ///
-/// It changes nothing, but needs a transaction that may write, because of the temporary rename on SQLite.
+/// It changes nothing, but needs a transaction that may write, because of the temporary rename on
+/// SQLite.
 pub async fn read_left_behind(
     conn: &mut Conn<'_>,
     table: &str,

@@ -28,7 +28,8 @@ pub enum SchemaCheckTarget {
     Find(RowFinder),
     /// The rows of a list. The fields are:
     ///
-    /// 1. Two writes. The key of the first lacks the parent's columns, and the key of the second has them.
+    /// 1. Two writes. The key of the first lacks the parent's columns, and the key of the second
+    ///    has them.
     /// 2. The samples for each column.
     /// 3. The columns that are updated with a value of each element.
     List(Box<[TableWriter; 2]>, Vec<Vec<ExpectedValue>>, Vec<String>),
@@ -48,8 +49,8 @@ impl Check {
         Self { field, checked }
     }
 
-    /// Lists the tables whose column types the checked part uses. A user's statement uses them only on MySQL, which derives
-    /// the types of parameters from them.
+    /// Lists the tables whose column types the checked part uses.
+    /// A user's statement uses them only on MySQL, which derives the types of parameters from them.
     #[doc(hidden)]
     pub fn tables(&self, database: &Database) -> Vec<String> {
         match (&self.checked, database) {
@@ -62,7 +63,8 @@ impl Check {
         }
     }
 
-    /// Lists the tables whose locks the checked part would wait for. Tables behind triggers or views are not found.
+    /// Lists the tables whose locks the checked part would wait for.
+    /// Tables behind triggers or views are not found.
     #[doc(hidden)]
     pub fn used_tables(&self) -> Vec<UsedTable> {
         let used = |name: &str, is_written| UsedTable {
@@ -89,7 +91,8 @@ impl Check {
         }
     }
 
-    /// Describes what the checked part needs from the schema. Digests of this text are stored, so it must not change.
+    /// Describes what the checked part needs from the schema.
+    /// Digests of this text are stored, so it must not change.
     #[doc(hidden)]
     pub fn needs(&self) -> String {
         let columns = self.any_write().map(|write| {
@@ -117,7 +120,8 @@ impl Check {
         }
     }
 
-    /// Returns the write to check, with its samples. For a list, the table's unique indexes decide which of its two writes is used.
+    /// Returns the write to check, with its samples.
+    /// For a list, the table's unique indexes decide which of its two writes is used.
     async fn write(
         &self,
         conn: &mut Conn<'_>,
@@ -148,7 +152,8 @@ impl Check {
         }
 
         forget_schema(conn).await.step(Self::STEP)?;
-        // The risks are read first, because a refused statement aborts the transaction on PostgreSQL.
+        // The risks are read first, because a refused statement aborts the transaction on
+        // PostgreSQL.
         let warnings = self.risks(conn).await.step(Self::STEP)?;
         let write = self.write(conn).await.step(Self::STEP)?;
         if let SchemaCheckTarget::Find(finder) = &self.checked
@@ -169,7 +174,8 @@ impl Check {
 
         match checked {
             Ok(()) => Ok(warnings),
-            // These errors say nothing about the statement. A migration may hold the table's lock, for example.
+            // These errors say nothing about the statement.
+            // A migration may hold the table's lock, for example.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -191,7 +197,8 @@ impl Check {
         }
     }
 
-    /// Returns the warnings about the checked part, such as a missing unique index or a column of the wrong type.
+    /// Returns the warnings about the checked part, such as a missing unique index or a column of
+    /// the wrong type.
     async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let write = self.write(conn).await?;
         let (table, keys) = match (&self.checked, write) {
@@ -238,7 +245,8 @@ impl Transaction for Check {
     }
 }
 
-/// Drops what a connection remembers about the schema. Otherwise the check would pass any statement that is already prepared.
+/// Drops what a connection remembers about the schema.
+/// Otherwise the check would pass any statement that is already prepared.
 async fn forget_schema(conn: &mut Conn<'_>) -> Result<(), DbError> {
     match conn {
         Conn::Sqlite { .. } => watch::reload_sqlite_schema(conn).await,

@@ -8,7 +8,8 @@ use crate::convert::Cell;
 use crate::error::DbError;
 use crate::quoting::quoted;
 
-/// How many parents one statement asks for. Without an index on the parent's columns, each statement reads the whole table.
+/// How many parents one statement asks for.
+/// Without an index on the parent's columns, each statement reads the whole table.
 const PARENTS_PER_STATEMENT: usize = 50;
 
 /// A search for the rows of parents.
@@ -20,7 +21,8 @@ pub struct ChildFinder {
 }
 
 impl ChildFinder {
-    /// Creates a search. `parent` has each column that names the parent, with its value source. `key` has the columns to read.
+    /// Creates a search. `parent` has each column that names the parent, with its value source.
+    /// `key` has the columns to read.
     pub fn new(table: String, parent: Vec<(String, String)>, key: Vec<String>) -> Self {
         Self {
             parent: RowFinder::new(table, parent, None),
@@ -28,10 +30,11 @@ impl ChildFinder {
         }
     }
 
-    /// Returns the key of each row of these parents, with the index of its parent. A value is text or null.
+    /// Returns the key of each row of these parents, with the index of its parent.
+    /// A value is text or null.
     ///
-    /// The parents must be distinct. A parent has no rows if its values cannot be converted to their columns' types. With a `limit`,
-    /// at most that many rows are returned.
+    /// The parents must be distinct. A parent has no rows if its values cannot be converted to
+    /// their columns' types. With a `limit`, at most that many rows are returned.
     pub async fn find(
         &self,
         conn: &mut Conn<'_>,
@@ -73,8 +76,8 @@ impl ChildFinder {
         Ok(found)
     }
 
-    /// Builds the query. Its first column is the index of the row's parent. The database has to work that out, because only the
-    /// database knows the columns' collations.
+    /// Builds the query. Its first column is the index of the row's parent.
+    /// The database has to work that out, because only the database knows the columns' collations.
     async fn select(
         &self,
         conn: &mut Conn<'_>,

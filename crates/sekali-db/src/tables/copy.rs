@@ -1,4 +1,5 @@
-//! Copies values from a table into the table that replaces it. The values never leave the database, so every type is preserved.
+//! Copies values from a table into the table that replaces it.
+//! The values never leave the database, so every type is preserved.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -67,7 +68,8 @@ impl CopiedTable {
 }
 
 impl TableCopy {
-    /// Reads the table `old` and the table that `write` fills. Returns `None` if the old table lacks a column of the write's key.
+    /// Reads the table `old` and the table that `write` fills.
+    /// Returns `None` if the old table lacks a column of the write's key.
     pub async fn read(
         conn: &mut Conn<'_>,
         old: &str,
@@ -101,7 +103,8 @@ impl TableCopy {
         }))
     }
 
-    /// Returns whether the database numbers the rows. A new row could then take a number that an old row needs.
+    /// Returns whether the database numbers the rows.
+    /// A new row could then take a number that an old row needs.
     pub fn has_counter(&self) -> bool {
         self.shared.iter().any(|column| self.is_counter(column))
     }
@@ -115,8 +118,8 @@ impl TableCopy {
             || column.is_row_number(self.vendor)
     }
 
-    /// Inserts a row, and fills its missing columns from the old row. Returns `false` and does nothing if the old table
-    /// lacks the row or the new table already has it.
+    /// Inserts a row, and fills its missing columns from the old row. Returns `false` and does
+    /// nothing if the old table lacks the row or the new table already has it.
     pub async fn insert(
         &self,
         conn: &mut Conn<'_>,
@@ -163,7 +166,8 @@ impl TableCopy {
             ),
         );
 
-        // The values are in the order of the placeholders: the given columns, the key in the old table, the key in the new table.
+        // The values are in the order of the placeholders: the given columns, the key in the old
+        // table, the key in the new table.
         let cells: Vec<Cell> = values
             .into_iter()
             .chain(&old_key)
@@ -174,7 +178,8 @@ impl TableCopy {
         Ok(conn.execute(&sql, &values).await? > 0)
     }
 
-    /// Converts a row's key to the old table's types. Returns `None` if no old row can have that key.
+    /// Converts a row's key to the old table's types.
+    /// Returns `None` if no old row can have that key.
     fn old_key(&self, write: &TableWriter, row: &ConvertedRow<'_>) -> Option<Vec<Cell>> {
         let converter = Converter {
             vendor: self.vendor,
@@ -192,7 +197,8 @@ impl TableCopy {
         keys.zip(row.cells()).map(convert).collect()
     }
 
-    /// Lists shared columns, each with the expression for its old value. If a column has become `not null`, its default replaces null.
+    /// Lists shared columns, each with the expression for its old value.
+    /// If a column has become `not null`, its default replaces null.
     fn copied(&self, is_selected: impl Fn(&TableColumn) -> bool) -> Vec<(String, String)> {
         self.shared
             .iter()
@@ -227,8 +233,9 @@ impl TableCopy {
         }
     }
 
-    /// Returns the expression for an old key, in a form that the new table's column is compared with exactly. MySQL
-    /// would compare text with a number as floats, which cannot tell long ids apart.
+    /// Returns the expression for an old key, in a form that the new table's column is compared
+    /// with exactly. MySQL would compare text with a number as floats, which cannot tell long ids
+    /// apart.
     fn old_key_value(&self, column: &str) -> String {
         let value = self.old_value(column);
         let [was_numeric, is_numeric] =
@@ -295,7 +302,8 @@ impl TableCopy {
     /// Updates the rows of the new table with the current values of the old table.
     async fn refresh(&self, conn: &mut Conn<'_>) -> Result<u64, DbError> {
         let (old, new, same_row) = (&self.old.table, &self.new.table, self.same_row());
-        // Columns whose definition has changed are skipped. They may refuse the old values, and events may be about to replace those.
+        // Columns whose definition has changed are skipped.
+        // They may refuse the old values, and events may be about to replace those.
         let is_unchanged = |new: &TableColumn| {
             self.old.columns.iter().any(|old| {
                 old.name == new.name
@@ -333,7 +341,8 @@ impl TableCopy {
             .await?;
 
         for column in &self.shared {
-            // Only PostgreSQL needs its sequence set. The other databases move a counter past every number that is inserted.
+            // Only PostgreSQL needs its sequence set.
+            // The other databases move a counter past every number that is inserted.
             if self.vendor == Vendor::Postgres && self.is_counter(column) {
                 let sql = format!(
                     "select setval(pg_get_serial_sequence(?, ?), greatest(max(\"{}\"), nextval(pg_get_serial_sequence(?, ?)))) from {new}",
@@ -354,7 +363,8 @@ impl TableCopy {
 
 /// Copies whole rows.
 pub enum CopyRows {
-    /// Refreshes the rows that an earlier run left in the new table. The user's code may have changed the originals.
+    /// Refreshes the rows that an earlier run left in the new table.
+    /// The user's code may have changed the originals.
     Again(Arc<TableCopy>),
     /// Adds the rows that the new table lacks.
     Absent(Arc<TableCopy>),

@@ -57,7 +57,8 @@ impl RowFinder {
         }
     }
 
-    /// Lists the distinct values of the last key column in order, `limit` at a time. `fixed` has the values of the other key columns.
+    /// Lists the distinct values of the last key column in order, `limit` at a time.
+    /// `fixed` has the values of the other key columns.
     pub async fn values_after(
         &self,
         conn: &mut Conn<'_>,
@@ -100,8 +101,8 @@ impl RowFinder {
         self.take.as_deref()
     }
 
-    /// Returns an entry for each key: `None` if no row has the key, and otherwise the value of the column to read. The inner error
-    /// names a value that its column refuses.
+    /// Returns an entry for each key: `None` if no row has the key, and otherwise the value of the
+    /// column to read. The inner error names a value that its column refuses.
     pub async fn find(
         &self,
         conn: &mut Conn<'_>,
@@ -124,7 +125,8 @@ impl RowFinder {
         }
     }
 
-    /// Finds rows whose values are already converted. The write that converted them must have the same key columns.
+    /// Finds rows whose values are already converted.
+    /// The write that converted them must have the same key columns.
     pub async fn find_converted(
         &self,
         conn: &mut Conn<'_>,

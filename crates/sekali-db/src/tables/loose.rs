@@ -1,6 +1,7 @@
 //! Finds key columns whose collation ignores case, accents or trailing spaces.
 //!
-//! Entity ids are compared byte by byte. If the user's table is less strict, two entities can share a row.
+//! Entity ids are compared byte by byte.
+//! If the user's table is less strict, two entities can share a row.
 
 use crate::catalogue::query_catalogue;
 use crate::conn::Conn;
@@ -18,7 +19,8 @@ const SQLITE: &str = "select distinct c.name as column_name, lower(c.coll) as co
     from pragma_index_list(?) i, pragma_index_xinfo(i.name) c \
     where i.\"unique\" and c.key and c.coll <> 'BINARY' and c.name is not null";
 
-/// `character` ignores trailing spaces and `citext` ignores case. Other types follow their collation.
+/// `character` ignores trailing spaces and `citext` ignores case.
+/// Other types follow their collation.
 const POSTGRES: &str = "select a.attname::text as column_name, \
     coalesce(c.collname, format_type(a.atttypid, null))::text as collation_name \
     from pg_attribute a left join pg_collation c on c.oid = a.attcollation and not c.collisdeterministic \

@@ -1,12 +1,13 @@
 //! Writes rows on MySQL: in one statement if possible, otherwise row by row.
 //!
-//! `on duplicate key update` reacts to every unique key of the table, not only the effect's key. It also needs a value
-//! for every column without a default. So the statement checks the conflicting row. If that row has another key or a
-//! higher version, the statement leaves it unchanged and signals this through `last_insert_id(…)`.
+//! `on duplicate key update` reacts to every unique key of the table, not only the effect's key. It
+//! also needs a value for every column without a default. So the statement checks the conflicting
+//! row. If that row has another key or a higher version, the statement leaves it unchanged and
+//! signals this through `last_insert_id(…)`.
 //!
-//! In that case, or if the server refuses the statement, each row is updated or inserted separately, which reveals the
-//! cause. The entity's lock keeps other workers from writing between those statements. Another program still can, which
-//! shows as a constraint violation.
+//! In that case, or if the server refuses the statement, each row is updated or inserted
+//! separately, which reveals the cause. The entity's lock keeps other workers from writing between
+//! those statements. Another program still can, which shows as a constraint violation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,9 +26,11 @@ use crate::error::{DbError, DbErrorKind};
 use crate::quoting::{equal, list, quoted};
 use crate::value::Value;
 
-/// Up to this many rows get a statement each. Such a statement is sure to use the index, so it locks no other row.
+/// Up to this many rows get a statement each.
+/// Such a statement is sure to use the index, so it locks no other row.
 const FEW_ROWS: usize = 8;
-/// The most keys in one MySQL statement. The server's parser is recursive, so the number must be bounded.
+/// The most keys in one MySQL statement.
+/// The server's parser is recursive, so the number must be bounded.
 const MYSQL_KEYS_PER_STATEMENT: usize = 500;
 
 /// Writes the rows of one effect.
@@ -59,7 +62,8 @@ impl MySqlRowWriter {
             .iter()
             .partition(|row| may_batch && row.is_insertable());
         if may_batch && separate.len() > FEW_ROWS {
-            // An upsert would insert these rows if they were absent, so it only gets those that are known to exist.
+            // An upsert would insert these rows if they were absent, so it only gets those that are
+            // known to exist.
             let found = find(write, None, false, db, &separate).await?;
             let mut found = found.iter();
             batched.extend(separate.extract_if(.., |row| {
@@ -69,7 +73,8 @@ impl MySqlRowWriter {
             }));
         }
 
-        // If the upsert is refused or hits a wrong row, all rows are written separately, which reveals the cause.
+        // If the upsert is refused or hits a wrong row, all rows are written separately, which
+        // reveals the cause.
         let is_refused = !batched.is_empty()
             && match run_batched(write, db, wire, &batched, uses_guard).await {
                 Ok(is_written) => !is_written,
@@ -86,15 +91,16 @@ impl MySqlRowWriter {
             return Ok(WriteOutcome::BlockedByGuard);
         };
         if is_refused {
-            // The rows could be written separately, so the cause is the table. It may number its rows itself, for example. Later
-            // writes skip the multi-row upsert.
+            // The rows could be written separately, so the cause is the table.
+            // It may number its rows itself, for example. Later writes skip the multi-row upsert.
             self.is_row_by_row.store(true, Ordering::Relaxed);
         }
         Ok(WriteOutcome::without(rows, &absent))
     }
 }
 
-/// Inserts rows in one round trip. Returns `false` if a unique index refused one, which undoes only its statement.
+/// Inserts rows in one round trip.
+/// Returns `false` if a unique index refused one, which undoes only its statement.
 pub(super) async fn insert(
     write: &TableWriter,
     db: &mut MySqlConnection,
@@ -169,8 +175,8 @@ pub(super) fn to_check(write: &TableWriter) -> Vec<String> {
     }
 }
 
-/// Changes the rows that exist and inserts the others, in at most three round trips. Returns the rows that had to exist and
-/// did not, or `None` if the version guard blocked one.
+/// Changes the rows that exist and inserts the others, in at most three round trips.
+/// Returns the rows that had to exist and did not, or `None` if the version guard blocked one.
 async fn run_row_by_row<'r, 'c>(
     single: SingleRow<'_>,
     db: &mut MySqlConnection,
@@ -185,8 +191,8 @@ async fn run_row_by_row<'r, 'c>(
         .collect();
     let mut results = run_several(db, texts).await?.into_iter();
 
-    // Second round trip: find out whether the untouched rows exist. Each entry of `untouched` has the row, whether the version guard
-    // may have blocked it, and the statement that inserts it.
+    // Second round trip: find out whether the untouched rows exist. Each entry of `untouched` has
+    // the row, whether the version guard may have blocked it, and the statement that inserts it.
     let mut untouched = Vec::new();
     let mut finds = Vec::new();
     for (row, change) in rows.iter().zip(&changes) {
@@ -218,7 +224,8 @@ async fn run_row_by_row<'r, 'c>(
     Ok(Some(absent))
 }
 
-/// Writes all rows with multi-row upserts. Returns whether each row was inserted or updated the intended row.
+/// Writes all rows with multi-row upserts.
+/// Returns whether each row was inserted or updated the intended row.
 async fn run_batched(
     write: &TableWriter,
     db: &mut MySqlConnection,
@@ -228,7 +235,8 @@ async fn run_batched(
 ) -> Result<bool, DbError> {
     let mut statements = vec!["do last_insert_id(0)".to_owned()];
 
-    // Split the rows so that each statement fits into a packet. A value may double in size as a hex literal.
+    // Split the rows so that each statement fits into a packet.
+    // A value may double in size as a hex literal.
     let mut rest = rows;
     while !rest.is_empty() {
         let mut len = 0;
@@ -241,7 +249,8 @@ async fn run_batched(
         rest = remaining;
     }
 
-    // This query returns a row if an upsert has signalled a conflicting row that it must not update.
+    // This query returns a row if an upsert has signalled a conflicting row that it must not
+    // update.
     statements.push("select 1 from dual where last_insert_id() > 0".to_owned());
     if block::suits(wire, &statements) {
         statements = vec![block::of(&statements)];
@@ -274,8 +283,8 @@ fn upsert_sql(write: &TableWriter, rows: &[&ConvertedRow<'_>], uses_guard: bool)
         let old = old(name);
         let mut new = new(name);
 
-        // A row that lacks a value is sent with `default`, and the update cannot distinguish that from a real value. So the rows
-        // that keep their old value are listed by key.
+        // A row that lacks a value is sent with `default`, and the update cannot distinguish that
+        // from a real value. So the rows that keep their old value are listed by key.
         let keeping: Vec<_> = rows
             .iter()
             .filter(|row| *row.cell(index) == Cell::Keep)
@@ -289,8 +298,9 @@ fn upsert_sql(write: &TableWriter, rows: &[&ConvertedRow<'_>], uses_guard: bool)
             );
         }
 
-        // If the row may not be updated, it keeps its old value. The first assignment then also signals that through
-        // `last_insert_id(…)`. Its argument depends on the row, because a constant would be evaluated before any row is read.
+        // If the row may not be updated, it keeps its old value. The first assignment then also
+        // signals that through `last_insert_id(…)`. Its argument depends on the row, because a
+        // constant would be evaluated before any row is read.
         let kept = match set_index {
             0 => format!("if(last_insert_id(1 + ifnull(length({first_key}), 0)) = 0, null, {old})"),
             _ => old,
@@ -325,7 +335,8 @@ fn tuples(rows: &[&ConvertedRow<'_>]) -> String {
     text
 }
 
-/// Finds rows on MySQL. Each key gets its own `select`, so that the server compares the key by the column's collation.
+/// Finds rows on MySQL. Each key gets its own `select`, so that the server compares the key by the
+/// column's collation.
 pub(super) async fn find(
     write: &TableWriter,
     take: Option<&str>,

@@ -232,12 +232,14 @@ pub(super) fn cast(text: &str, kind: &str) -> String {
     }
 }
 
-/// Builds the table expression `webhook_rows`, which has the bound rows with `width` text columns and their `number`.
+/// Builds the table expression `webhook_rows`, which has the bound rows with `width` text columns
+/// and their `number`.
 fn rows_of(width: usize) -> String {
     let arrays: Vec<String> = (1..=width)
         .map(|number| {
             if number == 1 {
-                // The `select` hides the array's length from the planner, which would otherwise plan again for each short array.
+                // The `select` hides the array's length from the planner, which would otherwise
+                // plan again for each short array.
                 "(select $1::text[])".to_owned()
             } else {
                 format!("${number}::text[]")

@@ -1,4 +1,5 @@
-//! Reads one row of a user's table for display, and compares it with the values that events wrote. It locks nothing.
+//! Reads one row of a user's table for display, and compares it with the values that events wrote.
+//! It locks nothing.
 
 use std::borrow::Cow;
 
@@ -42,7 +43,8 @@ impl Transaction for ReadRow {
             .await
             .step(Self::STEP)?;
         if expected.is_err() {
-            // A column or its mapping has changed since the event. The key is enough to find the row.
+            // A column or its mapping has changed since the event.
+            // The key is enough to find the row.
             let mut key = self.expected.clone();
             key[write.key_len()..].fill(Cell::Keep);
             expected = write
@@ -115,7 +117,8 @@ impl TableWriter {
         ))
     }
 
-    /// Builds the condition that the row `t` has a key. Its parameters are those of [`Self::bound_key`].
+    /// Builds the condition that the row `t` has a key.
+    /// Its parameters are those of [`Self::bound_key`].
     pub(super) async fn key_condition(&self, conn: &mut Conn<'_>) -> Result<String, DbError> {
         let quote = quote(conn);
         let types = match conn {
@@ -160,7 +163,8 @@ pub(super) fn as_text(conn: &Conn<'_>, column: &str) -> String {
     format!("cast(t.{} as {text})", quoted(column, quote(conn)))
 }
 
-/// Returns a row's values. The application may have stored bytes that are not valid text. Such a value is read as `\u{fffd}`.
+/// Returns a row's values. The application may have stored bytes that are not valid text.
+/// Such a value is read as `\u{fffd}`.
 #[expect(clippy::disallowed_methods, reason = "the columns are the user's")]
 pub(super) fn texts(row: &Row<'_>) -> Vec<Option<String>> {
     let text = |index| {

@@ -1,5 +1,5 @@
-//! Warns about tables that do not suit an effect, although the database accepts its statement. The warnings include the
-//! SQL that removes their cause.
+//! Warns about tables that do not suit an effect, although the database accepts its statement.
+//! The warnings include the SQL that removes their cause.
 
 use sekali_model::warning::{Warning, WarningCode};
 
@@ -13,7 +13,8 @@ use crate::error::DbError;
 use crate::quoting::{list, quoted};
 use crate::value::Value;
 
-/// Selects the role's name if row-level security applies to the role, and no policy gives it access to every row.
+/// Selects the role's name if row-level security applies to the role, and no policy gives it access
+/// to every row.
 const HIDDEN_FROM: &str = "select quote_ident(current_user) from pg_class c \
     where c.oid = to_regclass(?) and row_security_active(c.oid) and ( \
     select bool_and(p.polpermissive) and bool_or(p.polcmd = '*' and pg_get_expr(p.polqual, c.oid) = 'true' \
@@ -42,7 +43,8 @@ pub(super) async fn row_security(
     }))
 }
 
-/// Warns if the table has no unique index on an upsert's key, or has required columns that the upsert does not fill.
+/// Warns if the table has no unique index on an upsert's key, or has required columns that the
+/// upsert does not fill.
 pub(super) async fn of_upsert(
     conn: &mut Conn<'_>,
     written: &WrittenColumns,
@@ -66,7 +68,8 @@ fn no_unique_key(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Op
     } = written;
     let is_mysql = matches!(conn, Conn::MySql { .. });
 
-    // `on conflict` needs exactly the key's columns. MySQL finds the row by any part of them that is unique.
+    // `on conflict` needs exactly the key's columns.
+    // MySQL finds the row by any part of them that is unique.
     let usable = table
         .unique
         .iter()
@@ -119,7 +122,8 @@ fn unfilled(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Vec<War
     warnings
 }
 
-/// Returns advice on how to fill a required column in a new row. It never advises NULL, which would turn `credits + 100` into NULL.
+/// Returns advice on how to fill a required column in a new row.
+/// It never advises NULL, which would turn `credits + 100` into NULL.
 fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
     let name = &column.name;
     let Some(start) = column.starting_value() else {
@@ -154,7 +158,8 @@ fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
     format!("{setting}, or run: alter table {table} alter {name} set default {default};")
 }
 
-/// Returns why a lookup cannot work although the database accepts its query. The check of that query reports a missing table.
+/// Returns why a lookup cannot work although the database accepts its query.
+/// The check of that query reports a missing table.
 pub(super) async fn unusable_lookup(
     conn: &mut Conn<'_>,
     finder: &RowFinder,

@@ -1,4 +1,5 @@
-//! Reads a bounded part of a user's table as text, so that `sekali init` can see what its columns hold.
+//! Reads a bounded part of a user's table as text, so that `sekali init` can see what its columns
+//! hold.
 
 use crate::catalogue::describe::TableColumn;
 use crate::conn::Conn;

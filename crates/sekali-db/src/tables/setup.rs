@@ -17,8 +17,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Returns whether the statements can be rolled back. On MySQL each one commits implicitly. On other databases the
-    /// script may contain a `commit`.
+    /// Returns whether the statements can be rolled back. On MySQL each one commits implicitly.
+    /// On other databases the script may contain a `commit`.
     fn can_roll_back(&self, database: &Database) -> bool {
         let commits = self
             .sql
@@ -98,7 +98,8 @@ impl Transaction for CheckAll {
 
     fn within(&self) -> Duration {
         match self.setup {
-            // A slow dry run, such as building an index on a large table, would block other sessions for nothing.
+            // A slow dry run, such as building an index on a large table, would block other
+            // sessions for nothing.
             Some(_) => Duration::from_secs(10),
             None => Duration::from_secs(120),
         }

@@ -22,7 +22,8 @@ pub(super) struct SingleRow<'w> {
 }
 
 impl SingleRow<'_> {
-    /// Builds the statement that updates or deletes the row if it exists. Returns `None` if there is nothing to set.
+    /// Builds the statement that updates or deletes the row if it exists.
+    /// Returns `None` if there is nothing to set.
     pub(super) fn change<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         let (columns, table) = (&self.write.columns, self.table());
         let (mut sql, mut values) = match self.write.kind {

@@ -70,7 +70,8 @@ impl SqliteWrites {
             return Ok(WriteOutcome::ALL_WRITTEN);
         }
 
-        // No row was changed. If the row exists, either the version guard blocked the write or there was nothing to change.
+        // No row was changed. If the row exists, either the version guard blocked the write or
+        // there was nothing to change.
         let (find, key) = single.find(row);
         if conn.fetch_one(&find, &key, |_| Ok(())).await?.is_some() {
             return Ok(if uses_guard && changed.is_some() {
@@ -80,7 +81,8 @@ impl SqliteWrites {
             });
         }
 
-        // The row is absent. A partial row has only been tried as an update, so it may still have to be inserted.
+        // The row is absent. A partial row has only been tried as an update, so it may still have
+        // to be inserted.
         if let Some((sql, values)) = single.insert(row).filter(|_| !row.is_whole()) {
             conn.execute(&sql, &values).await?;
         }
@@ -92,7 +94,8 @@ impl SqliteWrites {
 
 /// Turns a column's default into an expression, because SQLite has no `set column = default`.
 ///
-/// In a default, SQLite reads a bare or double-quoted name as text. In an expression it would be a column, so it is quoted here.
+/// In a default, SQLite reads a bare or double-quoted name as text.
+/// In an expression it would be a column, so it is quoted here.
 fn expression(default: &str) -> String {
     const KEYWORDS: [&str; 6] = [
         "null",

@@ -23,7 +23,8 @@ pub struct StateColumn {
 }
 
 impl StateColumn {
-    /// Creates the description of a state column. `value_sources` has the value source of each key column, then that of the state.
+    /// Creates the description of a state column.
+    /// `value_sources` has the value source of each key column, then that of the state.
     pub fn new(
         table: String,
         keys: Vec<String>,
@@ -61,7 +62,8 @@ impl StateColumn {
         &self.write.columns.others[0]
     }
 
-    /// Converts a row's key and the state that it is to get. The inner error names every value that is refused.
+    /// Converts a row's key and the state that it is to get.
+    /// The inner error names every value that is refused.
     pub async fn row<'s>(
         &'s self,
         conn: &mut Conn<'_>,
@@ -100,7 +102,8 @@ pub struct StateChange<'s> {
 }
 
 impl StateChange<'_> {
-    /// Locks the row and returns its state, or `None` if the row is missing. Null counts as the initial state.
+    /// Locks the row and returns its state, or `None` if the row is missing.
+    /// Null counts as the initial state.
     pub async fn read(
         &self,
         conn: &mut Conn<'_>,
@@ -124,7 +127,8 @@ impl StateChange<'_> {
             from_null |= state == machine.initial();
             from.extend(self.converted(state));
             if self.converter.vendor == Vendor::Sqlite {
-                // SQLite may store the state as it was written, such as the text `false` in a boolean column.
+                // SQLite may store the state as it was written, such as the text `false` in a
+                // boolean column.
                 from.push(Cell::Text(state.to_owned()));
             }
         }
@@ -157,7 +161,8 @@ impl StateChange<'_> {
             .applied_to(&cell)
     }
 
-    /// Returns the machine's name for a stored state. A boolean column returns `1` for `true`, for example.
+    /// Returns the machine's name for a stored state.
+    /// A boolean column returns `1` for `true`, for example.
     fn state_named(&self, stored: String, machine: &Machine) -> String {
         if machine.knows(&stored) {
             return stored;
@@ -204,7 +209,8 @@ impl<'s> StateDialect<'s> {
         ))
     }
 
-    /// Returns the update. It has `from` placeholders for the allowed states, and `from_null` also allows null.
+    /// Returns the update. It has `from` placeholders for the allowed states, and `from_null` also
+    /// allows null.
     fn update(&self, from: usize, from_null: bool) -> Result<String, DbError> {
         let column = self.name(self.state.column());
         let value = self.value(self.state.column())?;

@@ -2,7 +2,8 @@
 
 use crate::convert::Cell;
 
-/// Turns a stored value into a cell. An integer from SQLite stays an integer, because SQLite may store text without converting it.
+/// Turns a stored value into a cell.
+/// An integer from SQLite stays an integer, because SQLite may store text without converting it.
 pub(super) fn cell(text: Option<String>, is_integer: bool) -> Cell {
     match text {
         None => Cell::Null,

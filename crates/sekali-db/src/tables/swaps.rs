@@ -1,8 +1,10 @@
-//! Warns about unique indexes that would be violated while two elements of a list swap their values.
+//! Warns about unique indexes that would be violated while two elements of a list swap their
+//! values.
 //!
-//! Rows are written one after the other. If A and B swap their positions, A gets the position that B still has. Only a constraint that
-//! PostgreSQL checks at the commit allows that. A constraint that is merely `deferrable` is checked after each statement, and a list may
-//! take several statements.
+//! Rows are written one after the other. If A and B swap their positions, A gets the position that
+//! B still has. Only a constraint that PostgreSQL checks at the commit allows that. A constraint
+//! that is merely `deferrable` is checked after each statement, and a list may take several
+//! statements.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,8 @@ use crate::convert::Vendor;
 use crate::error::DbError;
 use crate::quoting::{list, quoted};
 
-/// Each query has a row for each column of each unique index. `definition` is SQL that names further columns on which the index depends.
+/// Each query has a row for each column of each unique index.
+/// `definition` is SQL that names further columns on which the index depends.
 const INDEXES: [&str; 3] = [
     // An integer primary key is the row's number and has no index.
     r#"select i.name as index_name, c.name as column_name, substr(s.sql, instr(s.sql, '(')) as definition,
@@ -73,7 +76,8 @@ impl SwapIndex {
             .any(|indexed| indexed.eq_ignore_ascii_case(column))
     }
 
-    /// Returns the first of these columns that the index depends on, directly or through an expression or condition.
+    /// Returns the first of these columns that the index depends on, directly or through an
+    /// expression or condition.
     fn depends_on<'c>(&self, columns: &'c [String]) -> Option<&'c String> {
         let is_in_definition = |column: &str| {
             self.definition
@@ -121,7 +125,8 @@ impl SwapIndex {
     }
 }
 
-/// Warns about each unique index that a swap would violate. `moving` has the columns that get a value of each element.
+/// Warns about each unique index that a swap would violate.
+/// `moving` has the columns that get a value of each element.
 pub(super) async fn collisions(
     conn: &mut Conn<'_>,
     written: &WrittenColumns,
@@ -130,8 +135,9 @@ pub(super) async fn collisions(
     let table = &written.table;
     let indexes = read_indexes(conn, table).await?;
 
-    // An index is safe if it includes columns in which two rows always differ. Those are the effect's key, or the columns of another
-    // unique index that the list does not change, such as a generated id.
+    // An index is safe if it includes columns in which two rows always differ. Those are the
+    // effect's key, or the columns of another unique index that the list does not change, such as a
+    // generated id.
     let is_always_distinct = |index: &SwapIndex| {
         index.has_all(&written.keys)
             || indexes.values().any(|other| {

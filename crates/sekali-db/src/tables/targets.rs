@@ -1,4 +1,5 @@
-//! Reads the types of a write's columns from the database catalogue, and converts rows to those types.
+//! Reads the types of a write's columns from the database catalogue, and converts rows to those
+//! types.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,8 +17,8 @@ use crate::epoch::epoch;
 use crate::error::{DbError, Result};
 use crate::value::Value;
 
-/// How long a table's description is cached. A [`TableWatch`](crate::TableWatch) invalidates it as soon as the table changes. But
-/// commands have no watch, and a watch does not see every new index.
+/// How long a table's description is cached. A [`TableWatch`](crate::TableWatch) invalidates it as
+/// soon as the table changes. But commands have no watch, and a watch does not see every new index.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// The time and the epoch at which the reading of a table's description began.
@@ -55,7 +56,8 @@ struct TargetColumn {
     is_required: bool,
     /// The column's default, as SQL.
     default: Option<String>,
-    /// Whether the default replaces a null. It does if the column is optional in the effect, and `not null` with a default in the table.
+    /// Whether the default replaces a null.
+    /// It does if the column is optional in the effect, and `not null` with a default in the table.
     replaces_null: bool,
     /// Whether a Unix time is converted to text, although SQLite would accept the number.
     spells_time: bool,
@@ -116,7 +118,8 @@ impl TargetColumn {
         })
     }
 
-    /// Returns whether the column refuses every value like the sample, or `None` if the sample has no type.
+    /// Returns whether the column refuses every value like the sample, or `None` if the sample has
+    /// no type.
     fn never_accepts(&self, converter: Converter<'_>, sample: &ExpectedValue) -> Option<bool> {
         let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample else {
             return None;
@@ -234,7 +237,8 @@ pub struct ConvertedRow<'c> {
     targets: Arc<TargetColumns>,
     received: Cow<'c, [Cell]>,
     conversions: Vec<Conversion>,
-    /// Whether the write only updates an existing row. If there is none, the write's outcome reports the row as absent.
+    /// Whether the write only updates an existing row.
+    /// If there is none, the write's outcome reports the row as absent.
     pub must_exist: bool,
     /// Whether the row's version is only checked, and not written.
     pub keeps_version: bool,
@@ -337,7 +341,8 @@ impl<'c> ConvertedRow<'c> {
             .map(String::as_str)
     }
 
-    /// Returns whether a database's message is about a column that the row lacks, and not about one that it sets to null.
+    /// Returns whether a database's message is about a column that the row lacks, and not about one
+    /// that it sets to null.
     pub fn lacks_column_named_in(&self, message: &str) -> bool {
         message
             .split(['\'', '"', '.'])
@@ -349,7 +354,8 @@ impl<'c> ConvertedRow<'c> {
         !self.must_exist && self.lacking().next().is_none()
     }
 
-    /// Returns whether a plain upsert can write the row: it may be inserted, and has a value for each of the write's columns.
+    /// Returns whether a plain upsert can write the row: it may be inserted, and has a value for
+    /// each of the write's columns.
     pub(super) fn is_whole(&self) -> bool {
         self.is_insertable() && self.cells().all(Cell::is_value)
     }
@@ -375,7 +381,8 @@ impl<'c> ConvertedRow<'c> {
     /// Adds the values that may have caused the database's error to its message.
     pub fn explain(&self, message: &str) -> String {
         let mut explained = message.to_owned();
-        // MySQL quotes the converted value, but redaction only recognises a private value as the sender wrote it.
+        // MySQL quotes the converted value, but redaction only recognises a private value as the
+        // sender wrote it.
         for ((_, cell), conversion) in self.columns() {
             if let Conversion::Becomes(Cell::Text(converted)) = conversion {
                 explained = explained.replace(&format!("'{converted}'"), &cell.to_string());
@@ -388,8 +395,8 @@ impl<'c> ConvertedRow<'c> {
 
     /// Describes the values that may have caused an error.
     ///
-    /// These are the values whose column the message quotes, and the doubtful values that it quotes. If there are none, all doubtful
-    /// values are described.
+    /// These are the values whose column the message quotes, and the doubtful values that it
+    /// quotes. If there are none, all doubtful values are described.
     fn likely_causes(&self, message: &str) -> Vec<String> {
         let quoted: Vec<&str> = message.split(['\'', '"', '`']).collect();
         let is_doubtful = |target: &TargetColumn, conversion: &Conversion| {
@@ -432,7 +439,8 @@ impl TableWriter {
         Ok(self.confirm(conn, &mut row, converter).await?.map(|()| row))
     }
 
-    /// Replaces the value of one column in a converted row. The inner error is as in [`Self::convert`].
+    /// Replaces the value of one column in a converted row.
+    /// The inner error is as in [`Self::convert`].
     pub async fn replace(
         &self,
         conn: &mut Conn<'_>,
@@ -449,8 +457,8 @@ impl TableWriter {
         self.confirm(conn, row, converter).await
     }
 
-    /// Converts a row again with freshly read types, if one of its values is refused. A refusal is final, so it must not be based on
-    /// cached types.
+    /// Converts a row again with freshly read types, if one of its values is refused.
+    /// A refusal is final, so it must not be based on cached types.
     async fn confirm(
         &self,
         conn: &mut Conn<'_>,
@@ -495,7 +503,8 @@ impl TableWriter {
         })
     }
 
-    /// Returns the description of the write's table. The description is empty if there is no such table.
+    /// Returns the description of the write's table.
+    /// The description is empty if there is no such table.
     pub async fn described_table(&self, conn: &mut Conn<'_>) -> Result<Arc<Table>, DbError> {
         let cached = self.targets.table().clone();
         if let Some((table, _)) = cached.filter(|(_, read_at)| read_at.is_current()) {
@@ -523,7 +532,8 @@ impl TableWriter {
         Ok(fresh)
     }
 
-    /// Warns about each column that accepts none of its samples, or would misread them. A column without samples may get any value.
+    /// Warns about each column that accepts none of its samples, or would misread them.
+    /// A column without samples may get any value.
     pub(super) async fn type_mismatches(
         &self,
         conn: &mut Conn<'_>,
@@ -601,8 +611,8 @@ impl TableWriter {
                 is_key,
                 // A null key would find no row, and each event would add one.
                 is_nullable: column.is_nullable && is_assigned,
-                // An enum's implicit default on MySQL does not count: it applies to inserts, but an update cannot use
-                // it.
+                // An enum's implicit default on MySQL does not count: it applies to inserts, but an
+                // update cannot use it.
                 is_required: !column.is_nullable
                     && column.default.is_none()
                     && !column.is_generated,

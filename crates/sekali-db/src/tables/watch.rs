@@ -1,8 +1,9 @@
-//! Notices that users' tables were altered, so that no value is converted by a type that is out of date.
+//! Notices that users' tables were altered, so that no value is converted by a type that is out of
+//! date.
 //!
-//! Types are cached, because reading them costs more than a write. A transaction therefore compares a cheap signature of
-//! each table with the last known signature. It does that after its writes, because their locks keep the table from changing before
-//! the commit.
+//! Types are cached, because reading them costs more than a write. A transaction therefore compares
+//! a cheap signature of each table with the last known signature. It does that after its writes,
+//! because their locks keep the table from changing before the commit.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::Ordering;
@@ -16,10 +17,11 @@ use crate::epoch::{EPOCH, epoch};
 use crate::error::{DbError, DbErrorKind};
 use crate::quoting::quoted;
 
-/// Selects the signature of each table. Any change to a column writes a new version of its row in `pg_attribute`, with a new `xmin`.
+/// Selects the signature of each table.
+/// Any change to a column writes a new version of its row in `pg_attribute`, with a new `xmin`.
 ///
-/// The inner `select` hides from the planner how short the list of tables is. Otherwise the server would plan the query again each
-/// time, which takes five times as long as running it.
+/// The inner `select` hides from the planner how short the list of tables is. Otherwise the server
+/// would plan the query again each time, which takes five times as long as running it.
 const POSTGRES: &str = "select (select string_agg(a.attrelid || '.' || a.xmin, ',' order by a.attnum) from pg_attribute a \
     where a.attrelid = to_regclass(t.name) and a.attnum > 0) \
     from unnest(string_to_array((select ?::text), ' ')) with ordinality t (name, place) order by t.place";
@@ -36,18 +38,21 @@ struct TableSignatures {
 }
 
 impl TableWatch {
-    /// Returns how often a table was found changed. Work that began at a lower count may have used old types.
+    /// Returns how often a table was found changed.
+    /// Work that began at a lower count may have used old types.
     pub fn changes(&self) -> u64 {
         self.lock().changes
     }
 
-    /// Returns a number that rises with each change, and with each table that is seen for the first time.
+    /// Returns a number that rises with each change, and with each table that is seen for the first
+    /// time.
     pub fn revision(&self) -> u64 {
         let known = self.lock();
         known.changes + known.by_table.len() as u64
     }
 
-    /// Prepares a transaction that writes these tables. Pass the result to [`Self::confirm`] after its last write.
+    /// Prepares a transaction that writes these tables.
+    /// Pass the result to [`Self::confirm`] after its last write.
     pub async fn begin(
         &self,
         conn: &mut Conn<'_>,
@@ -61,8 +66,9 @@ impl TableWatch {
         }
         let begun = self.changes();
 
-        // MySQL keeps the types that it first derived for a statement's parameters. If a column has changed from a number to text,
-        // the statement would go on comparing `007` as a number. So prepared statements are dropped in each new epoch.
+        // MySQL keeps the types that it first derived for a statement's parameters. If a column has
+        // changed from a number to text, the statement would go on comparing `007` as a number. So
+        // prepared statements are dropped in each new epoch.
         if let Conn::MySql { db, wire } = conn
             && let Some(prepared_in) = wire.prepared_in
             && let now = epoch()
@@ -73,7 +79,8 @@ impl TableWatch {
         Ok(begun)
     }
 
-    /// Fails if a table has changed since [`Self::begin`]. The store then runs the transaction again.
+    /// Fails if a table has changed since [`Self::begin`].
+    /// The store then runs the transaction again.
     pub async fn confirm(
         &self,
         conn: &mut Conn<'_>,
@@ -149,14 +156,16 @@ async fn read_signatures(
     }
 }
 
-/// Makes SQLite read its schema again if another connection has changed it. Preparing a statement does not.
+/// Makes SQLite read its schema again if another connection has changed it.
+/// Preparing a statement does not.
 pub(super) async fn reload_sqlite_schema(conn: &mut Conn<'_>) -> Result<(), DbError> {
     conn.fetch_one("select 1 from sqlite_schema limit 1", &[], |_| Ok(()))
         .await
         .map(drop)
 }
 
-/// Returns a table's definition as its signature. The table's options are left out, because they include the next `auto_increment`.
+/// Returns a table's definition as its signature.
+/// The table's options are left out, because they include the next `auto_increment`.
 async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<String>, DbError> {
     match conn
         .text_rows(&format!("show create table {}", quoted(table, '`')))
@@ -170,7 +179,8 @@ async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<Stri
                     .to_owned()
             }))
         }
-        // A role with privileges only on single columns may not show the table, but may still list those columns.
+        // A role with privileges only on single columns may not show the table, but may still list
+        // those columns.
         Err(error) if error.kind() == DbErrorKind::Forbidden => {
             let columns = read_columns(conn, table).await?;
             Ok(Some(format!("{columns:?}")))

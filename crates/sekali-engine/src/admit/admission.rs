@@ -1,12 +1,14 @@
 //! Admission: the group commit that stores verified events in the inbox.
 //!
-//! Each transaction takes the deliveries that were queued during the previous commit. There is no timer, so an idle receiver
-//! answers after one insert, and a busy one gets full batches. If the queue is full, a delivery is refused at once. On PostgreSQL
-//! and MySQL, admission does not share its connections with workers, so they cannot use them up. On SQLite it has priority over
-//! other writes.
+//! Each transaction takes the deliveries that were queued during the previous commit. There is no
+//! timer, so an idle receiver answers after one insert, and a busy one gets full batches. If the
+//! queue is full, a delivery is refused at once. On PostgreSQL and MySQL, admission does not share
+//! its connections with workers, so they cannot use them up. On SQLite it has priority over other
+//! writes.
 //!
-//! A delivery gets its receipt only after the commit, so a 2xx means that it is on disk. That holds for duplicates too: there is
-//! no cache of known ids. The events of one request are stored together or not at all.
+//! A delivery gets its receipt only after the commit, so a 2xx means that it is on disk. That holds
+//! for duplicates too: there is no cache of known ids. The events of one request are stored
+//! together or not at all.
 
 use std::sync::Arc;
 
@@ -38,8 +40,8 @@ pub struct Admission {
 
 /// Releases the leases in a request's receipts if the request is cancelled before it reads them.
 ///
-/// Example: a synchronous sender disconnects just after its event was committed with a lease. Without the release, no worker could
-/// apply the event until that lease expired.
+/// Example: a synchronous sender disconnects just after its event was committed with a lease.
+/// Without the release, no worker could apply the event until that lease expired.
 struct ReceiptGuard {
     receipts: oneshot::Receiver<Result<Vec<Receipt>>>,
     releaser: batch::LeaseReleaser,
@@ -47,7 +49,8 @@ struct ReceiptGuard {
 
 impl Drop for ReceiptGuard {
     fn drop(&mut self) {
-        // If the receipts are not here yet, `close` makes the writer's send fail, and the writer releases the leases.
+        // If the receipts are not here yet, `close` makes the writer's send fail, and the writer
+        // releases the leases.
         self.receipts.close();
         if let Ok(Ok(receipts)) = self.receipts.try_recv() {
             self.releaser.release(receipts);
@@ -61,7 +64,8 @@ struct QueuedRequest {
     answer: oneshot::Sender<Result<Vec<Receipt>>>,
 }
 
-/// The background tasks of admission. They end once every [`Admission`] is dropped and their queues are empty.
+/// The background tasks of admission.
+/// They end once every [`Admission`] is dropped and their queues are empty.
 pub struct AdmissionTasks {
     tasks: Vec<JoinHandle<()>>,
 }
@@ -89,7 +93,8 @@ impl Admission {
         let releaser = batch::LeaseReleaser(Arc::new(claims.clone()));
         let batch_writer = batch::BatchWriter {
             releaser: releaser.clone(),
-            // The fast path's statements read the erasure marks, so the database role must be allowed to.
+            // The fast path's statements read the erasure marks, so the database role must be
+            // allowed to.
             has_fast_path: grants.erasures,
             claims,
             in_flight: InFlight::default(),
@@ -138,10 +143,11 @@ impl Admission {
         receipts.pop().ok_or(Error::Closed)
     }
 
-    /// Stores the events of one request in one transaction, and returns their receipts in the same order.
+    /// Stores the events of one request in one transaction, and returns their receipts in the same
+    /// order.
     ///
-    /// If one event cannot be stored, all fail, and the sender repeats the whole request. If two events have the same id, the
-    /// second is treated as if it had come in a later request.
+    /// If one event cannot be stored, all fail, and the sender repeats the whole request.
+    /// If two events have the same id, the second is treated as if it had come in a later request.
     #[doc(hidden)]
     pub async fn submit_all(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
         if deliveries.is_empty() {
@@ -168,7 +174,8 @@ impl Admission {
         (&mut guard.receipts).await.map_err(|_| Error::Closed)?
     }
 
-    /// Records a rejected delivery in the background. Above the limits on queue length and rows per minute, it is only counted.
+    /// Records a rejected delivery in the background.
+    /// Above the limits on queue length and rows per minute, it is only counted.
     pub fn reject(&self, rejected: Rejected) {
         if let Err(mpsc::error::TrySendError::Full(rejected)) = self.rejections.try_send(rejected) {
             self.overflow.count(&rejected);

@@ -1,11 +1,12 @@
 //! Reads the events of a verified delivery from its headers and body.
 //!
-//! This module finds each event's id, entity and position, or the [`Reason`] why the delivery is unusable. It decides
-//! nothing about duplicates or order. Numbers are taken as written and never pass through a float.
+//! This module finds each event's id, entity and position, or the [`Reason`] why the delivery is
+//! unusable. It decides nothing about duplicates or order. Numbers are taken as written and never
+//! pass through a float.
 //!
-//! [`identify`] is the entry point for a webhook. It parses the body once, splits it if it is a batch, and maps each event. The
-//! submodule `usable` decides whether an event that lacks something is refused or stored. `side_paths` has the events that do
-//! not come from an ordinary webhook.
+//! [`identify`] is the entry point for a webhook. It parses the body once, splits it if it is a
+//! batch, and maps each event. The submodule `usable` decides whether an event that lacks something
+//! is refused or stored. `side_paths` has the events that do not come from an ordinary webhook.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,8 +43,8 @@ pub use side_paths::objects::{ObjectEvent, ObjectPurpose};
 pub(crate) use side_paths::reread::{RereadResult, reread};
 use usable::{AdmissionVerdict, RequiredFields, decide_initial_state};
 
-/// The largest parsed body that is kept for the worker, which parses a larger one again. Without this limit, queued events could
-/// take many times the memory of their bodies.
+/// The largest parsed body that is kept for the worker, which parses a larger one again.
+/// Without this limit, queued events could take many times the memory of their bodies.
 const MAX_KEPT_TREE_BYTES: usize = 64 * 1024;
 
 /// Why a verified delivery is not an event.
@@ -99,7 +100,8 @@ pub fn identify(
     Ok(events)
 }
 
-/// Identifies the events of a sample as if its source did not fetch, since a test has no API to ask.
+/// Identifies the events of a sample as if its source did not fetch, since a test has no API to
+/// ask.
 pub fn identify_sample(
     source: &Source,
     verified: &Verified,
@@ -114,16 +116,19 @@ pub fn identify_sample(
     )
 }
 
-/// Whether a delivery to a source with `fetch = true` may become a notice, or is always read as an ordinary event.
+/// Whether a delivery to a source with `fetch = true` may become a notice, or is always read as an
+/// ordinary event.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NoticeHandling {
     Recognised,
     Ignored,
 }
 
-/// Identifies the events of a delivery that is correctly signed, but whose signed time is outside the window.
+/// Identifies the events of a delivery that is correctly signed, but whose signed time is outside
+/// the window.
 ///
-/// They must be admitted with [`Delivery::only_if_known`], so that they can only be duplicates of stored events.
+/// They must be admitted with [`Delivery::only_if_known`], so that they can only be duplicates of
+/// stored events.
 pub fn identify_late(
     source: &Source,
     stale: &Stale,
@@ -138,7 +143,8 @@ pub fn identify_late(
     )
 }
 
-/// The entity and customer that an event in an unverified request claims to be about. Unlike an event, this cannot be stored.
+/// The entity and customer that an event in an unverified request claims to be about.
+/// Unlike an event, this cannot be stored.
 #[derive(Clone, Debug)]
 pub struct ClaimedSubject {
     /// Its entity, whose id is empty if it has none.
@@ -149,7 +155,8 @@ pub struct ClaimedSubject {
     pub body: Bytes,
 }
 
-/// Reads the entity and customer of each event in an unverified request. Returns `None` if the mapping cannot read every event.
+/// Reads the entity and customer of each event in an unverified request.
+/// Returns `None` if the mapping cannot read every event.
 pub fn subjects(
     source: &Source,
     body: &Bytes,
@@ -182,7 +189,8 @@ pub fn subjects(
 
 /// Turns a stored variant into a delivery of a separate event, because an operator has accepted it.
 ///
-/// Its signature is not checked again: it was verified when it arrived. Its id is usually `<id>#<first 16 hex digits of its hash>`.
+/// Its signature is not checked again: it was verified when it arrived.
+/// Its id is usually `<id>#<first 16 hex digits of its hash>`.
 pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Result<Delivery> {
     let erased = || Error::Conflict {
         problem: "the content of the variant was erased".into(),
@@ -230,15 +238,17 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
     })
 }
 
-/// Returns the id under which an accepted variant is stored, or `None` if it keeps the id that the mapping has read for `event`.
+/// Returns the id under which an accepted variant is stored, or `None` if it keeps the id that the
+/// mapping has read for `event`.
 fn id_for_accepted_variant(variant: &VariantRow, event: &NewEvent) -> Option<String> {
     // This is the id that admission gives to a webhook that replaces a reconciled event.
     if variant.decision.as_deref() == Some("reconciled") {
         return Some(webhook_id(&variant.event_id));
     }
 
-    // The preset may add a suffix that it did not add when the variant arrived. The provider may have sent the event again since,
-    // and that delivery got the suffix. With the same id, the two are one event.
+    // The preset may add a suffix that it did not add when the variant arrived. The provider may
+    // have sent the event again since, and that delivery got the suffix. With the same id, the two
+    // are one event.
     //
     // Example: the variant arrived as `e1`, and is now read as `e1@order:7`. It keeps `e1@order:7`.
     let has_gained_suffix = event
@@ -279,7 +289,8 @@ impl<'a> EventBytes<'a> {
         }
     }
 
-    /// Computes the replay key, which is the SHA-256 of the signed bytes. `payload_hash` is that of the event's body.
+    /// Computes the replay key, which is the SHA-256 of the signed bytes.
+    /// `payload_hash` is that of the event's body.
     fn replay_key(&self, payload_hash: [u8; 32]) -> Option<[u8; 32]> {
         let verified = self.guarded_request?;
         // If the signed bytes are just this body, they need not be hashed a second time.
@@ -298,13 +309,15 @@ struct ParsedDelivery<'a> {
     arrival: Arrival<'a>,
     /// The raw body.
     body: &'a Bytes,
-    /// The body after decoding. Its document is the whole body, or was taken from a form field or a token.
+    /// The body after decoding. Its document is the whole body, or was taken from a form field or a
+    /// token.
     decoded: &'a Opening<'a>,
     json: Result<&'a Json<'a>, &'a JsonError>,
     view: View<'a>,
 }
 
-/// Parses a body and maps its events. `verified` is the request from which a single event may get a replay key.
+/// Parses a body and maps its events.
+/// `verified` is the request from which a single event may get a replay key.
 fn read_events(
     source: &Source,
     body: &Bytes,
@@ -332,7 +345,8 @@ fn read_events(
         view: View::whole(arrival.headers, arrival.url, &decoded, body),
     };
 
-    // The events of a batch get no replay key. They share one signature, so all but one would count as replays.
+    // The events of a batch get no replay key.
+    // They share one signature, so all but one would count as replays.
     if let Some((json, elements)) = delivery.batch_elements(&request)? {
         return elements
             .iter()
@@ -371,7 +385,8 @@ impl ParsedDelivery<'_> {
 
     /// Returns the whole body as the bytes of one event.
     fn whole_body(&self) -> EventBytes<'_> {
-        // A form or XML need not be JSON. Nor need an empty body, if the mapping does not read the body.
+        // A form or XML need not be JSON.
+        // Nor need an empty body, if the mapping does not read the body.
         let expects_json = !self.decoded.is_no_json_by_right()
             && (self.source.mapping.reads_the_body() || !self.body.is_empty());
         let body_problem = match self.json {
@@ -409,7 +424,8 @@ impl ParsedDelivery<'_> {
         let body = if mapping.decode.document.is_none() && mapping.signed_payload.is_none() {
             self.body.slice(range)
         } else {
-            // The document was decoded from a form field or a token, so it is not a slice of the body.
+            // The document was decoded from a form field or a token, so it is not a slice of the
+            // body.
             Bytes::copy_from_slice(&self.decoded.document()[range])
         };
 
@@ -421,7 +437,8 @@ impl ParsedDelivery<'_> {
     }
 }
 
-/// Applies the source's mapping to one event. An unusable event is refused, or returned as a dead letter.
+/// Applies the source's mapping to one event.
+/// An unusable event is refused, or returned as a dead letter.
 fn map_event(
     source: &Source,
     reader: FieldReader<'_>,
@@ -438,7 +455,8 @@ fn map_event(
         event_id: Some(event_id.clone()),
     })?;
 
-    // The request of a synchronous source applies a due event itself, so the event is stored with a lease.
+    // The request of a synchronous source applies a due event itself, so the event is stored with a
+    // lease.
     let initial_state = match source.sync_lease {
         Some(lease) if state == InitialState::Due => {
             InitialState::Leased(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
@@ -458,8 +476,8 @@ fn map_event(
         event_id: event_id.clone(),
     };
 
-    // An empty customer id means "none", and `None` means that only the body can tell. An unusable event keeps `None`, because a
-    // corrected configuration may find a customer in it.
+    // An empty customer id means "none", and `None` means that only the body can tell.
+    // An unusable event keeps `None`, because a corrected configuration may find a customer in it.
     let mut customer_id = mapping.customer_id(&reader);
     if customer_id.is_none() && mapping.has_customers() && fault.is_none() {
         customer_id = Some(String::new());
@@ -507,10 +525,12 @@ fn map_event(
     }
 }
 
-/// Returns a replay key that counts only for one tenant. That is safe only if the signature proves the tenant, as it does with `secrets_query`.
+/// Returns a replay key that counts only for one tenant.
+/// That is safe only if the signature proves the tenant, as it does with `secrets_query`.
 ///
-/// Example: two shops share one account at the provider, and both get the same body. It is an event of each. With one key for
-/// the whole source, the second would be refused as a replay, and one tenant could block another's event by signing its body first.
+/// Example: two shops share one account at the provider, and both get the same body. It is an event
+/// of each. With one key for the whole source, the second would be refused as a replay, and one
+/// tenant could block another's event by signing its body first.
 fn replay_key_of_tenant(key: [u8; 32], tenant: &str) -> [u8; 32] {
     Sha256::new_with_prefix(key)
         .chain_update(tenant)
@@ -520,10 +540,12 @@ fn replay_key_of_tenant(key: [u8; 32], tenant: &str) -> [u8; 32] {
 
 /// Turns an event into a dead letter, because an unsigned field says what a signed field rules out.
 ///
-/// It gets another id and no replay key. Otherwise the genuine event, which may still come, could count as a repeat of the forgery.
+/// It gets another id and no replay key.
+/// Otherwise the genuine event, which may still come, could count as a repeat of the forgery.
 ///
-/// Example: Midtrans signs `status_code`, but not `transaction_status`. A forger changes a pending payment with the code 201 to
-/// `settlement`, which needs 200. That is stored as the dead letter `<id>@contradicted`, and runs nothing.
+/// Example: Midtrans signs `status_code`, but not `transaction_status`. A forger changes a pending
+/// payment with the code 201 to `settlement`, which needs 200. That is stored as the dead letter
+/// `<id>@contradicted`, and runs nothing.
 fn into_contradicted(mut event: NewEvent, problem: String) -> NewEvent {
     event.event_id = with_suffix(event.event_id, "contradicted");
     event.position.event_id.clone_from(&event.event_id);
@@ -536,7 +558,8 @@ fn into_contradicted(mut event: NewEvent, problem: String) -> NewEvent {
     }
 }
 
-/// Finds an event's entity and position, and decides its initial state. The error is the reason to refuse the event.
+/// Finds an event's entity and position, and decides its initial state.
+/// The error is the reason to refuse the event.
 fn map_fields<'l>(
     source: &Source,
     reader: FieldReader<'l>,
@@ -555,8 +578,9 @@ fn map_fields<'l>(
         return (fields, Ok(verdict));
     }
 
-    // A source stays with its revision of the preset, because later revisions change the keys of entities. But if that revision
-    // cannot map an event, no user depends on the event's key. So a later revision may map it. The event keeps its type.
+    // A source stays with its revision of the preset, because later revisions change the keys of
+    // entities. But if that revision cannot map an event, no user depends on the event's key. So a
+    // later revision may map it. The event keeps its type.
     for revision in [Revision::Second, Revision::Third, Revision::Fourth] {
         if revision > mapping.rules.revision {
             let later_rules = mapping.rules.matched(&reader, revision);
@@ -576,7 +600,8 @@ fn map_fields<'l>(
         return (fields, Ok(AdmissionVerdict::DUE));
     }
 
-    // The event is incomplete. It is still usable if the effects that match it do not need what it lacks.
+    // The event is incomplete. It is still usable if the effects that match it do not need what it
+    // lacks.
     let required = RequiredFields::of_effects(source, &fields);
     let verdict = decide_initial_state(source, &fields, required, arrival.now_ms);
     (fields, verdict)
@@ -613,7 +638,8 @@ fn find_fields<'l>(
     fields
 }
 
-/// Returns an event's verdict by all that the mapping promises, unless that would refuse it or make it a dead letter.
+/// Returns an event's verdict by all that the mapping promises, unless that would refuse it or make
+/// it a dead letter.
 fn verdict_if_complete(
     source: &Source,
     fields: &MappedFields<'_>,
@@ -625,7 +651,8 @@ fn verdict_if_complete(
         .filter(|verdict| verdict.fault.is_none())
 }
 
-/// Returns an event's id. That is the id which the mapping reads, except for objects and for events that are read again.
+/// Returns an event's id. That is the id which the mapping reads, except for objects and for events
+/// that are read again.
 fn choose_event_id(
     mapping: &Mapping,
     rules: &MatchedRules<'_>,
@@ -636,7 +663,8 @@ fn choose_event_id(
     if let Some(id) = raw.object.and_then(|object| object.event_id.clone()) {
         return Ok(id);
     }
-    // The id of a stored event may have come from a part of the request that is not stored, such as the URL.
+    // The id of a stored event may have come from a part of the request that is not stored, such as
+    // the URL.
     if let Some(stored) = raw.stored
         && (mapped_id.is_err() || mapping.may_lose_id())
     {
@@ -647,15 +675,16 @@ fn choose_event_id(
 
 /// Reads an event's id from the request, and appends the suffixes that the preset's rules ask for.
 ///
-/// Example: all of Shopify's deliveries for one action of a merchant have the same id, `e1`. With their suffixes they are separate
-/// events, such as `e1@orders/create:7` and `e1@orders/paid:7`.
+/// Example: all of Shopify's deliveries for one action of a merchant have the same id, `e1`. With
+/// their suffixes they are separate events, such as `e1@orders/create:7` and `e1@orders/paid:7`.
 fn read_event_id(
     mapping: &Mapping,
     rules: &MatchedRules<'_>,
     reader: &FieldReader<'_>,
     body_problem: Option<Reason>,
 ) -> Result<String, Refusal> {
-    // If a retry cannot be told from a new event, every delivery gets a random id, and none is ever a duplicate.
+    // If a retry cannot be told from a new event, every delivery gets a random id, and none is ever
+    // a duplicate.
     let repeats_without_id = rules
         .iter()
         .any(|rule| rule.repeats == Some(Repeats::WithoutId));

@@ -1,7 +1,7 @@
 //! Redrives events that were unusable on arrival.
 //!
-//! A plain redrive cannot help them, because they were stored without a usable id, entity or time. Their stored payload is
-//! identified again, under the current configuration.
+//! A plain redrive cannot help them, because they were stored without a usable id, entity or time.
+//! Their stored payload is identified again, under the current configuration.
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
@@ -12,7 +12,8 @@ pub use crate::store::readmit::ReadmissionResult;
 use crate::store::readmit::{as_delivery, origin_if_dead, requeue_as, split_batch};
 use sekali_sources::Sources;
 
-/// Reads a dead letter again under the current configuration, and queues it. Fails with a conflict if it is still unusable.
+/// Reads a dead letter again under the current configuration, and queues it.
+/// Fails with a conflict if it is still unusable.
 #[derive(Clone, Debug)]
 pub struct Readmit {
     /// The configured sources.

@@ -1,7 +1,8 @@
-//! The result of a source's `secrets_query`: the secrets of each tenant, and the tenants that have none that can be used.
+//! The result of a source's `secrets_query`: the secrets of each tenant, and the tenants that have
+//! none that can be used.
 //!
-//! A row that cannot be used affects only its own tenant. This module runs the query once. `sekali_http` decides when to run it
-//! again, and commands read a result of their own.
+//! A row that cannot be used affects only its own tenant. This module runs the query once.
+//! `sekali_http` decides when to run it again, and commands read a result of their own.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -16,7 +17,8 @@ use sekali_verify::{Scheme, Secret, Verifier, WeakSecret};
 /// How many bytes of a secret's end are indexed. No valid secret is shorter.
 const ENDING_LEN: usize = 8;
 
-/// The most secrets of one tenant. A wrong signature is compared with each, and a rotation needs two.
+/// The most secrets of one tenant.
+/// A wrong signature is compared with each, and a rotation needs two.
 const MAX_SECRETS_PER_TENANT: usize = 20;
 
 /// The secrets of all tenants of a source.
@@ -28,7 +30,8 @@ pub struct TenantSecrets {
     /// Every tenant that the query returns, with its usable secrets. There may be none.
     by_tenant: HashMap<Box<str>, Vec<Secret>>,
     unusable: BTreeMap<Box<str>, SecretFault>,
-    /// The values of the rows that verify nothing. They may still be real secrets, so [`Self::occurs_in`] finds them too.
+    /// The values of the rows that verify nothing.
+    /// They may still be real secrets, so [`Self::occurs_in`] finds them too.
     unused: Vec<Secret>,
     rows_without_tenant: usize,
     /// All secrets by their last bytes. Many have the same first bytes, such as `whsec_`.
@@ -52,7 +55,8 @@ pub enum SecretFault {
     TooMany,
 }
 
-/// Why the query gave no result. It is displayed as a phrase that follows the query's name, and never has a secret.
+/// Why the query gave no result. It is displayed as a phrase that follows the query's name, and
+/// never has a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretsError {
     /// The database has failed, or has refused the query.
@@ -80,7 +84,8 @@ impl fmt::Display for SecretsError {
 }
 
 impl TenantSecrets {
-    /// Like [`Self::read`], for any source. Returns `None` if it has no query, and an error that names the setting.
+    /// Like [`Self::read`], for any source.
+    /// Returns `None` if it has no query, and an error that names the setting.
     pub async fn read_if_configured(store: &Store, source: &Source) -> Result<Option<Self>, Error> {
         let Some(query) = source.secrets_query() else {
             return Ok(None);
@@ -101,7 +106,8 @@ impl TenantSecrets {
         let rows = store.query_read_only(&query.query).await;
         let rows = rows.map_err(SecretsError::Query)?;
 
-        // A key is derived from every secret. With many rows, that takes too long for a thread that serves requests.
+        // A key is derived from every secret.
+        // With many rows, that takes too long for a thread that serves requests.
         let verifier = source.answerer().clone();
         let query = query.clone();
         tokio::task::spawn_blocking(move || Self::from_rows(verifier, query, rows))
@@ -137,7 +143,8 @@ impl TenantSecrets {
             }
         }
 
-        // A query for rotations has a second row for each tenant, whose secret is usually null. That is no mistake.
+        // A query for rotations has a second row for each tenant, whose secret is usually null.
+        // That is no mistake.
         all.unusable.retain(|tenant, fault| {
             *fault != SecretFault::Missing || all.by_tenant[tenant].is_empty()
         });
@@ -176,9 +183,11 @@ impl TenantSecrets {
         self.by_tenant.get(tenant).map(Vec::as_slice)
     }
 
-    /// Creates a verifier with a tenant's secrets. The error says why that is not possible, and is only for operators.
+    /// Creates a verifier with a tenant's secrets.
+    /// The error says why that is not possible, and is only for operators.
     ///
-    /// Verifiers are not kept. Each has a copy of the schemes, and most tenants send nothing before the next run of the query.
+    /// Verifiers are not kept. Each has a copy of the schemes, and most tenants send nothing before
+    /// the next run of the query.
     pub fn verifier(&self, tenant: &str) -> Result<Verifier, &'static str> {
         const UNUSABLE: &str =
             "secrets_query returns no usable secret for this tenant; `sekali status` says why";
@@ -205,10 +214,12 @@ impl TenantSecrets {
         &self.unusable
     }
 
-    /// Returns whether the name of a tenant with an unusable secret could itself be a secret. It must then not be shown.
+    /// Returns whether the name of a tenant with an unusable secret could itself be a secret.
+    /// It must then not be shown.
     ///
-    /// Example: the query is `select webhook_secret, id` by mistake. Then `whsec_…` counts as a tenant, whose secret `7` is too
-    /// short. A name such as `7` is too short for a secret. And ids are not null or padded, so those faults show real names too.
+    /// Example: the query is `select webhook_secret, id` by mistake. Then `whsec_…` counts as a
+    /// tenant, whose secret `7` is too short. A name such as `7` is too short for a secret. And ids
+    /// are not null or padded, so those faults show real names too.
     pub fn name_may_be_secret(tenant: &str, fault: SecretFault) -> bool {
         let value_may_be_id = matches!(
             fault,
@@ -222,7 +233,8 @@ impl TenantSecrets {
         self.rows_without_tenant
     }
 
-    /// Returns whether a text contains the secret of any tenant. That takes one look-up for each byte, however many tenants there are.
+    /// Returns whether a text contains the secret of any tenant.
+    /// That takes one look-up for each byte, however many tenants there are.
     pub fn occurs_in(&self, text: &[u8]) -> bool {
         let by_ending = self.by_ending.get_or_init(|| {
             let mut index = HashMap::<_, Vec<Secret>>::new();

@@ -1,12 +1,15 @@
-//! Finds out, for many events at once, which of them would only go on waiting for a row. It locks and writes nothing.
+//! Finds out, for many events at once, which of them would only go on waiting for a row.
+//! It locks and writes nothing.
 //!
-//! An event that needs an absent row waits for it, and is retried again and again. Each try that fails costs a savepoint or a
-//! transaction. So before a worker retries such events, this module calls `decide` without locks, to learn what each event would
-//! write now. If one of those writes needs the row that the last try missed, and that row is still absent, the event can go on
+//! An event that needs an absent row waits for it, and is retried again and again. Each try that
+//! fails costs a savepoint or a transaction. So before a worker retries such events, this module
+//! calls `decide` without locks, to learn what each event would write now. If one of those writes
+//! needs the row that the last try missed, and that row is still absent, the event can go on
 //! waiting without a try. `worker::waits` makes that choice.
 //!
-//! Example: a claim has 200 events that look up customer 7, who is not in `customers` yet. A few shared queries show that the
-//! row is still absent, and all 200 are rescheduled. When a worker of this node writes customer 7, it wakes them.
+//! Example: a claim has 200 events that look up customer 7, who is not in `customers` yet. A few
+//! shared queries show that the row is still absent, and all 200 are rescheduled. When a worker of
+//! this node writes customer 7, it wakes them.
 //!
 //! | module    | job                                                                          |
 //! | --------- | ---------------------------------------------------------------------------- |

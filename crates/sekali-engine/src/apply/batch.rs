@@ -1,30 +1,38 @@
-//! Applies the events of one transaction in order. Each event is compared with its entity's state after the previous event.
+//! Applies the events of one transaction in order.
+//! Each event is compared with its entity's state after the previous event.
 //!
-//! [`transaction`] creates a [`Batch`], calls [`Batch::process`] for each event, and stores the results. The writes of an event
-//! are usually not run at once. They are buffered, so that those of many events share a statement, until [`Batch::flush`].
+//! [`transaction`] creates a [`Batch`], calls [`Batch::process`] for each event, and stores the
+//! results. The writes of an event are usually not run at once. They are buffered, so that those of
+//! many events share a statement, until [`Batch::flush`].
 //!
 //! # If an event cannot be applied
 //!
-//! - **It is found out before any write.** The order makes the event wait, as for an earlier version, or refuses it. Or a value cannot
-//!   be converted to its column's type. The event writes nothing, and gets the status `received` if it waits, or else
-//!   `dead_letter`. The batch goes on and commits.
-//! - **An effect fails, and the batch has no savepoints.** The error ends the transaction, and all events are rolled back. The
-//!   worker runs them again, usually with savepoints. If the event was alone in its batch, the worker records its failure.
-//! - **An effect fails in a savepoint.** Only that event is rolled back, and the others commit. It is listed in
-//!   [`Batch::rolled_back`], and the worker records its failure afterwards. The whole transaction still ends if the effect timed
-//!   out or was preempted, or if the event has locked more of the order than the batch had locked before.
+//! - **It is found out before any write.** The order makes the event wait, as for an earlier
+//!   version, or refuses it. Or a value cannot be converted to its column's type. The event writes
+//!   nothing, and gets the status `received` if it waits, or else `dead_letter`. The batch goes on
+//!   and commits.
+//! - **An effect fails, and the batch has no savepoints.** The error ends the transaction, and all
+//!   events are rolled back. The worker runs them again, usually with savepoints. If the event was
+//!   alone in its batch, the worker records its failure.
+//! - **An effect fails in a savepoint.** Only that event is rolled back, and the others commit. It
+//!   is listed in [`Batch::rolled_back`], and the worker records its failure afterwards. The whole
+//!   transaction still ends if the effect timed out or was preempted, or if the event has locked
+//!   more of the order than the batch had locked before.
 //!
-//! Example: the second of three events violates a check constraint. The first transaction is rolled back. The next one commits
-//! the first and the third event, and the second then becomes a dead letter.
+//! Example: the second of three events violates a check constraint. The first transaction is rolled
+//! back. The next one commits the first and the third event, and the second then becomes a dead
+//! letter.
 //!
 //! # Checking rows first
 //!
-//! A batch first assumes that every row which its events need exists, because asking would cost round trips. If a write misses
-//! such a row, the transaction is rolled back. It runs again with `checks_rows_first`: each decision then asks whether the rows
-//! exist, and each event's writes are flushed before the next event is decided. On SQLite, rows are always checked first.
+//! A batch first assumes that every row which its events need exists, because asking would cost
+//! round trips. If a write misses such a row, the transaction is rolled back. It runs again with
+//! `checks_rows_first`: each decision then asks whether the rows exist, and each event's writes are
+//! flushed before the next event is decided. On SQLite, rows are always checked first.
 //!
-//! If a write misses its row even then, the effect fails with the reason `waiting_for_row`. The event is rolled back as after any
-//! other failure, but then waits for the row without using up an attempt.
+//! If a write misses its row even then, the effect fails with the reason `waiting_for_row`. The
+//! event is rolled back as after any other failure, but then waits for the row without using up an
+//! attempt.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -86,7 +94,8 @@ pub(crate) struct Batch<'e> {
     events: &'e [EventWithValues<'e>],
     pub(crate) loader: SnapshotLoader<'e>,
     now_ms: i64,
-    /// Whether decisions ask if rows exist. Each event's writes are then flushed at once, and not grouped with those of others.
+    /// Whether decisions ask if rows exist.
+    /// Each event's writes are then flushed at once, and not grouped with those of others.
     checks_rows_first: bool,
     /// Whether each event runs in a savepoint.
     uses_savepoints: bool,
@@ -99,7 +108,8 @@ pub(crate) struct Batch<'e> {
     /// Whether all positions were saved at the start of the transaction.
     positions_saved: bool,
     pub(crate) writes: WriteBuffer<'e>,
-    /// The events that were decided and not rolled back, in order. That includes dead letters and events that wait.
+    /// The events that were decided and not rolled back, in order.
+    /// That includes dead letters and events that wait.
     pub(crate) done: Vec<EventOutcome>,
     /// The events that failed and were rolled back to their savepoints.
     pub(crate) rolled_back: Vec<RolledBack>,
@@ -146,8 +156,9 @@ impl<'e> Batch<'e> {
             HashSet::new()
         };
 
-        // Some sources compare an event with the other events of its entity, in this transaction or another. Those are found
-        // by their positions, so the positions are saved now. Otherwise they are saved with the results.
+        // Some sources compare an event with the other events of its entity, in this transaction or
+        // another. Those are found by their positions, so the positions are saved now. Otherwise
+        // they are saved with the results.
         let positions_saved = events
             .iter()
             .any(|event| event.matched.source.needs_entity_history());
@@ -183,7 +194,8 @@ impl<'e> Batch<'e> {
         })
     }
 
-    /// Locks the guarded rows of many events at once, and reads their values. That saves each of those events a flush and a query.
+    /// Locks the guarded rows of many events at once, and reads their values.
+    /// That saves each of those events a flush and a query.
     ///
     /// If a read fails, the error blames all events that shared it.
     pub(crate) async fn read_guards(&mut self, conn: &mut Conn<'_>) -> Result<()> {
@@ -211,16 +223,19 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    /// Applies the event at `index`, adds its outcome to `done`, and wakes the events that waited for it.
+    /// Applies the event at `index`, adds its outcome to `done`, and wakes the events that waited
+    /// for it.
     ///
-    /// If the event was rolled back to its savepoint, it is added to `rolled_back` instead, and the result is still `Ok`. Any `Err`
-    /// ends the transaction. It may be caused by an earlier event, whose buffered writes were flushed here.
+    /// If the event was rolled back to its savepoint, it is added to `rolled_back` instead, and the
+    /// result is still `Ok`. Any `Err` ends the transaction. It may be caused by an earlier event,
+    /// whose buffered writes were flushed here.
     pub(crate) async fn process(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<()> {
         let began = Instant::now();
         let matched = self.events[index].matched;
         let key = self.events[index].for_order.key();
 
-        // With contiguous versions, the gate asks the database for gaps. So the earlier events must be written first.
+        // With contiguous versions, the gate asks the database for gaps.
+        // So the earlier events must be written first.
         let is_contiguous = matched.source.ordering.contiguous;
         if is_contiguous {
             self.save_statuses(conn).await?;
@@ -262,7 +277,8 @@ impl<'e> Batch<'e> {
             took: began.elapsed(),
         });
 
-        // Example: versions are contiguous, and version 3 arrived before version 2, so it waits. Finishing version 2 wakes it.
+        // Example: versions are contiguous, and version 3 arrived before version 2, so it waits.
+        // Finishing version 2 wakes it.
         if let Some(key) = key
             && is_contiguous
             && is_finished
@@ -282,7 +298,8 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    /// Runs the buffered writes. The outcomes of their events are then final, so it also builds their attempt rows.
+    /// Runs the buffered writes. The outcomes of their events are then final, so it also builds
+    /// their attempt rows.
     pub(crate) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.writes.flush(conn).await?;
         let mut results = self.writes.take_results();
@@ -298,8 +315,9 @@ impl<'e> Batch<'e> {
         {
             let matched = self.events[outcome.index].matched;
 
-            // A write may have found out what the decision could not know, such as that an update found no row. The event's
-            // status is then derived again. It keeps its message unless the new status has one.
+            // A write may have found out what the decision could not know, such as that an update
+            // found no row. The event's status is then derived again. It keeps its message unless
+            // the new status has one.
             let mut decisions = attempt.effects;
             let mut has_results = false;
             for result in results.extract_if(.., |result| result.event_index == outcome.index) {
@@ -328,7 +346,8 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    /// Flushes, and then writes the statuses so far to the inbox, so that later queries of this transaction see them.
+    /// Flushes, and then writes the statuses so far to the inbox, so that later queries of this
+    /// transaction see them.
     async fn save_statuses(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.flush(conn).await?;
         let answers = encode_answers(&self.answers());
@@ -360,8 +379,8 @@ impl<'e> Batch<'e> {
 
     /// Decides an event, and runs or buffers its writes.
     ///
-    /// An event that the order makes wait, or that is refused, writes nothing, and is returned as `Ok` with that status. An effect
-    /// that fails is an `Err`.
+    /// An event that the order makes wait, or that is refused, writes nothing, and is returned as
+    /// `Ok` with that status. An effect that fails is an `Err`.
     async fn apply(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<EventDecision<'e>> {
         let event = &self.events[index];
         let matched = event.matched;
@@ -374,7 +393,8 @@ impl<'e> Batch<'e> {
         let decision = decide(conn, &mut self.loader, &mut self.writes, index, event, mode).await?;
         let comparison = decision.comparison;
 
-        // All values are converted before the first write, so an event with a bad value has nothing to roll back.
+        // All values are converted before the first write, so an event with a bad value has nothing
+        // to roll back.
         let without_writes = |update: StatusUpdate| EventDecision {
             comparison: if update.status.is_pending() {
                 None
@@ -415,7 +435,8 @@ impl<'e> Batch<'e> {
         self.loader.snapshot.record(decision.changes);
         let mut update = status_update(matched, &decision.effects, &comparison);
 
-        // This event may show that two earlier events with the same time were applied in the wrong order.
+        // This event may show that two earlier events with the same time were applied in the wrong
+        // order.
         let mut note = None;
         for successor in &decision.successors {
             if self.write_again(conn, index, successor).await? {
@@ -440,7 +461,8 @@ impl<'e> Batch<'e> {
         })
     }
 
-    /// Passes a row, statements or a message to its buffer. A transition or a handler runs at once, after a flush.
+    /// Passes a row, statements or a message to its buffer.
+    /// A transition or a handler runs at once, after a flush.
     ///
     /// `is_stale` says whether a newer event of the entity was already applied.
     async fn run_step(
@@ -475,10 +497,12 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    /// Returns whether an earlier event of the entity, stored or in this batch, has the same version and different content.
+    /// Returns whether an earlier event of the entity, stored or in this batch, has the same
+    /// version and different content.
     ///
-    /// Example: two events both claim to be version 5 of an order, with different totals. The second has a conflict, and the first
-    /// has none. Imported objects never conflict, and neither do versions that are times.
+    /// Example: two events both claim to be version 5 of an order, with different totals. The
+    /// second has a conflict, and the first has none. Imported objects never conflict, and neither
+    /// do versions that are times.
     fn has_version_conflict(&self, matched: &MatchedEvent) -> bool {
         let event = &matched.event;
         if !matched.source.mapping.counts_changes() || event.position.is_import() {
@@ -488,7 +512,8 @@ impl<'e> Batch<'e> {
             return true;
         }
 
-        // `conflicts` covers earlier transactions. That leaves the events before this one in the batch.
+        // `conflicts` covers earlier transactions.
+        // That leaves the events before this one in the batch.
         let Some(version) = event.position.version else {
             return false;
         };
@@ -526,7 +551,8 @@ fn position_row<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> Positio
     (key, event.position.version, event.seq)
 }
 
-/// Compares the content of two events as the store does: by content hash if both have one, or else by fingerprint.
+/// Compares the content of two events as the store does: by content hash if both have one, or else
+/// by fingerprint.
 fn is_same_content(event: &ClaimedEvent, other: &ClaimedEvent) -> bool {
     match (&event.content_hash, &other.content_hash) {
         (Some(hash), Some(other_hash)) => hash == other_hash,

@@ -1,9 +1,11 @@
 //! The second step of applying: calls [`sekali_order::decide`] until it has an answer.
 //!
-//! That function does no I/O. It gets an event and the snapshot, and returns either a decision or the facts that it is missing.
-//! This module has the loader read those facts, and calls the function again.
+//! That function does no I/O. It gets an event and the snapshot, and returns either a decision or
+//! the facts that it is missing. This module has the loader read those facts, and calls the
+//! function again.
 //!
-//! No rule of the order is here. `settlement` turns the decision into the event's status and its attempt rows.
+//! No rule of the order is here. `settlement` turns the decision into the event's status and its
+//! attempt rows.
 
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
@@ -19,9 +21,11 @@ use super::write::{EventEffect, WriteBuffer, blame_query};
 mod mismatch;
 pub(crate) mod settlement;
 
-/// Decides an event that is being applied, and loads the facts that the decision needs. `index` is the event's index in its batch.
+/// Decides an event that is being applied, and loads the facts that the decision needs.
+/// `index` is the event's index in its batch.
 ///
-/// `writes` is the batch's buffer. It is flushed before a read that has to see the earlier events' writes.
+/// `writes` is the batch's buffer.
+/// It is flushed before a read that has to see the earlier events' writes.
 pub(super) async fn decide<'e, 's: 'e>(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'s>,
@@ -41,7 +45,8 @@ pub(super) async fn decide<'e, 's: 'e>(
             Err(undecided) => undecided,
         };
 
-        // `load` reads Sekali's own tables, and returns the facts that have to come from the user's tables.
+        // `load` reads Sekali's own tables, and returns the facts that have to come from the user's
+        // tables.
         for (plan_index, fact) in loader.load(conn, undecided).await? {
             let owner = EventEffect::new(index, event.matched, plan_index);
 
@@ -68,7 +73,8 @@ pub(super) async fn decide<'e, 's: 'e>(
 }
 
 impl<'s> SnapshotLoader<'s> {
-    /// Decides what a worker would do with an event at the time `now_ms`, but runs no write. `known` has facts that need not be read.
+    /// Decides what a worker would do with an event at the time `now_ms`, but runs no write.
+    /// `known` has facts that need not be read.
     pub(super) async fn predict<'e>(
         &mut self,
         conn: &mut Conn<'_>,
@@ -102,11 +108,13 @@ impl<'s> SnapshotLoader<'s> {
     }
 }
 
-/// Compares an event with its entity, without deciding its effects. That is for an event that is only sent, by a forward or a replay.
-/// With `is_for_app`, the event goes to an application's handlers, and gets a sort key.
+/// Compares an event with its entity, without deciding its effects. That is for an event that is
+/// only sent, by a forward or a replay. With `is_for_app`, the event goes to an application's
+/// handlers, and gets a sort key.
 ///
-/// `followed` is the event's payment update for handlers that follow states. If there is one, it is recorded in the snapshot. The
-/// caller must have locked the entry of that payment history, and has to save it.
+/// `followed` is the event's payment update for handlers that follow states. If there is one, it is
+/// recorded in the snapshot. The caller must have locked the entry of that payment history, and has
+/// to save it.
 pub(super) async fn compare_for_sending(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'_>,

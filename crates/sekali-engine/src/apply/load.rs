@@ -1,8 +1,9 @@
-//! The first step of applying: locks and reads what the order needs, and keeps it in one transaction's
-//! [snapshot](sekali_order::Snapshot).
+//! The first step of applying: locks and reads what the order needs, and keeps it in one
+//! transaction's [snapshot](sekali_order::Snapshot).
 //!
-//! [`SnapshotLoader::lock_batch`] first locks what a whole batch is likely to need, with a fixed number of statements. If a
-//! decision then finds a fact missing, the loader reads that too. So a decision never depends on how well the first step guessed.
+//! [`SnapshotLoader::lock_batch`] first locks what a whole batch is likely to need, with a fixed
+//! number of statements. If a decision then finds a fact missing, the loader reads that too. So a
+//! decision never depends on how well the first step guessed.
 //!
 //! | module    | job                                                                        |
 //! | --------- | -------------------------------------------------------------------------- |

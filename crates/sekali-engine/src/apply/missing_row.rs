@@ -1,9 +1,11 @@
-//! The error of a write that waits for a row. It is stored with the event, and `awaited` has to recognise it later.
+//! The error of a write that waits for a row.
+//! It is stored with the event, and `awaited` has to recognise it later.
 //!
-//! A stored error cannot be parsed, because any of its words may be hidden as a private value, and its end may be cut off. So
-//! `awaited` works the other way round: it formats the error that a missing row would give, and compares that with the stored one.
-//! The write and `awaited` both get the text from here, so any wording works. If the wording changes, an event that already waits
-//! is not recognised, and is simply tried once more.
+//! A stored error cannot be parsed, because any of its words may be hidden as a private value, and
+//! its end may be cut off. So `awaited` works the other way round: it formats the error that a
+//! missing row would give, and compares that with the stored one. The write and `awaited` both get
+//! the text from here, so any wording works. If the wording changes, an event that already waits is
+//! not recognised, and is simply tried once more.
 
 use std::fmt;
 

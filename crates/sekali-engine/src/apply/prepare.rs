@@ -1,7 +1,8 @@
 //! Checks an event's payload and plans its effects, before the apply transaction begins.
 //!
-//! To plan an effect is to read its values from the payload. If that fails for good, as for a missing field, the event is still
-//! prepared, and the failure is kept in place of that plan. The order decides later what it means for the event.
+//! To plan an effect is to read its values from the payload. If that fails for good, as for a
+//! missing field, the event is still prepared, and the failure is kept in place of that plan. The
+//! order decides later what it means for the event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,14 +28,15 @@ use sekali_verify::{Environment, Revision};
 use crate::store::find_event;
 use crate::store::row_keys::{self, RowKeyEntry};
 
-/// For each effect that matches an event: its index in the source, and its plan or the reason why planning failed.
+/// For each effect that matches an event: its index in the source, and its plan or the reason why
+/// planning failed.
 type EffectPlans = Vec<(usize, Result<EffectPlan, Failure>)>;
 
 /// Selects the effects to plan, so that no filter runs needlessly.
 type WantedEffects = fn(&Effect) -> bool;
 
-/// After this many attempts, an event whose filter times out becomes a dead letter. A busy machine deserves a retry, but each
-/// attempt can take the full timeout.
+/// After this many attempts, an event whose filter times out becomes a dead letter.
+/// A busy machine deserves a retry, but each attempt can take the full timeout.
 const FILTER_ATTEMPTS: i64 = 3;
 
 /// Why an event runs no effect, forward or handler.
@@ -53,7 +55,8 @@ pub(crate) struct MatchedEvent {
     pub(crate) event: ClaimedEvent,
     /// The event's source.
     pub(crate) source: Arc<Source>,
-    /// The plans of the effects that match the event. A "plan index" is an index into this list, not into the source's effects.
+    /// The plans of the effects that match the event.
+    /// A "plan index" is an index into this list, not into the source's effects.
     pub(crate) plans: EffectPlans,
     /// What the source's current mapping reads from the event.
     pub(crate) remapped: RemappedEvent,
@@ -84,7 +87,8 @@ impl MatchedEvent {
         self.plans[index].1.as_ref().ok()
     }
 
-    /// Returns the event as the order sees it, without its plans. `source` is the event's source, passed for its longer lifetime.
+    /// Returns the event as the order sees it, without its plans.
+    /// `source` is the event's source, passed for its longer lifetime.
     pub(crate) fn for_order<'s>(&self, source: &'s Source) -> OrderEvent<'s> {
         let event = &self.event;
         OrderEvent {
@@ -110,7 +114,8 @@ impl MatchedEvent {
         }
     }
 
-    /// Lists the event's payment updates for handlers that follow states. If several effects name one destination, the first counts.
+    /// Lists the event's payment updates for handlers that follow states.
+    /// If several effects name one destination, the first counts.
     pub(crate) fn handler_states(&self) -> Vec<HandlerStateUpdate> {
         let plans = self.plans.iter().flat_map(|(_, plan)| plan);
         let mut updates: Vec<HandlerStateUpdate> = Vec::new();
@@ -172,8 +177,9 @@ impl MatchedEvent {
 
     /// Returns the index entries by which a search for the key of a row finds this event.
     ///
-    /// A key that may come from a private field gets no entry, because a search could confirm a guess of its value. Nor does a key
-    /// that repeats a private value, or that equals the event's id, entity id or tenant.
+    /// A key that may come from a private field gets no entry, because a search could confirm a
+    /// guess of its value. Nor does a key that repeats a private value, or that equals the event's
+    /// id, entity id or tenant.
     pub(crate) fn row_keys(&self) -> Vec<RowKeyEntry> {
         let values = self
             .plans
@@ -204,9 +210,11 @@ pub(crate) fn source_of(matched: &MatchedEvent) -> &str {
     &matched.event.source
 }
 
-/// Checks a claimed event and plans its effects. The error returns the event along with its failure.
+/// Checks a claimed event and plans its effects.
+/// The error returns the event along with its failure.
 ///
-/// An event of a source whose entrance is a route fails unless `is_answered`, which says that the route has handled it.
+/// An event of a source whose entrance is a route fails unless `is_answered`, which says that the
+/// route has handled it.
 pub(crate) fn prepare(
     sources: &Sources,
     event: ClaimedEvent,
@@ -215,7 +223,8 @@ pub(crate) fn prepare(
     prepare_for(sources.get(&event.source), event, is_answered, |_| true)
 }
 
-/// Reads a stored event and plans the wanted effects, with the type and entity that the event would get today.
+/// Reads a stored event and plans the wanted effects, with the type and entity that the event would
+/// get today.
 ///
 /// Returns `None` if the event or its body is gone, or if preparing it fails.
 pub(crate) async fn prepare_stored(
@@ -257,7 +266,8 @@ pub(crate) async fn prepare_stored(
     Ok(Some(matched))
 }
 
-/// Checks an event and plans the wanted effects. `source` is `None` if the event's source is no longer configured.
+/// Checks an event and plans the wanted effects.
+/// `source` is `None` if the event's source is no longer configured.
 pub(super) fn prepare_for(
     source: Option<&Arc<Source>>,
     mut event: ClaimedEvent,
@@ -271,7 +281,8 @@ pub(super) fn prepare_for(
             Failure {
                 reason,
                 message,
-                // An unseen payload may become visible later. If it never does, the event runs out of attempts.
+                // An unseen payload may become visible later.
+                // If it never does, the event runs out of attempts.
                 is_permanent: reason != Reason::PayloadUnseen,
                 retry_after: None,
             },
@@ -295,7 +306,8 @@ pub(super) fn prepare_for(
         return fail(event, Reason::PayloadDamaged);
     };
 
-    // If each attempt kills its worker, no failure is ever recorded. So the limit is checked here too.
+    // If each attempt kills its worker, no failure is ever recorded.
+    // So the limit is checked here too.
     if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {
         return fail(event, Reason::AttemptsExhausted);
     }
@@ -303,7 +315,8 @@ pub(super) fn prepare_for(
     event.private = source.private_values(&body);
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
 
-    // A temporary failure, such as a filter's timeout, is always the last plan. It fails the whole event.
+    // A temporary failure, such as a filter's timeout, is always the last plan.
+    // It fails the whole event.
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
         failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
         return Err(Box::new((event, failure)));
@@ -367,7 +380,8 @@ fn redact(plan: &mut Result<EffectPlan, Failure>, private: &Private) {
     }
 }
 
-/// Plans the effects that match an event, and stops after the first temporary failure. An excluded event gets no plans.
+/// Plans the effects that match an event, and stops after the first temporary failure.
+/// An excluded event gets no plans.
 pub(crate) fn plans(
     source: &Source,
     event: &mut ClaimedEvent,
@@ -414,7 +428,8 @@ fn exclusion(source: &Source, event: &ClaimedEvent, reader: &FieldReader<'_>) ->
         .map(Exclusion::Contradiction)
 }
 
-/// Plans each wanted effect whose types and condition match the event. A temporary failure ends the list.
+/// Plans each wanted effect whose types and condition match the event.
+/// A temporary failure ends the list.
 fn plan_effects(
     source: &Source,
     event: &ClaimedEvent,

@@ -1,30 +1,36 @@
-//! Checks whether each effect still matches its table, so that a migration may be deployed before or after its configuration.
+//! Checks whether each effect still matches its table, so that a migration may be deployed before
+//! or after its configuration.
 //!
 //! # When effects are checked
 //!
-//! Each effect is checked against its table when the engine starts, and again after one of its events has failed. If the database
-//! refuses an effect at the start, and has never accepted it, the start fails, because that is probably a typo.
+//! Each effect is checked against its table when the engine starts, and again after one of its
+//! events has failed. If the database refuses an effect at the start, and has never accepted it,
+//! the start fails, because that is probably a typo.
 //!
 //! # Held events
 //!
-//! If an effect that once matched no longer does, its events are held: they wait without using up attempts. A background task,
-//! [`SchemaChecks::watch`], checks such an effect every second, and wakes the events once it matches again.
+//! If an effect that once matched no longer does, its events are held: they wait without using up
+//! attempts. A background task, [`SchemaChecks::watch`], checks such an effect every second, and
+//! wakes the events once it matches again.
 //!
-//! Example: a migration renames a column, and the new configuration is deployed ten minutes later. The first event fails, and the
-//! check finds that the database refuses the effect's statement. That event and all later ones of the effect are held. The engine
-//! with the new configuration wakes them, and none has become a dead letter.
+//! Example: a migration renames a column, and the new configuration is deployed ten minutes later.
+//! The first event fails, and the check finds that the database refuses the effect's statement.
+//! That event and all later ones of the effect are held. The engine with the new configuration
+//! wakes them, and none has become a dead letter.
 //!
 //! # Locked tables
 //!
-//! If another session has locked an effect's table, its events are held in the same way, so that no worker waits for the lock.
-//! `Store::write_unless_locked` finds such a lock: it watches a slow transaction from another connection, and rolls it back.
-//! Other locks, such as those on rows, show only when an event is tried. [`locked_rows`] limits how often that happens.
+//! If another session has locked an effect's table, its events are held in the same way, so that no
+//! worker waits for the lock. `Store::write_unless_locked` finds such a lock: it watches a slow
+//! transaction from another connection, and rolls it back. Other locks, such as those on rows, show
+//! only when an event is tried. [`locked_rows`] limits how often that happens.
 //!
 //! # Cached column types
 //!
-//! Values are converted by the types of their columns, and those types are cached. So before an apply transaction commits, it
-//! compares a signature of each of its tables with the last one, using [`SchemaChecks::tables`]. If a table has changed, the cache
-//! is dropped and the transaction runs again.
+//! Values are converted by the types of their columns, and those types are cached. So before an
+//! apply transaction commits, it compares a signature of each of its tables with the last one,
+//! using [`SchemaChecks::tables`]. If a table has changed, the cache is dropped and the transaction
+//! runs again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,10 +57,12 @@ mod locked_rows;
 
 use locked_rows::LockedRows;
 
-/// The time between two checks of an effect that does not match its table, or whose events keep failing.
+/// The time between two checks of an effect that does not match its table, or whose events keep
+/// failing.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// A flaw is one of these warnings. They predict that events will fail, although the database accepts the effect's statements.
+/// A flaw is one of these warnings.
+/// They predict that events will fail, although the database accepts the effect's statements.
 const FLAWS: [WarningCode; 3] = [
     WarningCode::UnfilledColumn,
     WarningCode::NoUniqueKey,
@@ -64,7 +72,8 @@ const FLAWS: [WarningCode; 3] = [
 /// Whether an effect can write its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum SchemaStatus {
-    /// The effect matches its table, or has a flaw and was never seen without one. Its events are tried, and may fail as usual.
+    /// The effect matches its table, or has a flaw and was never seen without one.
+    /// Its events are tried, and may fail as usual.
     #[default]
     Matches,
     /// The effect has a flaw, and once had none. Its events are tried, and held if they fail.
@@ -85,7 +94,8 @@ type SchemaCheckResult = Result<Vec<Warning>, ForeignLock>;
 #[derive(Clone, Default)]
 struct LastSchemaCheck {
     status: SchemaStatus,
-    /// When the check began, and the [revision](TableWatch::revision) of the tables at that time. `None` for the check at the start.
+    /// When the check began, and the [revision](TableWatch::revision) of the tables at that time.
+    /// `None` for the check at the start.
     began: Option<(Instant, u64)>,
 }
 
@@ -98,7 +108,8 @@ struct EffectChecks {
     typed_tables: Vec<String>,
     /// The tables whose locks the effect would wait for.
     used_tables: Vec<UsedTable>,
-    /// A hash of what the effect needs from its tables. It recognises the effect after a restart or a reload.
+    /// A hash of what the effect needs from its tables.
+    /// It recognises the effect after a restart or a reload.
     digest: String,
     /// Whether an engine's start, this one or an earlier one, has found the effect without a flaw.
     was_flawless: AtomicBool,
@@ -132,7 +143,8 @@ impl EffectChecks {
         }
     }
 
-    /// Checks the effect, unless that would wait for a lock. Fails with [`Error::Config`] if the database refuses a statement.
+    /// Checks the effect, unless that would wait for a lock.
+    /// Fails with [`Error::Config`] if the database refuses a statement.
     async fn check(&self, store: &Store, locks: &TableLocks) -> Result<SchemaCheckResult> {
         if self.checks.is_empty() {
             return Ok(Ok(Vec::new()));
@@ -149,7 +161,8 @@ impl EffectChecks {
         Ok(checked.map(|warnings| warnings.concat()))
     }
 
-    /// Turns the result of a check into a status. Any error other than a refused statement is passed on.
+    /// Turns the result of a check into a status.
+    /// Any error other than a refused statement is passed on.
     fn classify(&self, checked: Result<SchemaCheckResult>) -> Result<SchemaStatus> {
         let explain = |problem: &str| {
             let cause = problem.lines().next().unwrap_or_default();
@@ -159,7 +172,8 @@ impl EffectChecks {
         match checked {
             Ok(Err(lock)) => Ok(SchemaStatus::Locked(lock)),
             Ok(Ok(warnings)) => match flaw(&warnings) {
-                // A flaw that was always there is not caused by a migration, so waiting would not help.
+                // A flaw that was always there is not caused by a migration, so waiting would not
+                // help.
                 Some(flaw) if self.was_flawless.load(Ordering::Relaxed) => {
                     Ok(SchemaStatus::Flawed(explain(&flaw.to_string())))
                 }
@@ -201,7 +215,8 @@ impl EffectChecks {
         }
     }
 
-    /// Returns the stored record which says that the database has once accepted this effect, with or without a flaw.
+    /// Returns the stored record which says that the database has once accepted this effect, with
+    /// or without a flaw.
     fn as_checked(&self, is_flawless: bool) -> CheckedEffect {
         CheckedEffect {
             digest: self.digest.clone(),
@@ -209,7 +224,8 @@ impl EffectChecks {
         }
     }
 
-    /// Returns whether the background task has to keep checking the effect, because events of it are or would be held.
+    /// Returns whether the background task has to keep checking the effect, because events of it
+    /// are or would be held.
     fn is_watched(&self) -> bool {
         self.has_held.load(Ordering::Relaxed)
             || matches!(
@@ -247,7 +263,8 @@ fn flaw(warnings: &[Warning]) -> Option<&Warning> {
         .find(|warning| FLAWS.contains(&warning.code))
 }
 
-/// The schema checks of all effects of an engine. The default has no effects, so it never holds an event for a table.
+/// The schema checks of all effects of an engine.
+/// The default has no effects, so it never holds an event for a table.
 #[derive(Default)]
 pub(crate) struct SchemaChecks {
     /// Each source's effects, in their order.
@@ -263,8 +280,9 @@ pub(crate) struct SchemaChecks {
 impl SchemaChecks {
     /// Checks all effects when an engine starts.
     ///
-    /// Fails if the database refuses an effect, unless it has accepted that effect before. A typo must stop a rollout, and a
-    /// migration must not. An effect whose table is locked is checked once the lock is released.
+    /// Fails if the database refuses an effect, unless it has accepted that effect before. A typo
+    /// must stop a rollout, and a migration must not. An effect whose table is locked is checked
+    /// once the lock is released.
     pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
         let accepted_before = if_granted(store.read(ReadCheckedEffects).await)?.unwrap_or_default();
         let all = Vec::from_iter(all_effects(store, sources));
@@ -321,8 +339,9 @@ impl SchemaChecks {
         })
     }
 
-    /// Checks the new effects of a configuration that is to replace the running one. Fails if the database refuses one of them, or
-    /// its table is locked. A reload must not stop events that are being applied.
+    /// Checks the new effects of a configuration that is to replace the running one. Fails if the
+    /// database refuses one of them, or its table is locked. A reload must not stop events that are
+    /// being applied.
     ///
     /// An effect that `running` has too is not checked.
     pub(crate) async fn check_replacement(
@@ -367,7 +386,8 @@ impl SchemaChecks {
         tables
     }
 
-    /// Returns why an event must be held without a try, or `None` if it can be tried. It runs no query.
+    /// Returns why an event must be held without a try, or `None` if it can be tried.
+    /// It runs no query.
     pub(crate) fn hold_before_try(&self, matched: &MatchedEvent) -> Option<HoldDecision<'_>> {
         let has_failed = false;
         if let Some(hold) = self.hold_for_table(matched, has_failed) {
@@ -378,7 +398,8 @@ impl SchemaChecks {
         Some(self.hold_for_row(lock))
     }
 
-    /// Checks the effects of events again after their transaction has waited for a lock. It does nothing unless a table was locked.
+    /// Checks the effects of events again after their transaction has waited for a lock.
+    /// It does nothing unless a table was locked.
     pub(crate) async fn after_lock(
         &self,
         store: &Store,
@@ -398,13 +419,15 @@ impl SchemaChecks {
         self.recheck(store, &effects).await
     }
 
-    /// Records that an event, alone in its transaction, has waited for a lock that no check of its effects shows. Returns its hold.
+    /// Records that an event, alone in its transaction, has waited for a lock that no check of its
+    /// effects shows. Returns its hold.
     pub(crate) fn hold_after_lock_wait(
         &self,
         matched: &MatchedEvent,
         mut lock: ForeignLock,
     ) -> HoldDecision<'_> {
-        // If the database has not named the row's table, the message names the tables that the event writes.
+        // If the database has not named the row's table, the message names the tables that the
+        // event writes.
         let used = self
             .of_event(matched)
             .flat_map(|effect| &effect.used_tables);
@@ -427,8 +450,8 @@ impl SchemaChecks {
         }
     }
 
-    /// Checks the effects of a failed event again if their tables may have changed. Returns why the event must be held, or `None` if
-    /// its failure counts as usual.
+    /// Checks the effects of a failed event again if their tables may have changed.
+    /// Returns why the event must be held, or `None` if its failure counts as usual.
     pub(crate) async fn after_failure(
         &self,
         store: &Store,
@@ -444,8 +467,9 @@ impl SchemaChecks {
             return Ok(None);
         }
 
-        // A check is due if a watched table has changed since the last one. But the tables of a user's own statements may not be
-        // watched. So a refused statement also leads to a check, at most once per `RECHECK`, and always before a dead letter.
+        // A check is due if a watched table has changed since the last one. But the tables of a
+        // user's own statements may not be watched. So a refused statement also leads to a check,
+        // at most once per `RECHECK`, and always before a dead letter.
         let is_last_try = matched.event.attempt >= i64::from(matched.source.retry.max_attempts);
         let is_due = |effect: &&EffectChecks| {
             effect
@@ -488,7 +512,8 @@ impl SchemaChecks {
         })
     }
 
-    /// Returns whether any event may be held for a table. Other events may then be missing the rows that it would create.
+    /// Returns whether any event may be held for a table.
+    /// Other events may then be missing the rows that it would create.
     pub(crate) fn is_any_held(&self) -> bool {
         self.effects
             .values()
@@ -512,8 +537,9 @@ impl SchemaChecks {
 
     /// Runs the background task, and never returns.
     ///
-    /// It first wakes the held events of all sources, since an earlier configuration may have held them. Then it keeps checking the
-    /// effects that hold events, and wakes their sources' events when they match again.
+    /// It first wakes the held events of all sources, since an earlier configuration may have held
+    /// them. Then it keeps checking the effects that hold events, and wakes their sources' events
+    /// when they match again.
     pub(crate) async fn watch(&self, store: &Store, wake: &WakeSignal) {
         let mut to_wake: BTreeSet<&Arc<str>> = self.effects.keys().collect();
         loop {
@@ -531,7 +557,8 @@ impl SchemaChecks {
         }
     }
 
-    /// Checks the watched effects, and wakes the held events of the sources in `to_wake`. A source stays there until that has worked.
+    /// Checks the watched effects, and wakes the held events of the sources in `to_wake`.
+    /// A source stays there until that has worked.
     async fn recover<'f>(
         &'f self,
         store: &Store,
@@ -543,7 +570,8 @@ impl SchemaChecks {
         self.recheck(store, &watched).await?;
 
         for effect in watched {
-            // The source is woken even if this node has held nothing, because another node may have.
+            // The source is woken even if this node has held nothing, because another node may
+            // have.
             if effect.last_check().status == SchemaStatus::Matches {
                 effect.has_held.store(false, Ordering::Relaxed);
                 to_wake.insert(&effect.source);
@@ -559,7 +587,8 @@ impl SchemaChecks {
         Ok(())
     }
 
-    /// Wakes the events that this engine has held, when it stops. The next engine may have a configuration that matches the tables.
+    /// Wakes the events that this engine has held, when it stops.
+    /// The next engine may have a configuration that matches the tables.
     pub(crate) async fn release(&self, store: &Store) -> Result<()> {
         for (source, effects) in &self.effects {
             if effects
@@ -605,8 +634,8 @@ pub(crate) struct HoldDecision<'f> {
 }
 
 impl HoldDecision<'_> {
-    /// Tells the background task to watch the effect. Call it only after the event is stored as held, or the task could wake the
-    /// source too early and miss the event.
+    /// Tells the background task to watch the effect. Call it only after the event is stored as
+    /// held, or the task could wake the source too early and miss the event.
     pub(crate) fn confirm_stored(self) {
         if let Some(effect) = self.effect {
             effect.has_held.store(true, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The paths that an ordinary webhook never takes. Each uses the steps of `apply`, so it follows the same rules of order.
+//! The paths that an ordinary webhook never takes.
+//! Each uses the steps of `apply`, so it follows the same rules of order.
 //!
 //! | module | is for |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! The third step of applying: gives the decided writes their values, and runs those of a whole batch together.
+//! The third step of applying: gives the decided writes their values, and runs those of a whole
+//! batch together.
 //!
 //! | module                              | job                                                              |
 //! | ----------------------------------- | ---------------------------------------------------------------- |

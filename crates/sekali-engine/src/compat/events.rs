@@ -1,7 +1,7 @@
 //! The released types of events, and the methods that take them.
 //!
-//! Programs build these types with struct literals, so they never get another field. Newer facts about an event are encoded in
-//! the existing fields, as [legacy markers](markers).
+//! Programs build these types with struct literals, so they never get another field.
+//! Newer facts about an event are encoded in the existing fields, as [legacy markers](markers).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -54,7 +54,8 @@ pub struct NewEvent {
     pub fingerprint: Fingerprint,
     /// SHA-256 of the signed bytes, if the replay guard is on.
     pub replay_key: Option<Hash>,
-    /// Whether a signature was checked. `None` on an unsigned source, and false for a reconciled event.
+    /// Whether a signature was checked.
+    /// `None` on an unsigned source, and false for a reconciled event.
     pub signature_valid: Option<bool>,
     /// Allowed headers as a JSON object.
     pub headers: String,
@@ -79,7 +80,8 @@ pub struct Delivery {
     pub started: Instant,
     /// The sender's address.
     pub remote_address: Option<String>,
-    /// Set if the signed time is outside the window. Then only a known event with the same content is accepted.
+    /// Set if the signed time is outside the window.
+    /// Then only a known event with the same content is accepted.
     pub only_if_known: Option<Reason>,
 }
 
@@ -96,7 +98,8 @@ pub struct Held {
     pub received_at: i64,
 }
 
-/// The released type has no field for an event's context, so the context is carried in the headers under this name.
+/// The released type has no field for an event's context, so the context is carried in the headers
+/// under this name.
 const CONTEXT: &str = ":context";
 
 fn with_context(headers: String, context: Option<String>) -> String {
@@ -214,10 +217,11 @@ impl Admission {
         self.submit(delivery.into()).await
     }
 
-    /// Stores the events of one request in one transaction, and returns their receipts in the same order.
+    /// Stores the events of one request in one transaction, and returns their receipts in the same
+    /// order.
     ///
-    /// If one cannot be stored, all fail, and the sender repeats the whole request. If two have the same id, the second
-    /// is treated as if it had come in a later request.
+    /// If one cannot be stored, all fail, and the sender repeats the whole request.
+    /// If two have the same id, the second is treated as if it had come in a later request.
     pub async fn admit_all(&self, deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
         self.submit_all(deliveries.into_iter().map(Into::into).collect())
             .await
@@ -225,7 +229,8 @@ impl Admission {
 }
 
 impl Applier {
-    /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
+    /// Applies an event that is leased to a request.
+    /// The work continues even if the caller stops waiting.
     pub async fn apply(&self, source: &str, held: Held) -> Result<Answered> {
         let leased = LeasedEvent {
             seq: held.seq,

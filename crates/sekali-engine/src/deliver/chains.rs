@@ -1,4 +1,5 @@
-//! Keeps an entity's messages in order: decides which must wait for a predecessor, and for how long.
+//! Keeps an entity's messages in order: decides which must wait for a predecessor, and for how
+//! long.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,7 +10,8 @@ use crate::store::{LeasedMessage, NextAttempt, Predecessor, SettledMessage};
 
 /// The delay before a waiting message checks its predecessor again.
 const SOON_MS: i64 = 1000;
-/// The delay if the predecessor is going to wake the message. It only matters if that wake-up is missed.
+/// The delay if the predecessor is going to wake the message.
+/// It only matters if that wake-up is missed.
 const LATER_MS: i64 = 60_000;
 const LATER: NextAttempt = NextAttempt::In(LATER_MS);
 
@@ -41,11 +43,12 @@ pub(super) fn by_destination(messages: Vec<LeasedMessage>) -> HashMap<String, Ve
     all
 }
 
-/// Links messages into chains, whose first messages can be sent now. Also returns status updates that postpone the messages whose
-/// predecessor is unfinished and in none of these chains.
+/// Links messages into chains, whose first messages can be sent now. Also returns status updates
+/// that postpone the messages whose predecessor is unfinished and in none of these chains.
 ///
-/// Example: the claim has the messages 1 and 2 of entity `a`, and message 5 of `b`, whose predecessor 4 waits for a retry.
-/// The result is the chain `[1, 2]`, and an update that postpones 5.
+/// Example: the claim has the messages 1 and 2 of entity `a`, and message 5 of `b`, whose
+/// predecessor 4 waits for a retry. The result is the chain `[1, 2]`, and an update that
+/// postpones 5.
 pub(super) fn link_chains(
     mut messages: Vec<LeasedMessage>,
     blocks_on_dead: bool,
@@ -106,7 +109,8 @@ impl ChainTails {
         self.0.contains_key(&seq)
     }
 
-    /// Removes the successors of a settled message, if it has any, and decides whether they can be sent.
+    /// Removes the successors of a settled message, if it has any, and decides whether they can be
+    /// sent.
     pub(super) fn after(&mut self, settled: &SettledMessage, blocks_on_dead: bool) -> ChainState {
         let Some(chain) = self.0.remove(&settled.seq) else {
             return ChainState::Finished;
@@ -121,8 +125,9 @@ impl ChainTails {
     }
 }
 
-/// Returns when a waiting message checks its predecessor again, given the predecessor's status and next attempt. That is usually
-/// just after the predecessor's next attempt. The message may be woken earlier.
+/// Returns when a waiting message checks its predecessor again, given the predecessor's status and
+/// next attempt. That is usually just after the predecessor's next attempt. The message may be
+/// woken earlier.
 ///
 /// Example: message 1 fails, and is retried in 10 s. Its successor checks again in 11 s.
 fn next_check(status: Status, next_attempt: Option<NextAttempt>) -> NextAttempt {
@@ -135,12 +140,14 @@ fn next_check(status: Status, next_attempt: Option<NextAttempt>) -> NextAttempt 
         }
         // The predecessor waits too, for an operator or for another message.
         (Status::DeadLetter, _) | (Status::Received, Some(_)) => LATER,
-        // The predecessor is in flight, and may finish before this message is scheduled and can be woken.
+        // The predecessor is in flight, and may finish before this message is scheduled and can be
+        // woken.
         _ => NextAttempt::In(SOON_MS),
     }
 }
 
-/// Returns the first message of a chain for a pull worker, and status updates that postpone the others until it is done.
+/// Returns the first message of a chain for a pull worker, and status updates that postpone the
+/// others until it is done.
 pub(super) fn split_first(mut chain: Chain) -> (Option<LeasedMessage>, Vec<SettledMessage>) {
     let first = chain.pop_front();
     let others = chain.iter().map(|message| postpone(message, LATER));

@@ -1,5 +1,5 @@
-//! A circuit breaker for one destination. Consecutive failures pause it, for longer each time. It is then probed with
-//! one message at a time, until it is reachable again.
+//! A circuit breaker for one destination. Consecutive failures pause it, for longer each time.
+//! It is then probed with one message at a time, until it is reachable again.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -44,12 +44,14 @@ impl DestinationHealth {
         }
     }
 
-    /// Records an answer. Calls `on_change` with the length of a pause that begins, or with `None` on recovery.
+    /// Records an answer. Calls `on_change` with the length of a pause that begins, or with `None`
+    /// on recovery.
     ///
     /// A permanent failure is ignored, because the message may never have left this process.
     ///
-    /// Example: five sends in a row find the destination unavailable, so it is paused for 0.5 to 1 s. The probe after that fails
-    /// too, which is enough for a second pause of 1 to 2 s. The next probe is accepted, and everything is reset.
+    /// Example: five sends in a row find the destination unavailable, so it is paused for 0.5 to 1
+    /// s. The probe after that fails too, which is enough for a second pause of 1 to 2 s. The next
+    /// probe is accepted, and everything is reset.
     pub(super) fn record(&self, answer: &Answer, on_change: impl FnOnce(Option<Duration>)) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let failure = match &answer.failure {
@@ -65,8 +67,8 @@ impl DestinationHealth {
             }
         };
 
-        // The first pause needs several failures, and each later one a single failed probe. Messages that were in flight when a
-        // pause began do not extend it.
+        // The first pause needs several failures, and each later one a single failed probe.
+        // Messages that were in flight when a pause began do not extend it.
         state.failures += 1;
         let is_paused = state
             .paused_until
@@ -80,7 +82,8 @@ impl DestinationHealth {
         let backoff = PAUSES
             .delay(state.pauses)
             .mul_f64(0.5 + fastrand::f64() / 2.0);
-        // The message itself waits for the full `Retry-After`, but the destination may be probed earlier.
+        // The message itself waits for the full `Retry-After`, but the destination may be probed
+        // earlier.
         let retry_after = failure.retry_after.unwrap_or_default().min(PAUSES.cap);
         let pause = backoff.max(retry_after);
 

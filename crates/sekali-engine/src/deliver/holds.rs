@@ -1,7 +1,9 @@
-//! Holds a source's messages to applications until its first import is complete. `store/first_import.rs` says why.
+//! Holds a source's messages to applications until its first import is complete.
+//! `store/first_import.rs` says why.
 //!
-//! An import may write a million messages days before the first webhook, so a held message is not retried. It is put aside, and woken
-//! when the hold ends. Each node wakes them once it has stopped holding, so the last node to notice leaves none behind.
+//! An import may write a million messages days before the first webhook, so a held message is not
+//! retried. It is put aside, and woken when the hold ends. Each node wakes them once it has stopped
+//! holding, so the last node to notice leaves none behind.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
@@ -18,14 +20,16 @@ use crate::store::{
     wake_held_messages,
 };
 
-/// When a held message is looked at again if nothing wakes it. That happens only if a node stops for good just after putting it aside.
+/// When a held message is looked at again if nothing wakes it.
+/// That happens only if a node stops for good just after putting it aside.
 const RECHECK_MS: i64 = 3_600_000;
 
 /// The ids of the sources whose messages this node holds.
 pub(super) struct HeldSources(RwLock<HashSet<Arc<str>>>);
 
 impl HeldSources {
-    /// Holds every source with `import.handlers`, until the database shows that it has had its first import.
+    /// Holds every source with `import.handlers`, until the database shows that it has had its
+    /// first import.
     pub(super) fn of(sources: &Sources) -> Self {
         let held = sources.iter().filter(|source| source.imports_to_handlers);
         Self(RwLock::new(held.map(|source| source.id.clone()).collect()))
@@ -39,7 +43,8 @@ impl Relay {
         messages: Vec<LeasedMessage>,
         leases: &Mutex<Leases>,
     ) -> Vec<LeasedMessage> {
-        // The guard is kept until the commit. Otherwise the hold could end in between, and nothing would wake these messages.
+        // The guard is kept until the commit.
+        // Otherwise the hold could end in between, and nothing would wake these messages.
         let held_sources = self.held_sources.0.read().await;
         if held_sources.is_empty() {
             return messages;
@@ -56,7 +61,8 @@ impl Relay {
         others
     }
 
-    /// Ends the holds that are over. Returns the sources among `sources` that have to be looked at again.
+    /// Ends the holds that are over. Returns the sources among `sources` that have to be looked at
+    /// again.
     pub(super) async fn end_holds(&self, sources: Vec<Arc<Source>>) -> Vec<Arc<Source>> {
         let mut remaining = Vec::new();
         for source in sources {
@@ -70,7 +76,8 @@ impl Relay {
         remaining
     }
 
-    /// Ends the holds of these sources as their first imports complete. Returns when none is left, or the engine stops.
+    /// Ends the holds of these sources as their first imports complete.
+    /// Returns when none is left, or the engine stops.
     pub(super) async fn watch_holds(&self, mut sources: Vec<Arc<Source>>) {
         let mut stop = self.claims.stop.clone();
         while !sources.is_empty() {
@@ -84,7 +91,8 @@ impl Relay {
 
     /// Wakes a source's held messages, if its first import is complete.
     ///
-    /// A source without `import.handlers` counts as complete. It may still have held messages, if the key was just removed.
+    /// A source without `import.handlers` counts as complete.
+    /// It may still have held messages, if the key was just removed.
     async fn end_hold(&self, source: &Source) -> Result<FirstImport> {
         let store = &self.claims.store;
         if source.imports_to_handlers {
@@ -112,7 +120,8 @@ fn put_aside(message: &LeasedMessage) -> SettledMessage {
         reason: Some(Reason::WaitingForMessage),
         message: Some(held_message(&message.source)),
         next_attempt: Some(NextAttempt::In(RECHECK_MS)),
-        // With its order key, the wait would be shortened to a second, since no predecessor is the cause.
+        // With its order key, the wait would be shortened to a second, since no predecessor is the
+        // cause.
         order_key: None,
         ..unattempted(message)
     }

@@ -13,8 +13,8 @@ use super::{DestinationState, Relay, SendResult};
 use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
 
 impl Relay {
-    /// Returns a message's status update, and reports the attempt to the circuit breaker and the observer. Returns `None`
-    /// if the message was not sent, so that its lease is released.
+    /// Returns a message's status update, and reports the attempt to the circuit breaker and the
+    /// observer. Returns `None` if the message was not sent, so that its lease is released.
     pub(super) fn decide_status(
         &self,
         state: &DestinationState,
@@ -30,9 +30,11 @@ impl Relay {
             Some(failure) => self.after_failure(&state.destination, message, failure),
         };
 
-        // If a handler asks a message to wait, that uses up no attempt. And only the start of a wait gets an attempt row.
+        // If a handler asks a message to wait, that uses up no attempt.
+        // And only the start of a wait gets an attempt row.
         //
-        // Example: a handler answers "wait" three times, and then accepts the message. That leaves two rows, and counts one attempt.
+        // Example: a handler answers "wait" three times, and then accepts the message.
+        // That leaves two rows, and counts one attempt.
         let is_waiting = status == Status::Received;
         let continues_wait = is_waiting && message.waits_since_ms.is_some();
         let recorded_attempt = if continues_wait {
@@ -82,7 +84,8 @@ impl Relay {
         Some(update)
     }
 
-    /// Passes an answer to the destination's circuit breaker. If a pause begins or ends, the scheduler stops or resumes its claims.
+    /// Passes an answer to the destination's circuit breaker.
+    /// If a pause begins or ends, the scheduler stops or resumes its claims.
     fn record_health(&self, state: &DestinationState, answer: &Answer) {
         let scheduler = &self.claims.scheduler;
         let id = &state.destination.id;
@@ -109,7 +112,8 @@ impl Relay {
         });
     }
 
-    /// Returns the status of a message that was not accepted, and the pause before its next attempt.
+    /// Returns the status of a message that was not accepted, and the pause before its next
+    /// attempt.
     fn after_failure(
         &self,
         destination: &Destination,
@@ -169,7 +173,8 @@ pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
     }
 }
 
-/// Returns the status update that makes a dead letter of a message whose destination is no longer configured.
+/// Returns the status update that makes a dead letter of a message whose destination is no longer
+/// configured.
 pub(super) fn retired(message: &LeasedMessage) -> SettledMessage {
     let reason = Reason::DestinationRetired;
     SettledMessage {

@@ -1,7 +1,8 @@
 //! Records the results of sends.
 //!
-//! A result that something waits for is recorded at once: a failure, or a message that has a successor. Other results
-//! share a transaction with those of other claims. The price is that a crash repeats the sends of up to [`INTERVAL`].
+//! A result that something waits for is recorded at once: a failure, or a message that has a
+//! successor. Other results share a transaction with those of other claims. The price is that a
+//! crash repeats the sends of up to [`INTERVAL`].
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +17,8 @@ use crate::queue::group::TaskGroup;
 use crate::store::chunks::ChunkRemainder;
 use crate::store::{Leases, SettleMessages, SettledMessage};
 
-/// How many times the relay tries to record results. Messages without a recorded result are sent again.
+/// How many times the relay tries to record results.
+/// Messages without a recorded result are sent again.
 const SETTLE_TRIES: usize = 5;
 /// The time between two shared transactions. The first result after a pause does not wait.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -45,13 +47,15 @@ impl Default for PendingResults {
     }
 }
 
-/// Returns whether a result can wait for a shared transaction: the message was accepted, and no successor can depend on it.
+/// Returns whether a result can wait for a shared transaction: the message was accepted, and no
+/// successor can depend on it.
 pub(super) fn can_wait(result: &SettledMessage) -> bool {
     result.status == Status::Processed && result.order_key.is_none()
 }
 
 impl Relay {
-    /// Records the results of messages at once. Returns whether that succeeded with all of their leases still held.
+    /// Records the results of messages at once.
+    /// Returns whether that succeeded with all of their leases still held.
     pub(super) async fn settle(
         &self,
         updates: Arc<[SettledMessage]>,
@@ -70,7 +74,8 @@ impl Relay {
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
 
-        // Stop renewing these leases, without releasing them. The messages are sent again once the leases expire.
+        // Stop renewing these leases, without releasing them.
+        // The messages are sent again once the leases expire.
         for seq in &done {
             lock_leases(leases).forget(*seq);
         }
@@ -84,7 +89,8 @@ impl Relay {
         leases: &Mutex<Leases>,
         slot: SlotGuard,
     ) {
-        // The next claim need not wait for this transaction. But if too many claims are waiting, the slot stays taken.
+        // The next claim need not wait for this transaction.
+        // But if too many claims are waiting, the slot stays taken.
         let _room = self.pending_results.room.acquire().await;
         self.free_slot(slot);
 
@@ -116,12 +122,14 @@ impl Relay {
         if is_recorded {
             lock_leases(leases).finish(|seq| done.contains(&seq));
         } else {
-            // Each claim of the failed group tries again alone, so that only the one with a faulty result fails.
+            // Each claim of the failed group tries again alone, so that only the one with a faulty
+            // result fails.
             self.settle(updates, leases).await;
         }
     }
 
-    /// Waits until the next shared transaction is due or the engine stops. Returns how many claims that transaction may include.
+    /// Waits until the next shared transaction is due or the engine stops.
+    /// Returns how many claims that transaction may include.
     async fn wait_for_shared_write(&self) -> usize {
         let lock_last_write = || {
             self.pending_results
@@ -142,7 +150,8 @@ impl Relay {
         MAX_WAITING
     }
 
-    /// Writes status updates in one transaction. Returns whether all leases were still held, or `None` if the store has failed.
+    /// Writes status updates in one transaction.
+    /// Returns whether all leases were still held, or `None` if the store has failed.
     async fn write_results(
         &self,
         updates: Arc<[SettledMessage]>,

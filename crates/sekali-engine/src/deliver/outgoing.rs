@@ -42,7 +42,8 @@ pub(super) async fn send(
         Err(answer) => return (answer, None),
     };
 
-    // Only an application's handlers get the event's position. Any other publisher gets the plain message.
+    // Only an application's handlers get the event's position.
+    // Any other publisher gets the plain message.
     let (Some(handlers), Some(placed)) = (publisher.as_handlers(), &leased.handler_position) else {
         return (publisher.send(&message).await, None);
     };
@@ -121,7 +122,8 @@ pub(super) fn build_message(
         .is_some_and(|publisher| publisher.as_handlers().is_some());
     let was_made_for_app = message.handler_position.is_some();
     if is_app != was_made_for_app {
-        // An application would get the message without its sort key. Any other destination would mistake it for a new event.
+        // An application would get the message without its sort key.
+        // Any other destination would mistake it for a new event.
         let problem = format!(
             "the message is from before the destination's kind was changed to or from \"app\"; \
              if its event was not handled, send it with `sekali events replay --id {} --to {}`, \
@@ -131,7 +133,8 @@ pub(super) fn build_message(
         return Err(Answer::refused(problem));
     }
 
-    // An unsigned field must not contradict the signature. What was signed is the event's own body, and not a transform of it.
+    // An unsigned field must not contradict the signature.
+    // What was signed is the event's own body, and not a transform of it.
     let mut headers =
         headers::decode(&message.headers).ok_or_else(|| permanent(Reason::PayloadDamaged))?;
     let signed_body = if message.is_transformed {

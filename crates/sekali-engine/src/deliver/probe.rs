@@ -1,4 +1,5 @@
-//! Ends a circuit breaker's pause early if an operator redrives a message, on any node or from the command line.
+//! Ends a circuit breaker's pause early if an operator redrives a message, on any node or from the
+//! command line.
 //!
 //! The destination then gets one probe. If that fails, the next pause begins as usual.
 
@@ -16,7 +17,8 @@ impl Relay {
     /// Ends the pause of each destination that has a new redrive, until the engine stops.
     pub(super) async fn watch_redrives(&self) {
         let mut stop = self.claims.stop.clone();
-        // The time of each destination's last redrive that has ended a pause. One redrive must not end several.
+        // The time of each destination's last redrive that has ended a pause.
+        // One redrive must not end several.
         let mut last_redrive_ms: HashMap<Arc<str>, i64> = HashMap::new();
 
         loop {
@@ -33,7 +35,8 @@ impl Relay {
                         .is_none_or(|last_ms| redriven_at_ms > *last_ms)
                 {
                     last_redrive_ms.insert(id.clone(), redriven_at_ms);
-                    // A backoff of zero ends at once, but still limits the destination to one message at a time.
+                    // A backoff of zero ends at once, but still limits the destination to one
+                    // message at a time.
                     state
                         .health
                         .end_pause(|| self.claims.scheduler.back_off(id, Duration::ZERO));
@@ -44,7 +47,8 @@ impl Relay {
         }
     }
 
-    /// Returns the time of a recent redrive to a destination, in milliseconds UTC. A failed read is reported, and counts as none.
+    /// Returns the time of a recent redrive to a destination, in milliseconds UTC.
+    /// A failed read is reported, and counts as none.
     async fn recent_redrive(&self, id: &str) -> Option<i64> {
         let read = ReadRecentRedrive {
             destination: id.to_owned(),

@@ -14,7 +14,8 @@ use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::lock_leases;
 use crate::store::{LeaseDeadline, LeasedMessage, Leases, SettledMessage};
 
-/// How long results accumulate, so that one transaction records many. After a crash in that time, their messages are sent again.
+/// How long results accumulate, so that one transaction records many.
+/// After a crash in that time, their messages are sent again.
 const GATHER: Duration = Duration::from_millis(100);
 
 /// The messages in flight, at most one per chain, and the messages that wait for them.
@@ -58,8 +59,8 @@ impl<'a> InFlightSends<'a> {
         self.tasks.is_empty()
     }
 
-    /// Waits for one result, and then for up to [`GATHER`] for more. A result that a successor waits for ends that
-    /// wait at once. Returns `None` if nothing is in flight.
+    /// Waits for one result, and then for up to [`GATHER`] for more. A result that a successor
+    /// waits for ends that wait at once. Returns `None` if nothing is in flight.
     pub(super) async fn wait_for_results(&mut self) -> Option<Vec<SettledMessage>> {
         let first = self.next_result().await?;
         let mut latest_seq = first.seq;
@@ -77,7 +78,8 @@ impl<'a> InFlightSends<'a> {
         Some(results)
     }
 
-    /// Records results. Then starts the successors that they unblock, and postpones those that they block.
+    /// Records results. Then starts the successors that they unblock, and postpones those that they
+    /// block.
     pub(super) async fn settle_and_advance(&mut self, mut results: Vec<SettledMessage>) {
         while !results.is_empty() {
             for result in &mut results {
@@ -87,8 +89,8 @@ impl<'a> InFlightSends<'a> {
                 }
             }
 
-            // A successor may be sent only after its predecessor's result is committed. If that fails or a lease was lost, these
-            // chains end here.
+            // A successor may be sent only after its predecessor's result is committed.
+            // If that fails or a lease was lost, these chains end here.
             let settled: Arc<[SettledMessage]> = results.into();
             let is_committed = self.relay.settle(settled.clone(), self.leases).await;
             if !is_committed {
@@ -113,7 +115,8 @@ impl<'a> InFlightSends<'a> {
         blocked
     }
 
-    /// Waits for the next attempt to end. Skips unsent messages, whose leases the relay releases afterwards.
+    /// Waits for the next attempt to end.
+    /// Skips unsent messages, whose leases the relay releases afterwards.
     async fn next_result(&mut self) -> Option<SettledMessage> {
         loop {
             if let Ok(result) = self.tasks.join_next().await?
@@ -124,9 +127,11 @@ impl<'a> InFlightSends<'a> {
         }
     }
 
-    /// Starts a task that sends a message once the concurrency limit, admission's congestion and the rate limit allow it.
+    /// Starts a task that sends a message once the concurrency limit, admission's congestion and
+    /// the rate limit allow it.
     ///
-    /// The task skips the message if by then the destination is paused, the engine is stopping or the lease may have expired.
+    /// The task skips the message if by then the destination is paused, the engine is stopping or
+    /// the lease may have expired.
     fn spawn_send(&mut self, message: LeasedMessage) {
         let state = self.state.clone();
         let deadline = self.deadline.clone();
@@ -151,7 +156,8 @@ impl<'a> InFlightSends<'a> {
                 }
             }
 
-            // Those waits can be long, so check again. After the deadline, another node may be sending this message.
+            // Those waits can be long, so check again.
+            // After the deadline, another node may be sending this message.
             let is_skipped = *stop.borrow() || is_paused() || deadline.is_over();
             let began = Instant::now();
             let (answer, handled) = match &state.destination.outlet {

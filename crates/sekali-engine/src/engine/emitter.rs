@@ -16,7 +16,8 @@ use crate::admit::admission::Admission;
 use crate::admit::identify::{Arrival, identify};
 use crate::apply::side_paths::unstored::{self, UnstoredMessages};
 
-/// Admits the events of an internal source. Like an [`Admission`], it must be dropped before the engine stops.
+/// Admits the events of an internal source.
+/// Like an [`Admission`], it must be dropped before the engine stops.
 #[derive(Clone)]
 pub struct AlertEmitter {
     pub(super) source: Arc<Source>,
@@ -25,7 +26,8 @@ pub struct AlertEmitter {
 }
 
 impl AlertEmitter {
-    /// Stores a JSON body as one event, identified by the source's mapping, and returns its receipt.
+    /// Stores a JSON body as one event, identified by the source's mapping, and returns its
+    /// receipt.
     pub async fn emit(&self, body: &Bytes) -> Result<Receipt> {
         self.submit(self.identify(body)?).await
     }
@@ -41,7 +43,8 @@ impl AlertEmitter {
         self.submit(event).await
     }
 
-    /// Returns the messages that an event's effects would send, without using the database. It may run jq filters, and so block.
+    /// Returns the messages that an event's effects would send, without using the database.
+    /// It may run jq filters, and so block.
     #[doc(hidden)]
     pub fn plan_messages(&self, body: &Bytes) -> Result<UnstoredMessages> {
         unstored::plan(&self.source, &self.identify(body)?, self.clock.now_ms()).map_err(unusable)

@@ -1,6 +1,8 @@
-//! Runs admission and a worker one step at a time, so that a test or an import decides the order of everything.
+//! Runs admission and a worker one step at a time, so that a test or an import decides the order of
+//! everything.
 //!
-//! It starts no task and never waits for time to pass. The caller moves the clock, and asks for the work that is then due.
+//! It starts no task and never waits for time to pass.
+//! The caller moves the clock, and asks for the work that is then due.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +24,8 @@ pub struct Stepper {
 }
 
 impl Stepper {
-    /// Creates a stepper with empty caches. Unlike [`Engine::start`](super::Engine::start), it does not check the configuration.
+    /// Creates a stepper with empty caches.
+    /// Unlike [`Engine::start`](super::Engine::start), it does not check the configuration.
     pub fn new(store: &Store, options: &EngineOptions) -> Self {
         let wake = WakeSignal::new();
         let (running, stopped) = StopSignal::new();
@@ -42,7 +45,8 @@ impl Stepper {
             }
         }
 
-        // If possible, the events are handed over in memory, as a running engine does at a light load.
+        // If possible, the events are handed over in memory, as a running engine does at a light
+        // load.
         let claims = &self.worker.claims;
         let deliveries = Arc::<[Delivery]>::from(deliveries);
         let reserved = claims.reserve_for_caller(&deliveries);
@@ -56,7 +60,8 @@ impl Stepper {
             receipts, leased, ..
         } = claims.store.write(admit).await?;
 
-        // If no chunk was leased, `zip` drops the reservation, which frees its slot for the claims below.
+        // If no chunk was leased, `zip` drops the reservation, which frees its slot for the claims
+        // below.
         if let Some(((reservation, job_receiver), chunk_id)) = reserved.zip(leased) {
             reservation.hand_over(chunk_id, accepted_events(&deliveries, &receipts));
             let job = job_receiver.await.map_err(|_| Error::Closed)?;
@@ -80,7 +85,8 @@ impl Stepper {
         self
     }
 
-    /// Admits due events of one source, and tries each of them once. It takes no other work, so it can run beside servers.
+    /// Admits due events of one source, and tries each of them once.
+    /// It takes no other work, so it can run beside servers.
     pub async fn apply_only(&self, deliveries: Arc<[Delivery]>) -> Result<Vec<Receipt>> {
         let claims = &self.worker.claims;
         let lease = claims.new_lease();
@@ -121,7 +127,8 @@ impl Stepper {
         Ok(())
     }
 
-    /// Returns an error if the store has failed since the last call. A running worker would only log that and try again.
+    /// Returns an error if the store has failed since the last call.
+    /// A running worker would only log that and try again.
     fn check_store(&self) -> Result<()> {
         match self.worker.claims.take_store_error() {
             Some(problem) => Err(Error::Unreachable { problem }),

@@ -1,21 +1,24 @@
 //! Workers lease due work, a fair share per source, and renew the leases while they work.
 //!
-//! Event workers and the message relay both use this module. For the relay, each destination counts as a source. A job goes
-//! through these steps:
+//! Event workers and the message relay both use this module.
+//! For the relay, each destination counts as a source. A job goes through these steps:
 //!
-//! 1. [`QueueConsumer::next_job`] waits for work. Either the worker claims it from the database, or admission hands it over in memory.
+//! 1. [`QueueConsumer::next_job`] waits for work.
+//!    Either the worker claims it from the database, or admission hands it over in memory.
 //! 2. [`QueueConsumer::read_leased`] reads the leased rows, unless they are in memory already.
-//! 3. [`QueueConsumer::renew`] runs beside the work, so that no other worker takes over from one that is still alive.
+//! 3. [`QueueConsumer::renew`] runs beside the work, so that no other worker takes over from one
+//!    that is still alive.
 //! 4. [`QueueConsumer::release`] gives back whatever the worker leaves unfinished.
 //!
-//! The [`FairScheduler`] decides which sources a claim includes, and the [`ClaimDueWork`] transaction chooses the rows. Two of the
-//! scheduler's terms appear here:
+//! The [`FairScheduler`] decides which sources a claim includes, and the [`ClaimDueWork`]
+//! transaction chooses the rows. Two of the scheduler's terms appear here:
 //!
-//! - A source is *pending* if it may have due work. That is a guess in memory, which saves claims that would find nothing. Every
-//!   wake-up marks all sources as pending. A claim clears the flag of each source that it includes, and sets it again if it
-//!   leaves due work of that source in the queue (a *backlog*).
-//! - A *slot* is one place within a source's concurrency limit. A paused source has none. A source is *claimable* if it is pending
-//!   and has a free slot.
+//! - A source is *pending* if it may have due work. That is a guess in memory, which saves claims
+//!   that would find nothing. Every wake-up marks all sources as pending. A claim clears the flag
+//!   of each source that it includes, and sets it again if it leaves due work of that source in the
+//!   queue (a *backlog*).
+//! - A *slot* is one place within a source's concurrency limit. A paused source has none.
+//!   A source is *claimable* if it is pending and has a free slot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -56,20 +59,23 @@ pub(crate) use source_queue::SourceQueue;
 pub(crate) const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 /// How many times leased rows are read, at most, while some of them are not visible yet.
 const MAX_READS: u32 = 8;
-/// The pause after the first of those reads. Each later pause is longer by the same amount: 5 ms, 10 ms, 15 ms.
+/// The pause after the first of those reads.
+/// Each later pause is longer by the same amount: 5 ms, 10 ms, 15 ms.
 const READ_BACKOFF: Duration = Duration::from_millis(5);
 
 /// Leased work for one worker.
 pub(crate) struct LeasedJob {
     /// The leases on the job's rows. They can be empty, as [`found_nothing`] explains.
     pub(crate) leases: Leases,
-    /// A slot of each source that the claim included, even if that source had no work. Dropping the guard frees them.
+    /// A slot of each source that the claim included, even if that source had no work.
+    /// Dropping the guard frees them.
     pub(crate) slots: SlotGuard,
     /// The events, if admission handed them over. Otherwise the worker has to read them.
     pub(crate) events: Option<HandedEvents>,
 }
 
-/// Claims, renews and releases the work of one queue. All workers of that queue have a clone, and the clones share their state.
+/// Claims, renews and releases the work of one queue.
+/// All workers of that queue have a clone, and the clones share their state.
 #[derive(Clone)]
 pub(crate) struct QueueConsumer {
     /// The tables of the queue: those of events, or those of messages.
@@ -88,7 +94,8 @@ pub(crate) struct QueueConsumer {
     pub(crate) recent: Option<RecentChunks>,
     /// Makes the relay wait while admission is overloaded.
     pub(crate) congestion: Congestion,
-    /// A random number that keeps this process's lease tokens distinct from those of other processes.
+    /// A random number that keeps this process's lease tokens distinct from those of other
+    /// processes.
     pub(crate) token_prefix: u64,
     /// The number of lease tokens created so far, which keeps them distinct from each other.
     pub(crate) token_counter: Arc<AtomicU64>,
@@ -97,23 +104,28 @@ pub(crate) struct QueueConsumer {
 }
 
 impl QueueConsumer {
-    /// Waits for the next job, which this worker either claims or is handed by admission. Returns `None` once the engine stops.
+    /// Waits for the next job, which this worker either claims or is handed by admission.
+    /// Returns `None` once the engine stops.
     ///
-    /// A database error is never returned. It is reported, and the claim is tried again after [`ERROR_BACKOFF`]. The stop signal
-    /// does not interrupt a claim, so a job that was leased meanwhile is still returned.
+    /// A database error is never returned. It is reported, and the claim is tried again after
+    /// [`ERROR_BACKOFF`]. The stop signal does not interrupt a claim, so a job that was leased
+    /// meanwhile is still returned.
     ///
-    /// Example: 300 events of one source are queued, a claim takes at most 256, and two workers are idle. A wake-up reaches the
-    /// first worker. It claims 256 events and wakes the second worker, which claims the other 44.
+    /// Example: 300 events of one source are queued, a claim takes at most 256, and two workers are
+    /// idle. A wake-up reaches the first worker. It claims 256 events and wakes the second worker,
+    /// which claims the other 44.
     pub(crate) async fn next_job(&self) -> Option<LeasedJob> {
         let mut stop = self.stop.clone();
         while !*stop.borrow() {
-            // A wake-up may have come while no worker was idle. It does not say which source has work, so any of them may.
+            // A wake-up may have come while no worker was idle.
+            // It does not say which source has work, so any of them may.
             let was_woken = self.wake.take_pending();
             if was_woken {
                 self.scheduler.mark_all_pending();
             }
 
-            // If no source is both pending and below its limit, the worker waits without querying the database.
+            // If no source is both pending and below its limit, the worker waits without querying
+            // the database.
             if !self.scheduler.is_any_claimable() {
                 match self.wait_for_wake_or_handover().await {
                     Some(handed_job) => return Some(handed_job),
@@ -122,20 +134,24 @@ impl QueueConsumer {
                 }
             }
 
-            // During a steady stream, claims are spaced out so that each finds a larger batch. A backlog is never delayed.
+            // During a steady stream, claims are spaced out so that each finds a larger batch.
+            // A backlog is never delayed.
             if let Some(delay) = self.scheduler.claim_delay() {
                 tokio::time::sleep(delay).await;
                 continue;
             }
 
-            // The scheduler takes a slot of each source that it includes, and clears that source's pending flag.
+            // The scheduler takes a slot of each source that it includes, and clears that source's
+            // pending flag.
             self.update_low_water_marks().await;
             let (shares, slots) = self.scheduler.next_claim();
             match self.claim(shares).await {
-                // Nothing is due. The slots are freed, and the worker goes idle unless some source is still claimable.
+                // Nothing is due. The slots are freed, and the worker goes idle unless some source
+                // is still claimable.
                 Ok(leases) if found_nothing(&leases) => {}
                 Ok(leases) => {
-                    // A wake-up reaches only one worker. So that worker wakes the next one if there is more to claim.
+                    // A wake-up reaches only one worker.
+                    // So that worker wakes the next one if there is more to claim.
                     let has_work_left = leases.has_more_work || self.scheduler.is_any_claimable();
                     if has_work_left {
                         self.wake.notify_one();
@@ -143,7 +159,8 @@ impl QueueConsumer {
                     return Some(LeasedJob::claimed(leases, slots));
                 }
                 Err(error) => {
-                    // The pending flags were cleared for this claim, but the work may still be in the queue.
+                    // The pending flags were cleared for this claim, but the work may still be in
+                    // the queue.
                     self.scheduler.mark_all_pending();
                     drop(slots);
 
@@ -158,7 +175,8 @@ impl QueueConsumer {
         None
     }
 
-    /// Claims once, without waiting and whether or not a source is pending. Returns `None` if nothing is due.
+    /// Claims once, without waiting and whether or not a source is pending.
+    /// Returns `None` if nothing is due.
     pub(crate) async fn next_due(&self) -> Result<Option<LeasedJob>> {
         let (shares, slots) = self.scheduler.next_claim();
         let leases = self.claim(shares).await?;
@@ -177,7 +195,8 @@ impl QueueConsumer {
         )
     }
 
-    /// Creates the token and duration for a chunk that is inserted already leased, as in a hand-over. This writes nothing.
+    /// Creates the token and duration for a chunk that is inserted already leased, as in a
+    /// hand-over. This writes nothing.
     pub(crate) fn new_lease(&self) -> WorkerLease {
         WorkerLease {
             token: self.new_token(),
@@ -185,7 +204,8 @@ impl QueueConsumer {
         }
     }
 
-    /// Leases due work in one transaction, up to each source's fair share. All rows of a claim get the same token.
+    /// Leases due work in one transaction, up to each source's fair share.
+    /// All rows of a claim get the same token.
     ///
     /// If `shares` is empty, no source is eligible. The result is then empty, and no query runs.
     pub(crate) async fn claim(&self, shares: Vec<FairShare>) -> Result<Leases> {
@@ -203,15 +223,18 @@ impl QueueConsumer {
             token: self.new_token(),
         };
 
-        // The database starts the lease at some time during the transaction. The worker's own deadline counts from before that,
-        // so the worker never believes that it holds a lease which has expired.
+        // The database starts the lease at some time during the transaction. The worker's own
+        // deadline counts from before that, so the worker never believes that it holds a lease
+        // which has expired.
         //
-        // Example: a claim for a lease of 30 s starts at 10:00:00 and returns at 10:00:02. The worker relies on it until 10:00:30.
+        // Example: a claim for a lease of 30 s starts at 10:00:00 and returns at 10:00:02.
+        // The worker relies on it until 10:00:30.
         let began = Instant::now();
         let leases = self.store.write(claim).await?;
         leases.deadline.record_renewal(began, self.limits.lease);
 
-        // A source whose due work did not all fit into this claim has a backlog, and becomes pending again.
+        // A source whose due work did not all fit into this claim has a backlog, and becomes
+        // pending again.
         self.scheduler
             .record_backlog(&included_sources, &leases.backlogged_sources);
         self.scheduler
@@ -219,7 +242,8 @@ impl QueueConsumer {
         Ok(leases)
     }
 
-    /// Moves the low-water marks, at which claims start to scan the queue. Runs no query unless a refresh is due.
+    /// Moves the low-water marks, at which claims start to scan the queue.
+    /// Runs no query unless a refresh is due.
     pub(crate) async fn update_low_water_marks(&self) {
         let Some(old_marks) = self.scheduler.begin_refresh() else {
             return;
@@ -240,11 +264,14 @@ impl QueueConsumer {
         i64::try_from(self.limits.lease.as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Reads the leased rows with the transaction that `new_query` creates, and retries while some of them are not visible.
+    /// Reads the leased rows with the transaction that `new_query` creates, and retries while some
+    /// of them are not visible.
     ///
-    /// On MySQL, a claim can lock a row that a plain read just after it cannot see yet. After [`MAX_READS`] reads, the incomplete
-    /// result is returned, and is no error. The rows that are still invisible stay in `leases`, so the caller can release them for
-    /// a later claim. Rows that are *gone* (finished, erased or taken over) are removed from `leases`, and cause no retry.
+    /// On MySQL, a claim can lock a row that a plain read just after it cannot see yet. After
+    /// [`MAX_READS`] reads, the incomplete result is returned, and is no error. The rows that are
+    /// still invisible stay in `leases`, so the caller can release them for a later claim. Rows
+    /// that are *gone* (finished, erased or taken over) are removed from `leases`, and cause no
+    /// retry.
     ///
     /// A database error is returned at once, and leaves `leases` unchanged.
     pub(crate) async fn read_leased<E, T>(
@@ -270,13 +297,14 @@ impl QueueConsumer {
         }
     }
 
-    /// Renews the leases after every third of their duration. This never returns: the caller drops it when the work is done.
+    /// Renews the leases after every third of their duration.
+    /// This never returns: the caller drops it when the work is done.
     ///
-    /// A failed renewal is reported, and the next one comes at its usual time. The deadline moves only after a success. Rows that
-    /// another worker has taken over are skipped without an error.
+    /// A failed renewal is reported, and the next one comes at its usual time. The deadline moves
+    /// only after a success. Rows that another worker has taken over are skipped without an error.
     ///
-    /// Example: a lease of 30 s is claimed at 0 s. The renewal at 10 s fails, so the deadline stays at 30 s. The renewal at 20 s
-    /// succeeds, and moves the deadline to 50 s.
+    /// Example: a lease of 30 s is claimed at 0 s. The renewal at 10 s fails, so the deadline stays
+    /// at 30 s. The renewal at 20 s succeeds, and moves the deadline to 50 s.
     pub(crate) async fn renew(&self, leases: &Mutex<Leases>) {
         loop {
             tokio::time::sleep(self.limits.lease / 3).await;
@@ -296,12 +324,15 @@ impl QueueConsumer {
         }
     }
 
-    /// Releases the leases of unfinished work, and wakes workers here and on other nodes to claim it. The work keeps its place in
-    /// the queue. If `leases` is empty, nothing is written and no worker is woken.
+    /// Releases the leases of unfinished work, and wakes workers here and on other nodes to claim
+    /// it. The work keeps its place in the queue. If `leases` is empty, nothing is written and no
+    /// worker is woken.
     ///
-    /// A failure is only logged, and is not retried. Workers are still woken, but the work has to wait until its leases expire.
+    /// A failure is only logged, and is not retried.
+    /// Workers are still woken, but the work has to wait until its leases expire.
     ///
-    /// Example: a worker claims 100 events, and the engine stops after 40. Another node can claim the other 60 at once.
+    /// Example: a worker claims 100 events, and the engine stops after 40.
+    /// Another node can claim the other 60 at once.
     pub(crate) async fn release(&self, leases: Leases) {
         if leases.is_empty() {
             return;
@@ -330,7 +361,8 @@ impl QueueConsumer {
             .take()
     }
 
-    /// Reports a database error to the observer and the log, and keeps it for [`Self::take_store_error`].
+    /// Reports a database error to the observer and the log, and keeps it for
+    /// [`Self::take_store_error`].
     pub(crate) fn store_failed(&self, step: &'static str, error: &Error) {
         self.observer.store_failed(step);
         *self
@@ -360,9 +392,10 @@ impl LeasedJob {
 
 /// Returns whether a claim leased no rows, and also saw none that another claim could take.
 ///
-/// A claim can lease nothing and still have `has_more_work` set. That happens if it finds only chunks whose leases have expired. It
-/// then schedules their events one by one, for the next claims to take. Such a claim becomes a job with empty leases, so
-/// that the next worker is woken as after any other claim.
+/// A claim can lease nothing and still have `has_more_work` set. That happens if it finds only
+/// chunks whose leases have expired. It then schedules their events one by one, for the next claims
+/// to take. Such a claim becomes a job with empty leases, so that the next worker is woken as after
+/// any other claim.
 fn found_nothing(leases: &Leases) -> bool {
     leases.is_empty() && !leases.has_more_work
 }

@@ -1,17 +1,19 @@
 //! Lets the relay give way while senders queue for admission.
 //!
-//! A sender gives up after a few seconds, and a stored message can wait. Yet the relay and the applications that it
-//! calls often share their cores or their database with admission, and then slow its answers. So time is divided into turns of
-//! 250 ms. A congested admission gets one turn, in which the relay starts no send. The next turn is the relay's, whatever happens.
+//! A sender gives up after a few seconds, and a stored message can wait. Yet the relay and the
+//! applications that it calls often share their cores or their database with admission, and then
+//! slow its answers. So time is divided into turns of 250 ms. A congested admission gets one turn,
+//! in which the relay starts no send. The next turn is the relay's, whatever happens.
 //!
-//! The price is paid only under congestion: a send starts up to one turn later, and the relay has at least half of the
-//! time.
+//! The price is paid only under congestion: a send starts up to one turn later, and the relay has
+//! at least half of the time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Admission is congested if a commit for this many requests takes [`SLOW_COMMIT`]. Neither sign is enough alone: a
-/// slow disk has slow commits at any load, and a fast database keeps up with large batches.
+/// Admission is congested if a commit for this many requests takes [`SLOW_COMMIT`]. Neither sign is
+/// enough alone: a slow disk has slow commits at any load, and a fast database keeps up with large
+/// batches.
 const MANY_REQUESTS: usize = 16;
 const SLOW_COMMIT: Duration = Duration::from_millis(10);
 /// Long enough for the sends in flight to end well within it.
@@ -22,7 +24,8 @@ const TURN: Duration = Duration::from_millis(250);
 pub(crate) struct Congestion(Arc<Mutex<Option<Instant>>>);
 
 impl Congestion {
-    /// Records a commit of admission. If it shows congestion, admission's turn starts, unless the relay has not had its turn yet.
+    /// Records a commit of admission.
+    /// If it shows congestion, admission's turn starts, unless the relay has not had its turn yet.
     pub(crate) fn record(&self, requests: usize, took: Duration, now: Instant) {
         if requests < MANY_REQUESTS || took < SLOW_COMMIT {
             return;

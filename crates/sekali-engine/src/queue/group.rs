@@ -1,7 +1,8 @@
 //! Lets concurrent tasks share one transaction.
 //!
-//! A task that finds no transaction running starts one at once, so a light load adds no delay. Tasks that arrive
-//! meanwhile form the next group, and the first of them runs it for all. There is no background task to start or stop.
+//! A task that finds no transaction running starts one at once, so a light load adds no delay.
+//! Tasks that arrive meanwhile form the next group, and the first of them runs it for all. There is
+//! no background task to start or stop.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +13,8 @@ use tokio::sync::{Semaphore, oneshot};
 /// How long a task waits for a running group before it starts another one beside it.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// The tasks that wait to have an item `T` turned into a result `R`. Each waits with one item, which bounds the queue.
+/// The tasks that wait to have an item `T` turned into a result `R`.
+/// Each waits with one item, which bounds the queue.
 pub(crate) struct TaskGroup<T, R> {
     waiting: Mutex<WaitingItems<T, R>>,
     /// The right to run a group. One task has it at a time.
@@ -23,7 +25,8 @@ pub(crate) struct TaskGroup<T, R> {
 
 struct WaitingItems<T, R> {
     items: VecDeque<(T, oneshot::Sender<R>)>,
-    /// How many items have ever left the queue. They leave in order, so this shows whether a given item is still waiting.
+    /// How many items have ever left the queue.
+    /// They leave in order, so this shows whether a given item is still waiting.
     taken: usize,
 }
 
@@ -40,12 +43,15 @@ impl<T, R> TaskGroup<T, R> {
         }
     }
 
-    /// Adds `item` to the next group and returns its result, or `None` if the group's run returned no result for it.
+    /// Adds `item` to the next group and returns its result, or `None` if the group's run returned
+    /// no result for it.
     ///
-    /// `gather` and `run` are used only if this task has to run a group. It first awaits `gather`, which may wait for more items
-    /// and returns the largest size for the group. `run` then gets the items, and returns their results in the same order.
+    /// `gather` and `run` are used only if this task has to run a group. It first awaits `gather`,
+    /// which may wait for more items and returns the largest size for the group. `run` then gets
+    /// the items, and returns their results in the same order.
     ///
-    /// Example: six tasks join at once, and a group may have three items. The runs get `[1]`, `[2, 3, 4]` and `[5, 6]`.
+    /// Example: six tasks join at once, and a group may have three items.
+    /// The runs get `[1]`, `[2, 3, 4]` and `[5, 6]`.
     pub(crate) async fn join<G, F>(
         &self,
         item: T,
@@ -63,7 +69,8 @@ impl<T, R> TaskGroup<T, R> {
             waiting.taken + waiting.items.len()
         };
 
-        // Wait until another task's group delivers the result, or until this task may run a group itself.
+        // Wait until another task's group delivers the result, or until this task may run a group
+        // itself.
         let spare_turn = async {
             tokio::time::sleep(PATIENCE).await;
             self.spare_turns.acquire().await
@@ -75,7 +82,8 @@ impl<T, R> TaskGroup<T, R> {
             turn = spare_turn => turn,
         };
 
-        // Older items may fill a whole group, so keep running groups until this task's item has been taken.
+        // Older items may fill a whole group, so keep running groups until this task's item has
+        // been taken.
         while self.lock().taken < item_number {
             let max_len = tokio::select! {
                 biased;
@@ -92,7 +100,8 @@ impl<T, R> TaskGroup<T, R> {
             }
         }
 
-        // The item may be in a group that another task is still running. The next group need not wait for that.
+        // The item may be in a group that another task is still running.
+        // The next group need not wait for that.
         drop(turn);
         result.await.ok()
     }

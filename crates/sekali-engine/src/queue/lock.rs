@@ -1,12 +1,13 @@
 //! A short-lived lock in Redis, which saves nodes from doing the same work at once.
 //!
-//! Correctness never depends on it. The unique key, the lease and the transaction ensure that an event is applied once.
-//! Redis may therefore be down, slow, flushed, full or lagging, and the caller continues without the lock. No request
-//! waits for Redis longer than [`LockOptions::timeout`]. After a failure none waits at all, until a health check
-//! passes.
+//! Correctness never depends on it. The unique key, the lease and the transaction ensure that an
+//! event is applied once. Redis may therefore be down, slow, flushed, full or lagging, and the
+//! caller continues without the lock. No request waits for Redis longer than
+//! [`LockOptions::timeout`]. After a failure none waits at all, until a health check passes.
 //!
-//! A lock is a key with a unique token and an expiry (`SET key token NX PX ttl`). Its holder renews or deletes it only
-//! if the token still matches, so a late release never removes the next holder's lock.
+//! A lock is a key with a unique token and an expiry (`SET key token NX PX ttl`). Its holder renews
+//! or deletes it only if the token still matches, so a late release never removes the next holder's
+//! lock.
 
 use std::fmt;
 use std::sync::Arc;

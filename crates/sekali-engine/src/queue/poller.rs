@@ -1,8 +1,11 @@
-//! Finds unannounced work: retries that come due, expired leases, and work that other processes queued.
+//! Finds unannounced work: retries that come due, expired leases, and work that other processes
+//! queued.
 //!
-//! One task looks for all such work with one statement, every [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks
-//! concerned. The poller backs off while it is idle, and sleeps longer if notifications can reach it. It never sleeps past a
-//! due time that it knows. Nor does it sleep longer than a lease, so it sees every other node's lease before that lease ends.
+//! One task looks for all such work with one statement, every
+//! [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks concerned. The poller backs
+//! off while it is idle, and sleeps longer if notifications can reach it. It never sleeps past a
+//! due time that it knows. Nor does it sleep longer than a lease, so it sees every other node's
+//! lease before that lease ends.
 
 use std::time::{Duration, Instant};
 
@@ -18,15 +21,20 @@ use crate::store::{ReadNextDue, WorkKind};
 
 /// The longest sleep, in poll intervals.
 const MAX_BACKOFF: u32 = 30;
-/// The longest sleep if no notification can arrive, in poll intervals. Work from another process then starts within five seconds.
+/// The longest sleep if no notification can arrive, in poll intervals.
+/// Work from another process then starts within five seconds.
 const MAX_BACKOFF_WITHOUT_NOTIFICATIONS: u32 = 4;
-/// Without notifications, the poller backs off only after this many idle polls. A node that just had work is likely to get more.
+/// Without notifications, the poller backs off only after this many idle polls.
+/// A node that just had work is likely to get more.
 const IDLE_POLLS_WITHOUT_NOTIFICATIONS: u32 = 30;
-/// The shortest sleep before a due time. Retries that are due close together are then claimed together.
+/// The shortest sleep before a due time.
+/// Retries that are due close together are then claimed together.
 const MIN_SLEEP: Duration = Duration::from_millis(50);
-/// A poll counts as slow after this time. While an old snapshot is open, a poll reads dead rows that a claim skips.
+/// A poll counts as slow after this time.
+/// While an old snapshot is open, a poll reads dead rows that a claim skips.
 const SLOW_POLL: Duration = Duration::from_millis(250);
-/// After a slow or failed poll, polling stops for this many intervals. Every subscriber is woken once per interval instead.
+/// After a slow or failed poll, polling stops for this many intervals.
+/// Every subscriber is woken once per interval instead.
 const BLIND_ROUNDS: u32 = 10;
 
 /// A task that the poller wakes.
@@ -51,7 +59,8 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    /// Registers `wake` to be notified whenever work of a kind is due within `lead`, and returns it.
+    /// Registers `wake` to be notified whenever work of a kind is due within `lead`, and returns
+    /// it.
     pub(crate) fn subscribe(
         &mut self,
         kind: WorkKind,
@@ -99,7 +108,8 @@ impl Poller {
         }
     }
 
-    /// Sleeps for `span`, and returns whether work was announced. An announcement cuts the sleep short, but not below one interval.
+    /// Sleeps for `span`, and returns whether work was announced.
+    /// An announcement cuts the sleep short, but not below one interval.
     async fn sleep(&self, span: Duration) -> bool {
         sleep(span.min(self.interval)).await;
         timeout(
@@ -110,10 +120,11 @@ impl Poller {
         .is_ok()
     }
 
-    /// Returns how long it is until each kind of work is due. Polls again until the database answers quickly.
+    /// Returns how long it is until each kind of work is due.
+    /// Polls again until the database answers quickly.
     ///
-    /// While polls are slow or fail, all subscribers are woken at every interval. They then query the database themselves, and
-    /// report their own errors.
+    /// While polls are slow or fail, all subscribers are woken at every interval.
+    /// They then query the database themselves, and report their own errors.
     async fn poll(&self, kinds: &[WorkKind]) -> Vec<(WorkKind, Duration)> {
         let poll_until_quick = async {
             loop {
@@ -171,7 +182,8 @@ struct PollTimer {
     backoff: Backoff,
     /// The number of consecutive polls that allowed backing off.
     idle_polls: u32,
-    /// The time from the last poll to the earliest future due time, or `Duration::MAX` if there is none.
+    /// The time from the last poll to the earliest future due time, or `Duration::MAX` if there is
+    /// none.
     next_due: Duration,
 }
 
@@ -190,7 +202,8 @@ impl PollTimer {
         }
     }
 
-    /// Records the result of a poll. Work that is due already does not shorten the sleep, because its subscriber was just woken.
+    /// Records the result of a poll. Work that is due already does not shorten the sleep, because
+    /// its subscriber was just woken.
     fn record(&mut self, due: &[(WorkKind, Duration)], may_back_off: bool) {
         self.next_due = due
             .iter()
@@ -205,7 +218,8 @@ impl PollTimer {
         };
     }
 
-    /// Returns how long to sleep. `is_listening` says whether work from another process will be announced.
+    /// Returns how long to sleep. `is_listening` says whether work from another process will be
+    /// announced.
     fn next_sleep(&self, is_listening: bool) -> Duration {
         let backoff = if is_listening {
             self.backoff.delay(self.idle_polls)

@@ -1,4 +1,5 @@
-//! Wakes idle tasks: those of this process directly, those of other nodes with a PostgreSQL notification.
+//! Wakes idle tasks: those of this process directly, those of other nodes with a PostgreSQL
+//! notification.
 //!
 //! A lost notification only delays work, because the [poller](crate::queue::poller) finds it later.
 
@@ -68,7 +69,8 @@ impl WakeSignal {
         self.engine.other_nodes.notify_one();
     }
 
-    /// Wakes one waiting task of this process. If none is waiting, the wake-up is kept for the next task that waits.
+    /// Wakes one waiting task of this process.
+    /// If none is waiting, the wake-up is kept for the next task that waits.
     pub(crate) fn notify_one(&self) {
         self.local.notify_one();
     }
@@ -99,7 +101,8 @@ impl WakeSignal {
         self.engine.is_listening.load(Ordering::Relaxed)
     }
 
-    /// Starts the tasks that send and receive notifications, if the database has them. Each notification wakes all `receivers`.
+    /// Starts the tasks that send and receive notifications, if the database has them.
+    /// Each notification wakes all `receivers`.
     pub(crate) fn start_notifications(
         &self,
         store: &Store,
@@ -157,7 +160,8 @@ impl WakeSignal {
         sent.is_ok()
     }
 
-    /// Handles an event of the listening connection. A new connection counts as a notification, because some may have been missed.
+    /// Handles an event of the listening connection.
+    /// A new connection counts as a notification, because some may have been missed.
     fn receive(&self, event: ListenerEvent, receivers: &[Self]) {
         match event {
             ListenerEvent::Notification { sender } if sender == Some(self.engine.id) => return,

@@ -11,7 +11,8 @@ use sekali_model::reason::{Reason, Status};
 
 use super::timeout::WORKER_TIMEOUT;
 
-/// Gives an accepted delivery its final outcome. The event's `seq` and the arrival time identify the delivery's row.
+/// Gives an accepted delivery its final outcome.
+/// The event's `seq` and the arrival time identify the delivery's row.
 static DELIVERY: Update = Update::new(
     "webhook_deliveries",
     "outcome = {2}, reason = {3}, http_status = {4}",
@@ -69,7 +70,8 @@ pub(super) fn read_answer(row: &NamedRow<'_>, seq: i64) -> Result<Option<StoredA
 
 /// Returns whether the bytes of the column `response` cannot be decoded.
 ///
-/// There are two valid forms: a final answer, and a refusal that was stored before the event's effects ran.
+/// There are two valid forms: a final answer, and a refusal that was stored before the event's
+/// effects ran.
 pub(super) fn is_damaged(bytes: &[u8]) -> bool {
     StoredAnswer::from_bytes(bytes).is_none() && StoredAnswer::from_early_bytes(bytes).is_none()
 }
@@ -113,7 +115,8 @@ static STORE_ANSWER: Update = Update::new(
     &[Kind::Int, Kind::Bytes],
 );
 
-/// Stores applications' answers before the events' other effects run. Skips events that have finished meanwhile.
+/// Stores applications' answers before the events' other effects run.
+/// Skips events that have finished meanwhile.
 pub(crate) struct StoreAnswers {
     /// Encoded answers, by event `seq`.
     pub(crate) answers: BTreeMap<i64, Vec<u8>>,

@@ -83,7 +83,8 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
 
 /// Decodes the column `decisions`, which says what each effect did in an attempt.
 ///
-/// A damaged record is logged and counts as empty. Failing would not help, because no command can restore the record.
+/// A damaged record is logged and counts as empty.
+/// Failing would not help, because no command can restore the record.
 pub(super) fn decode_decisions<T: DeserializeOwned>(seq: i64, json: &str) -> Vec<T> {
     serde_json::from_str(json).unwrap_or_else(|_| {
         tracing::error!(

@@ -1,11 +1,12 @@
-//! Queue chunks. A chunk is one small row that lists the events of one source from one admission batch.
+//! Queue chunks. A chunk is one small row that lists the events of one source from one admission
+//! batch.
 //!
-//! One row per batch makes queueing, claiming and finishing almost free per event, and leaves few dead rows. The chunk
-//! is written in the same transaction as its events. A worker that sees the chunk can therefore see the events, and a
-//! transaction that commits late is never skipped.
+//! One row per batch makes queueing, claiming and finishing almost free per event, and leaves few
+//! dead rows. The chunk is written in the same transaction as its events. A worker that sees the
+//! chunk can therefore see the events, and a transaction that commits late is never skipped.
 //!
-//! An event that has to wait, fails or loses its worker leaves its chunk and is scheduled (`store::scheduled`). The
-//! tables call chunks `parcels`.
+//! An event that has to wait, fails or loses its worker leaves its chunk and is scheduled
+//! (`store::scheduled`). The tables call chunks `parcels`.
 
 use std::sync::Arc;
 
@@ -134,7 +135,8 @@ impl ChunkTable {
         conn.insert_after(before, &self.insert, rows).await
     }
 
-    /// Locks the oldest free chunks of each `(source, lowest id, limit)`. Returns each chunk with its source's index.
+    /// Locks the oldest free chunks of each `(source, lowest id, limit)`.
+    /// Returns each chunk with its source's index.
     ///
     /// Chunks that another claim has locked are skipped, so claims do not wait for each other.
     pub(super) async fn lock_free<'s>(
@@ -182,12 +184,14 @@ impl ChunkTable {
         BulkWrite::update(&self.lease, rows)
     }
 
-    /// Moves the first `count` events of a locked chunk into a new leased chunk. Returns the new chunk's id and events.
+    /// Moves the first `count` events of a locked chunk into a new leased chunk.
+    /// Returns the new chunk's id and events.
     ///
-    /// The other events stay in the old chunk, which is still free and keeps its place in the queue.
+    /// The other events stay in the old chunk, which is still free and keeps its place in the
+    /// queue.
     ///
-    /// Example: a chunk has the events 1 to 100, and a claim may take 30. The claim leases a new chunk with 1 to 30, and the next
-    /// claim finds 31 to 100 in the old one.
+    /// Example: a chunk has the events 1 to 100, and a claim may take 30. The claim leases a new
+    /// chunk with 1 to 30, and the next claim finds 31 to 100 in the old one.
     pub(super) async fn split(
         &'static self,
         conn: &mut Conn<'_>,
@@ -197,7 +201,8 @@ impl ChunkTable {
     ) -> Result<(i64, Vec<i64>)> {
         const STEP: &str = "split a queue chunk";
         let (taken, rest) = chunk.seqs.split_at(count);
-        // An estimate. Individual sizes are unknown here, and the value only limits the size of the next claim.
+        // An estimate. Individual sizes are unknown here, and the value only limits the size of the
+        // next claim.
         let taken_bytes = chunk.bytes / event_count(&chunk.seqs).max(1) * event_count(taken);
 
         let rest_text = format_seqs(rest);
@@ -224,10 +229,12 @@ impl ChunkTable {
         Ok((id, taken.to_vec()))
     }
 
-    /// Builds two writes: an update that shrinks leased chunks to their unfinished events, and a delete for the empty chunks.
+    /// Builds two writes: an update that shrinks leased chunks to their unfinished events, and a
+    /// delete for the empty chunks.
     ///
-    /// The leases are extended to `until_ms`, or released if it is `None`. Both writes check the lease's token. So if their row
-    /// counts add up to less than `remainders.len()`, another worker has taken over a chunk.
+    /// The leases are extended to `until_ms`, or released if it is `None`. Both writes check the
+    /// lease's token. So if their row counts add up to less than `remainders.len()`, another worker
+    /// has taken over a chunk.
     pub(super) fn shrink_or_delete<'l>(
         &'static self,
         remainders: &'l [ChunkRemainder],
@@ -310,7 +317,8 @@ impl ChunkTable {
 }
 
 const NEWEST: &str = "select seqs from webhook_parcels where source = ? order by id desc limit ?";
-// Sources are visited one by one, because not every database can scan the chunks of all sources in id order.
+// Sources are visited one by one, because not every database can scan the chunks of all sources in
+// id order.
 const NEXT_SOURCE: &str = "select min(source) from webhook_parcels where source > ?";
 
 /// Lists the events in the newest chunks of one source, or of all sources.

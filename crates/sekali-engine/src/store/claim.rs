@@ -1,10 +1,12 @@
 //! Claiming: a worker leases due events, a fair share per source.
 //!
-//! A claim writes the lease on the chunk's row, or on the event's row if the event is scheduled. It commits before
-//! anything is applied, so an event that crashes the process still uses up an attempt. The claimed events are read
-//! afterwards, in a separate transaction that can be retried ([`super::leases`]).
+//! A claim writes the lease on the chunk's row, or on the event's row if the event is scheduled. It
+//! commits before anything is applied, so an event that crashes the process still uses up an
+//! attempt. The claimed events are read afterwards, in a separate transaction that can be retried
+//! ([`super::leases`]).
 //!
-//! Leases and due times use the database's clock, so nodes whose own clocks differ still agree on when a lease ends.
+//! Leases and due times use the database's clock, so nodes whose own clocks differ still agree on
+//! when a lease ends.
 //!
 //! The relay claims messages with the same code. For messages, read "destination" for "source".
 
@@ -120,7 +122,8 @@ struct ClaimSelection<'c> {
 }
 
 impl ClaimDueWork {
-    /// Locks the due scheduled events and the free chunks. Returns one entry for each of `self.shares`.
+    /// Locks the due scheduled events and the free chunks.
+    /// Returns one entry for each of `self.shares`.
     async fn lock_claimable(&self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<ClaimableRows>> {
         let QueueTables {
             chunks, scheduled, ..
@@ -145,13 +148,15 @@ impl ClaimDueWork {
         Ok(claimable)
     }
 
-    /// Chooses the rows to lease. Divides the claim evenly among the sources that have work, then fills any remaining capacity.
+    /// Chooses the rows to lease. Divides the claim evenly among the sources that have work, then
+    /// fills any remaining capacity.
     ///
-    /// Example: the claim may take 10 events, and so may each source. `a` has 20 scheduled events and `b` has 2. The first pass
-    /// takes 5 of `a` and both of `b`. The second takes 3 more of `a`, which is then reported as backlogged.
+    /// Example: the claim may take 10 events, and so may each source. `a` has 20 scheduled events
+    /// and `b` has 2. The first pass takes 5 of `a` and both of `b`. The second takes 3 more of
+    /// `a`, which is then reported as backlogged.
     fn select<'c>(&self, claimable: &'c [ClaimableRows]) -> ClaimSelection<'c> {
-        // An event whose worker died is claimed alone. It may have caused the crash, and another crash must not use up the
-        // attempts of other events.
+        // An event whose worker died is claimed alone. It may have caused the crash, and another
+        // crash must not use up the attempts of other events.
         let mut all_scheduled = claimable.iter().flat_map(|rows| &rows.scheduled);
         if let Some(expired) = all_scheduled.find(|row| row.is_expired) {
             return ClaimSelection {
@@ -191,7 +196,8 @@ impl ClaimDueWork {
         selection.len == 0 || (selection.len < self.max_len && selection.bytes < self.max_bytes)
     }
 
-    /// Leases the selected rows, and breaks up the chunks whose lease expired. Returns the id and events of each leased chunk.
+    /// Leases the selected rows, and breaks up the chunks whose lease expired.
+    /// Returns the id and events of each leased chunk.
     async fn write_leases(
         &self,
         conn: &mut Conn<'_>,
@@ -207,11 +213,13 @@ impl ClaimDueWork {
             token: &self.token,
         };
 
-        // A chunk whose lease expired is not leased again, because any of its events may have crashed the worker. The chunk is
-        // deleted and its events are scheduled, so that later claims take them one at a time.
+        // A chunk whose lease expired is not leased again, because any of its events may have
+        // crashed the worker. The chunk is deleted and its events are scheduled, so that later
+        // claims take them one at a time.
         //
-        // Example: a worker leases a chunk with the events 1, 2 and 3, and event 2 crashes the process. Each of the three loses one
-        // attempt. Then 1 and 3 are applied, and only 2 uses up its other attempts.
+        // Example: a worker leases a chunk with the events 1, 2 and 3, and event 2 crashes the
+        // process. Each of the three loses one attempt. Then 1 and 3 are applied, and only 2 uses
+        // up its other attempts.
         let expired_chunks: Vec<&FreeChunk> = claimable
             .iter()
             .flat_map(|rows| &rows.chunks)
@@ -278,11 +286,13 @@ impl<'c> ClaimCursor<'c> {
         self.scheduled.len() + self.chunks.len() > 0
     }
 
-    /// Selects the next scheduled event, or else the next chunk. Returns `false` if nothing is left that fits within `limit`.
+    /// Selects the next scheduled event, or else the next chunk.
+    /// Returns `false` if nothing is left that fits within `limit`.
     ///
     /// A chunk that is too large is split only if the source would otherwise get nothing.
     fn take_next(&mut self, selection: &mut ClaimSelection<'c>, limit: usize) -> bool {
-        // The second pass has a higher limit, in which the chunk may fit. Taking it whole would lease its first events twice.
+        // The second pass has a higher limit, in which the chunk may fit.
+        // Taking it whole would lease its first events twice.
         if self.has_split {
             return false;
         }
@@ -323,7 +333,8 @@ impl<'c> ClaimCursor<'c> {
     }
 }
 
-/// Releases the leases on events or messages that were not processed. They keep their place in the queue.
+/// Releases the leases on events or messages that were not processed.
+/// They keep their place in the queue.
 pub(crate) struct ReleaseLeases {
     pub(crate) queue: &'static QueueTables,
     pub(crate) leases: Leases,
@@ -355,12 +366,14 @@ impl Transaction for ReleaseLeases {
 impl ReleaseLeases {
     /// Returns the `seq` of each scheduled row, with its new due time in milliseconds UTC.
     ///
-    /// A row cannot simply get its old time back. A node's low-water mark may have passed that time meanwhile, and the node's claims
-    /// would then miss the row. But no mark passes a row that is still due. So the released row gets the time of the source's next
-    /// due row, which stays locked until the commit. If there is no such row, the released row is due now.
+    /// A row cannot simply get its old time back. A node's low-water mark may have passed that time
+    /// meanwhile, and the node's claims would then miss the row. But no mark passes a row that is
+    /// still due. So the released row gets the time of the source's next due row, which stays
+    /// locked until the commit. If there is no such row, the released row is due now.
     ///
-    /// Example: event 7 was due at 10:00:00, and event 9 is still due at 10:00:05. Event 7 becomes due at 10:00:05 too. It still runs
-    /// first, because rows with the same due time are claimed in the order of `seq`.
+    /// Example: event 7 was due at 10:00:00, and event 9 is still due at 10:00:05. Event 7 becomes
+    /// due at 10:00:05 too. It still runs first, because rows with the same due time are claimed in
+    /// the order of `seq`.
     async fn due_times(&self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<(i64, i64)>> {
         let Leases {
             scheduled,
@@ -456,8 +469,9 @@ pub(crate) struct QueueBounds {
     pub(crate) due_at_ms: Vec<Option<i64>>,
     /// When the bounds were read, in milliseconds UTC on the database's clock.
     pub(crate) now_ms: i64,
-    /// The transaction ids `(oldest, next)`, if the database reports them. Transactions below `oldest` ended before
-    /// this read. Transactions that began before this read ended are below `next`.
+    /// The transaction ids `(oldest, next)`, if the database reports them. Transactions below
+    /// `oldest` ended before this read. Transactions that began before this read ended are below
+    /// `next`.
     pub(crate) open_transactions: Option<(i64, i64)>,
 }
 
@@ -470,7 +484,8 @@ impl Transaction for ReadQueueBounds {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<QueueBounds> {
-        // The order matters for `QueueBounds::open_transactions`: `oldest` is read before the bounds, and `next` after them.
+        // The order matters for `QueueBounds::open_transactions`: `oldest` is read before the
+        // bounds, and `next` after them.
         let oldest = conn.oldest_transaction().await.step(Self::STEP)?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let chunks = self.queue.chunks.bounds(conn, &self.from).await?;
@@ -492,7 +507,8 @@ impl Transaction for ReadQueueBounds {
 
 /// Ends all leases on events and messages now. Returns how many there were.
 ///
-/// This is for a process that starts on SQLite. It is the only process that serves the file, so no lease can still be in use.
+/// This is for a process that starts on SQLite.
+/// It is the only process that serves the file, so no lease can still be in use.
 pub(crate) async fn expire_all_leases(conn: &mut Conn<'_>) -> Result<u64> {
     let now_ms = conn.now_ms().await.step("expire leases")?;
     let mut expired = 0;
@@ -510,7 +526,8 @@ mod tests {
 
     use super::*;
 
-    /// Gives each source one chunk with this many events, and returns the events that a claim of up to `max_len` selects.
+    /// Gives each source one chunk with this many events, and returns the events that a claim of up
+    /// to `max_len` selects.
     fn selected_events(chunk_lens: &[i64], max_len: usize) -> Vec<i64> {
         let mut shares = Vec::new();
         let mut claimable = Vec::new();

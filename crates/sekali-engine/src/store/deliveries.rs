@@ -1,7 +1,7 @@
 //! Delivery rows, one per request.
 //!
-//! Rows for rejected deliveries are limited so that forged traffic cannot fill the disk. Beyond the limit, rejections
-//! are only counted by source, outcome and minute.
+//! Rows for rejected deliveries are limited so that forged traffic cannot fill the disk.
+//! Beyond the limit, rejections are only counted by source, outcome and minute.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
@@ -105,7 +105,8 @@ impl Transaction for WriteRejected {
             .await
             .step(Self::STEP)?;
 
-        // One statement per count. Two counts may share a key, and an upsert can change a row only once.
+        // One statement per count. Two counts may share a key, and an upsert can change a row only
+        // once.
         for (minute, source, outcome, count) in &self.counted {
             let mut row = ValueRows::with_capacity(4, 1);
             row.push([

@@ -38,7 +38,8 @@ impl Transaction for PausedDestinations {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingDestinations;
 
-/// A pending message is either in a chunk or scheduled. The parameter is [`NEVER_MS`], which leaves out dead letters.
+/// A pending message is either in a chunk or scheduled.
+/// The parameter is [`NEVER_MS`], which leaves out dead letters.
 const PENDING: &str = "select distinct destination from webhook_outbox_parcels union select distinct destination \
     from webhook_outbox where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing')";
 
@@ -55,8 +56,8 @@ impl Transaction for PendingDestinations {
 
 /// Reads when an operator last redrove a message to the destination, in milliseconds UTC.
 ///
-/// Only redrives of the last ten seconds count, and only if the message still waits. The relay then ends a pause of the
-/// destination's circuit breaker early.
+/// Only redrives of the last ten seconds count, and only if the message still waits.
+/// The relay then ends a pause of the destination's circuit breaker early.
 pub(crate) struct ReadRecentRedrive {
     pub(crate) destination: String,
 }

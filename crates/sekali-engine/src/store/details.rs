@@ -1,21 +1,25 @@
 //! Writes and reads an event's [`Detail`], a code that tells apart the cases of one [`Reason`].
 //!
-//! A new fact about an event gets a column or a detail code. [`Reason`] cannot grow, because it is a released enum and old nodes
-//! read its codes. Version 0.1.2 had no details, so it borrowed existing reasons and prefixes of `error_message` for such facts.
-//! Those reasons and prefixes are still written, beside the detail. [`markers`](super::markers) covers the fields that 0.1.1 used.
+//! A new fact about an event gets a column or a detail code. [`Reason`] cannot grow, because it is
+//! a released enum and old nodes read its codes. Version 0.1.2 had no details, so it borrowed
+//! existing reasons and prefixes of `error_message` for such facts. Those reasons and prefixes are
+//! still written, beside the detail. [`markers`](super::markers) covers the fields that 0.1.1 used.
 //!
-//! Old nodes and operators' commands change an event's state and leave `status_detail` as it is. So `status_detail_at`
-//! repeats the time of the state that the code explains, and the code counts only while the two are equal.
+//! Old nodes and operators' commands change an event's state and leave `status_detail` as it is. So
+//! `status_detail_at` repeats the time of the state that the code explains, and the code counts
+//! only while the two are equal.
 //!
-//! Example: an event becomes a dead letter at 10:00 with the detail `wait_timed_out`. An operator redrives it, and an old node
-//! applies it at 11:00. The code is still stored, but `status_detail_at` differs from `processed_at`, so the event has no detail.
+//! Example: an event becomes a dead letter at 10:00 with the detail `wait_timed_out`. An operator
+//! redrives it, and an old node applies it at 11:00. The code is still stored, but
+//! `status_detail_at` differs from `processed_at`, so the event has no detail.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Update, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow};
 use sekali_model::reason::{Detail, Reason, Status};
 
-/// Stores a detail with the time of the event's present state. A row that has no detail and gets none is not written.
+/// Stores a detail with the time of the event's present state.
+/// A row that has no detail and gets none is not written.
 static SAVE: Update = Update::new(
     "webhook_inbox",
     "status_detail = {1}, status_detail_at = coalesce(processed_at, next_attempt_at)",
@@ -23,8 +27,8 @@ static SAVE: Update = Update::new(
     &[Kind::Int, Kind::Key],
 );
 
-/// How the `error_message` of an event with [`Detail::LiveIgnored`] begins. Old nodes and roles with old grants store only this, so
-/// it must not change.
+/// How the `error_message` of an event with [`Detail::LiveIgnored`] begins.
+/// Old nodes and roles with old grants store only this, so it must not change.
 pub const LIVE_IGNORED_MESSAGE: &str = "a live event runs nothing";
 
 /// Returns whether the database role may write details. The grants of 0.1.2 lack that privilege.
@@ -68,13 +72,14 @@ macro_rules! detail_columns {
 pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
     let state_at_ms: Option<i64> = match (row.get("processing_status")?, row.get("status_reason")?)
     {
-        // Only a held event has this status and reason. So it gets a detail even if an old node holds it and has stored none.
+        // Only a held event has this status and reason.
+        // So it gets a detail even if an old node holds it and has stored none.
         (Some(Status::Received), Some(Reason::EffectFailed)) => {
             let stored = detail_of_state(row, row.get("next_attempt_at")?)?;
             return Ok(stored.or(Some(Detail::WaitingForTable)));
         }
-        // A notice keeps its reason during its next read, which may take a while. Without its detail, that reason would blame the
-        // database or a mapped field.
+        // A notice keeps its reason during its next read, which may take a while.
+        // Without its detail, that reason would blame the database or a mapped field.
         (Some(Status::Processing), Some(reason)) => {
             let stored = row.get("status_detail")?;
             if matches!(
@@ -93,7 +98,8 @@ pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
         (Some(Status::IgnoredUnmatched), _) if says_live_ignored(row)? => {
             return Ok(Some(Detail::LiveIgnored));
         }
-        // A discarded or erased event keeps the time of its previous state, so an outdated detail would still match.
+        // A discarded or erased event keeps the time of its previous state, so an outdated detail
+        // would still match.
         (Some(Status::Discarded | Status::Erased) | None, _) => return Ok(None),
         (Some(status), _) if status.is_pending() => row.get("next_attempt_at")?,
         (Some(_), _) => row.get("processed_at")?,
@@ -120,7 +126,8 @@ fn detail_of_state(
 
 /// Derives the detail of a row of `webhook_outbox` from its status and reason.
 ///
-/// For a message, each pair of status and reason has only one meaning, so the outbox needs no column for details.
+/// For a message, each pair of status and reason has only one meaning, so the outbox needs no
+/// column for details.
 pub fn of_message(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
     let status = row.get("processing_status")?;
     Ok(match (status, row.get("status_reason")?) {

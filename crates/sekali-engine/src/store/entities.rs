@@ -1,7 +1,8 @@
-//! Entity rows. Each holds the position that the gate compares events with. Workers lock a row before reading it.
+//! Entity rows. Each holds the position that the gate compares events with.
+//! Workers lock a row before reading it.
 //!
-//! Entities are locked first, then the [origins of shared rows](super::origins), each in key order. Workers that took these
-//! locks in different orders could deadlock.
+//! Entities are locked first, then the [origins of shared rows](super::origins), each in key order.
+//! Workers that took these locks in different orders could deadlock.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -50,10 +51,12 @@ const fn by_key() -> Select {
 
 /// Locks and reads entities in key order, creating missing rows first.
 ///
-/// A missing row cannot be locked, so two workers could otherwise apply a new entity's first events concurrently.
+/// A missing row cannot be locked, so two workers could otherwise apply a new entity's first events
+/// concurrently.
 ///
-/// Example: two workers get versions 1 and 2 of a new entity. Both find no row, and both insert one. The second insert waits
-/// for the first worker's commit and adds nothing. The second worker then reads again, and sees the first worker's position.
+/// Example: two workers get versions 1 and 2 of a new entity. Both find no row, and both insert
+/// one. The second insert waits for the first worker's commit and adds nothing. The second worker
+/// then reads again, and sees the first worker's position.
 pub async fn lock_entities(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EntityKey>,
@@ -77,8 +80,9 @@ pub async fn lock_entities(
             .await
             .step("create entities")?;
 
-        // A row that this transaction created is locked and empty, so it need not be read. But another worker may have created
-        // some of the rows meanwhile, and MySQL does not report whether that happened.
+        // A row that this transaction created is locked and empty, so it need not be read. But
+        // another worker may have created some of the rows meanwhile, and MySQL does not report
+        // whether that happened.
         let created_all = conn.reports_new_rows() && inserted == missing.len() as u64;
         if !created_all {
             found = select(conn, &LOCK, &keys).await?;
@@ -104,7 +108,8 @@ pub async fn read_entities(
     Ok(states_by_key(keys, found))
 }
 
-/// Pairs each key with the state that [`select`] found for it. An entity without a row gets the default state.
+/// Pairs each key with the state that [`select`] found for it.
+/// An entity without a row gets the default state.
 fn states_by_key(
     keys: Vec<EntityKey>,
     mut found: HashMap<usize, EntityState>,
@@ -167,7 +172,8 @@ static SAVE: Insert = Insert::new(
         ("origins", Kind::Text),
         ("updated_at", Kind::Int),
     ],
-    // The row exists and is locked. On MySQL an upsert costs half as much as an update joined to a table of keys.
+    // The row exists and is locked. On MySQL an upsert costs half as much as an update joined to a
+    // table of keys.
     OnConflict::Update {
         key: "source, scope, entity_type, entity_id",
         columns: &[

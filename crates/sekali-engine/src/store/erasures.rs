@@ -1,7 +1,8 @@
 //! What remains of an erased entity, customer or tenant.
 //!
-//! A *mask* is a keyed hash of an id. It replaces the id wherever that was stored. An *erasure mark* is a row under the mask, which
-//! says which late events must be erased on arrival. `sekali_repair::erasure` does the erasing, and admission reads the marks.
+//! A *mask* is a keyed hash of an id. It replaces the id wherever that was stored. An *erasure
+//! mark* is a row under the mask, which says which late events must be erased on arrival.
+//! `sekali_repair::erasure` does the erasing, and admission reads the marks.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use super::undecodable::{PLACEHOLDER, read_json};
 #[derive(Clone)]
 pub struct ErasureKey(Arc<[u8]>);
 
-/// Builds the PostgreSQL expression for the mask of these columns. It must agree with [`ErasureKey::mask`].
+/// Builds the PostgreSQL expression for the mask of these columns.
+/// It must agree with [`ErasureKey::mask`].
 ///
 /// The query must select from `webhook_erasure_key` under the alias `k`.
 macro_rules! mask_sql {
@@ -37,12 +39,14 @@ pub(super) use mask_sql;
 impl ErasureKey {
     /// Reads the key.
     ///
-    /// Returns `None` if nothing has been erased, or if the database role has the grants of a release without erasures.
+    /// Returns `None` if nothing has been erased, or if the database role has the grants of a
+    /// release without erasures.
     pub async fn read(conn: &mut Conn<'_>) -> Result<Option<Self>> {
         const STEP: &str = "read the erasure key";
         const READ: &str = "select secret from webhook_erasure_key where id = 1";
 
-        // If a refused statement would abort the transaction, ask for the privilege first. Otherwise just try the query.
+        // If a refused statement would abort the transaction, ask for the privilege first.
+        // Otherwise just try the query.
         if conn.aborts_on_errors() && !conn.may("select", "webhook_erasure_key").await.step(STEP)? {
             return Ok(None);
         }
@@ -74,7 +78,8 @@ impl ErasureKey {
         self.mask(&[source, scope])
     }
 
-    /// Returns the mask of a customer. The two empty parts make it differ from the mask of any entity or event.
+    /// Returns the mask of a customer.
+    /// The two empty parts make it differ from the mask of any entity or event.
     pub fn customer(&self, source: &str, scope: &str, id: &str) -> String {
         self.mask(&[source, scope, "", "", id])
     }
@@ -86,7 +91,8 @@ impl ErasureKey {
 
     /// Returns the id under which an erased entity's event is stored.
     ///
-    /// The event's id is masked only if it would reveal the entity: it contains the entity's id, or a part of that id.
+    /// The event's id is masked only if it would reveal the entity: it contains the entity's id, or
+    /// a part of that id.
     pub fn event_of(&self, entity: &EntityKey, event_id: &str) -> String {
         let is_masked = event_id.starts_with(MASK_PREFIX);
         if !is_masked && mentions(event_id, &entity.entity_id) {
@@ -98,7 +104,8 @@ impl ErasureKey {
 
     /// Hashes the key and the parts, with a NUL before each part.
     ///
-    /// Ids contain no NUL, so the number of parts keeps the masks of tenants, events, entities and customers apart.
+    /// Ids contain no NUL, so the number of parts keeps the masks of tenants, events, entities and
+    /// customers apart.
     fn mask(&self, parts: &[&str]) -> String {
         let mut digest = Sha256::new_with_prefix(&self.0);
         for part in parts {
@@ -123,10 +130,11 @@ pub struct ErasureMark {
 impl ErasureMark {
     /// Returns whether an event is from before the erasure.
     ///
-    /// The event's time decides. Without a time its version decides, and an event with neither counts as new.
+    /// The event's time decides. Without a time its version decides, and an event with neither
+    /// counts as new.
     ///
-    /// Example: an entity is erased at 12:00. An event of 11:59 that arrives afterwards is covered, so it cannot bring the data
-    /// back. An event of 12:01 is not covered.
+    /// Example: an entity is erased at 12:00. An event of 11:59 that arrives afterwards is covered,
+    /// so it cannot bring the data back. An event of 12:01 is not covered.
     pub fn covers(self, position: &Position) -> bool {
         if let Some(occurred_at_ns) = position.occurred_at {
             let occurred_at_ms = occurred_at_ns.div_euclid(1_000_000);
@@ -139,7 +147,8 @@ impl ErasureMark {
         }
     }
 
-    /// Stores the erasure mark. If the mask has one already, the later time and the higher version are kept.
+    /// Stores the erasure mark. If the mask has one already, the later time and the higher version
+    /// are kept.
     pub async fn save(self, conn: &mut Conn<'_>, mask: &str) -> Result<()> {
         const STEP: &str = "mark an erasure";
         const READ: &str = "select erased_at, version from webhook_erasures where digest = ?";
@@ -168,7 +177,8 @@ impl ErasureMark {
 
 /// Locks an erased entity for which a new event has arrived, and restores its position.
 ///
-/// The erasure moved the position to the entity's mask. It is copied back unless the entity has a position again, or was reset.
+/// The erasure moved the position to the entity's mask.
+/// It is copied back unless the entity has a position again, or was reset.
 pub async fn revive(conn: &mut Conn<'_>, key: &ErasureKey, entity: &EntityKey) -> Result<()> {
     let now_ms = conn.now_ms().await.step("lock an erased entity")?;
     let states = lock_entities(conn, [entity.clone()].into_iter(), now_ms).await?;
@@ -182,7 +192,8 @@ pub async fn revive(conn: &mut Conn<'_>, key: &ErasureKey, entity: &EntityKey) -
     Ok(())
 }
 
-/// Copies an entity's position, state and origins to another key. Every event id in them is passed through `rename`.
+/// Copies an entity's position, state and origins to another key.
+/// Every event id in them is passed through `rename`.
 ///
 /// Does nothing if `from` has no row.
 pub async fn copy_entity(

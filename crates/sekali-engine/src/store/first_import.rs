@@ -1,11 +1,13 @@
 //! Records whether a source's mirror is complete, and wakes the messages that were held until then.
 //!
-//! A handler that reads an incomplete mirror computes wrong rows. For example, a customer's old subscription ends, and her current
-//! one has no row yet, so the handler cancels her plan. With `import.handlers`, the relay therefore holds a source's messages to
-//! applications until its *first import* is complete. That is an import that began after the first webhook. An earlier one does not
-//! count, because objects may have changed between it and the first webhook.
+//! A handler that reads an incomplete mirror computes wrong rows. For example, a customer's old
+//! subscription ends, and her current one has no row yet, so the handler cancels her plan. With
+//! `import.handlers`, the relay therefore holds a source's messages to applications until its
+//! *first import* is complete. That is an import that began after the first webhook. An earlier one
+//! does not count, because objects may have changed between it and the first webhook.
 //!
-//! The record is a row of `webhook_reconciliations`. It only ever advances, so nodes need no lock for it.
+//! The record is a row of `webhook_reconciliations`.
+//! It only ever advances, so nodes need no lock for it.
 
 use std::sync::Arc;
 
@@ -63,7 +65,8 @@ impl Transaction for ReadFirstImport {
     }
 }
 
-/// Records that a source has received a webhook, so that its first import is due. It does nothing the second time.
+/// Records that a source has received a webhook, so that its first import is due.
+/// It does nothing the second time.
 pub struct ScheduleFirstImport(pub Arc<str>);
 
 static INSERT_DUE: Insert = Insert::new(
@@ -90,7 +93,8 @@ impl Transaction for ScheduleFirstImport {
     }
 }
 
-/// Records a complete import as the source's first, unless it began before that was due. Returns whether it did.
+/// Records a complete import as the source's first, unless it began before that was due.
+/// Returns whether it did.
 pub struct CompleteFirstImport {
     /// The source's id.
     pub source: Arc<str>,
@@ -117,7 +121,8 @@ pub(crate) fn held_message(source: &str) -> String {
     format!("{HELD_MESSAGE} of source {source} is complete")
 }
 
-/// Makes the messages due that were held for a source's first import, oldest first. Returns how many there were.
+/// Makes the messages due that were held for a source's first import, oldest first.
+/// Returns how many there were.
 pub(crate) async fn wake_held_messages(
     store: &Store,
     source: &str,

@@ -1,7 +1,8 @@
 //! The log of handshakes: provider requests that carry no event, and their outcomes.
 //!
-//! Some handshakes carry a secret for the operator, which is stored here and shown only on request. Not all handshakes
-//! are verified, so their size is limited and only the newest 1,000 per source are kept.
+//! Some handshakes carry a secret for the operator, which is stored here and shown only on request.
+//! Not all handshakes are verified, so their size is limited and only the newest 1,000 per source
+//! are kept.
 
 use std::sync::Arc;
 
@@ -53,15 +54,17 @@ pub struct NoteHandshake {
     pub remote_address: Option<String>,
     /// The URL that was called, or the error. Truncated to [`MAX_DETAIL_BYTES`].
     pub detail: Option<String>,
-    /// A secret for the operator. Dropped if longer than [`MAX_DETAIL_BYTES`], since a truncated secret is useless.
+    /// A secret for the operator. Dropped if longer than [`MAX_DETAIL_BYTES`], since a truncated
+    /// secret is useless.
     pub secret: Option<Secret>,
 }
 
 const INSERT: &str = "insert into webhook_handshakes (source, at_ms, kind, outcome, remote_address, detail, secret) \
     values (?, ?, ?, ?, ?, ?, ?)";
 
-/// Deletes all but a source's newest rows. The inner query finds the newest row beyond the limit. It is wrapped in a derived
-/// table, because MySQL does not let a delete select directly from its own table.
+/// Deletes all but a source's newest rows. The inner query finds the newest row beyond the limit.
+/// It is wrapped in a derived table, because MySQL does not let a delete select directly from its
+/// own table.
 const DELETE_OLDEST: &str = "delete from webhook_handshakes where source = ? and id <= \
     (select id from (select id from webhook_handshakes where source = ? order by id desc limit 1 offset ?) as last)";
 

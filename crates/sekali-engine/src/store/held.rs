@@ -1,11 +1,12 @@
 //! Held events, and the record of which effects have passed their schema check.
 //!
-//! An event is held if one of its effects no longer matches its table, or if another session has locked what the event needs. It
-//! then waits without using up attempts. A held event is `received` with the reason `effect_failed`. A failure that uses up an
-//! attempt leaves the event `failed` instead.
+//! An event is held if one of its effects no longer matches its table, or if another session has
+//! locked what the event needs. It then waits without using up attempts. A held event is `received`
+//! with the reason `effect_failed`. A failure that uses up an attempt leaves the event `failed`
+//! instead.
 //!
-//! The record lets a starting node tell a typo from a migration. An effect that has never matched its table stops the start. An
-//! effect that matched before only has its events held.
+//! The record lets a starting node tell a typo from a migration. An effect that has never matched
+//! its table stops the start. An effect that matched before only has its events held.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,11 +1,13 @@
-//! Stores a batch of deliveries in the inbox, and decides the outcome of each. [`Admit`] handles every case, and is called the
-//! slow path. [`FastAdmit`] handles the usual cases in one round trip.
+//! Stores a batch of deliveries in the inbox, and decides the outcome of each. [`Admit`] handles
+//! every case, and is called the slow path. [`FastAdmit`] handles the usual cases in one round
+//! trip.
 //!
 //! Two unique indexes of `webhook_inbox` detect repeats, so nodes need no other coordination:
 //!
 //! - The **event key** is `(source, scope, event_id)`. `scope` is the tenant.
-//! - The **replay key** is a hash of the signed bytes, and is unique within a source. It is the replay guard. A delivery has one
-//!   only if its signature covers the body but not the event id, so that an attacker could resend the body under a new id.
+//! - The **replay key** is a hash of the signed bytes, and is unique within a source. It is the
+//!   replay guard. A delivery has one only if its signature covers the body but not the event id,
+//!   so that an attacker could resend the body under a new id.
 //!
 //! A known id takes precedence: such a delivery is a duplicate or a variant, never a replay.
 //!
@@ -16,14 +18,16 @@
 //! | known | the content is the same | `Duplicate` | |
 //! | known | the content differs | `InconsistentDuplicate` | a variant, which waits for an operator's review |
 //!
-//! Content is the same if the bytes or the fingerprints are equal. Every delivery also gets a row in `webhook_deliveries`.
-//! [`known`] has the special cases: events from a provider's API, erased events, and synchronous requests.
+//! Content is the same if the bytes or the fingerprints are equal. Every delivery also gets a row
+//! in `webhook_deliveries`. [`known`] has the special cases: events from a provider's API, erased
+//! events, and synchronous requests.
 //!
 //! # Within one batch
 //!
-//! If several deliveries have the same new id, the one that arrived first is stored, and the others are compared with it. If two
-//! new ids have the same replay key, the one whose event key sorts first is stored. That is because rows are inserted in key
-//! order, so that two nodes cannot deadlock. Workers still get the new events in arrival order.
+//! If several deliveries have the same new id, the one that arrived first is stored, and the others
+//! are compared with it. If two new ids have the same replay key, the one whose event key sorts
+//! first is stored. That is because rows are inserted in key order, so that two nodes cannot
+//! deadlock. Workers still get the new events in arrival order.
 //!
 //! Example: a source with a replay guard has stored the id `a` with the body X. This batch arrives:
 //!
@@ -37,17 +41,20 @@
 //!
 //! # Expired times
 //!
-//! A delivery that is correctly signed, but whose signed time is outside the window, has [`Delivery::only_if_known`] set. It is
-//! never inserted. It is a `Duplicate` if an event with the same id and the same bytes is stored, or is inserted by another
-//! delivery of the batch. If the stored event did not come as a webhook, the id is enough. Otherwise the delivery is refused with
+//! A delivery that is correctly signed, but whose signed time is outside the window, has
+//! [`Delivery::only_if_known`] set. It is never inserted. It is a `Duplicate` if an event with the
+//! same id and the same bytes is stored, or is inserted by another delivery of the batch. If the
+//! stored event did not come as a webhook, the id is enough. Otherwise the delivery is refused with
 //! `Timestamp`, and no variant is stored.
 //!
 //! # Statements
 //!
-//! On PostgreSQL, MySQL and MariaDB, a batch of new events and duplicates usually takes a handful of statements, whatever its size.
-//! Variants, replays and the exceptions that some presets make take statements for each delivery. PostgreSQL gets one array per column.
-//! MySQL and MariaDB get new rows as literals, and other rows as one JSON document. The writes in [`write_batch`] are
-//! independent of each other, so they share a round trip. MariaDB gets a short packet as one block, which has one answer.
+//! On PostgreSQL, MySQL and MariaDB, a batch of new events and duplicates usually takes a handful
+//! of statements, whatever its size. Variants, replays and the exceptions that some presets make
+//! take statements for each delivery. PostgreSQL gets one array per column. MySQL and MariaDB get
+//! new rows as literals, and other rows as one JSON document. The writes in [`write_batch`] are
+//! independent of each other, so they share a round trip. MariaDB gets a short packet as one block,
+//! which has one answer.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -91,8 +98,8 @@ use request_lease::first_request_lease;
 pub struct Admit {
     /// The deliveries, in arrival order.
     pub deliveries: Arc<[Delivery]>,
-    /// Set if a worker is reserved for the new events, so that their chunk is written with that worker's lease. All deliveries
-    /// are then due and have the same source.
+    /// Set if a worker is reserved for the new events, so that their chunk is written with that
+    /// worker's lease. All deliveries are then due and have the same source.
     pub lease: Option<WorkerLease>,
 }
 
@@ -113,7 +120,8 @@ impl Transaction for Admit {
         ADMIT_TIMEOUT.get()
     }
 
-    /// On MySQL, this skips the savepoint that detects a commit by a user's statement. A member of a cluster still sets it.
+    /// On MySQL, this skips the savepoint that detects a commit by a user's statement.
+    /// A member of a cluster still sets it.
     fn runs_only_own_statements(&self) -> bool {
         true
     }
@@ -122,8 +130,9 @@ impl Transaction for Admit {
         // Use the database's clock. A node whose own clock is ahead would delay its events.
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
-        // An event may be stored under an id that differs from its delivery's. Each of these steps handles one cause of that,
-        // and changes the delivery's id, so that the event key finds the stored event. Most batches pass unchanged.
+        // An event may be stored under an id that differs from its delivery's. Each of these steps
+        // handles one cause of that, and changes the delivery's id, so that the event key finds the
+        // stored event. Most batches pass unchanged.
         let mut batch = exceptions::restore_former_ids(conn, &self.deliveries).await?;
         codes::adopt_stored_ids(conn, &mut batch).await?;
         reconciled::redirect_replacements(conn, &mut batch).await?;
@@ -138,8 +147,9 @@ impl Transaction for Admit {
         store_problems(conn, batch, &inserted).await?;
         let mut receipts = decide_outcomes(conn, batch, in_key_order, &inserted, now_ms).await?;
 
-        // The caller's copy of an event has the id that it arrived with. If it was stored under another id, that copy must not
-        // be applied. So the chunk is written without the worker's lease, and a worker claims it from the database.
+        // The caller's copy of an event has the id that it arrived with. If it was stored under
+        // another id, that copy must not be applied. So the chunk is written without the worker's
+        // lease, and a worker claims it from the database.
         let mut renamed_indexes = Vec::new();
         let mut has_renamed = false;
         for &InsertedEvent { index, .. } in &inserted {
@@ -158,8 +168,8 @@ impl Transaction for Admit {
             .await
             .step(Self::STEP)?;
 
-        // A synchronous request must read its renamed event back too. This comes after `write_batch`, which stores only those
-        // leases that have `is_new`.
+        // A synchronous request must read its renamed event back too.
+        // This comes after `write_batch`, which stores only those leases that have `is_new`.
         for index in renamed_indexes {
             if let Some(lease) = &mut receipts[index].lease {
                 lease.is_new = false;
@@ -181,7 +191,8 @@ async fn insert_first_deliveries(
     in_key_order: &[usize],
     now_ms: i64,
 ) -> Result<Vec<InsertedEvent>> {
-    // A delivery with an expired time may not create an event, so it does not count as the first one.
+    // A delivery with an expired time may not create an event, so it does not count as the first
+    // one.
     let mut first_indexes = in_key_order.to_vec();
     first_indexes.retain(|index| batch[*index].only_if_known.is_none());
     first_indexes.dedup_by_key(|index| event_key(&batch[*index]));
@@ -189,8 +200,9 @@ async fn insert_first_deliveries(
     let candidates: Vec<&Delivery> = first_indexes.iter().map(|index| &batch[*index]).collect();
     let mut seqs = insert_events(conn, &candidates, now_ms).await?;
 
-    // Some providers send the same body for distinct events, and their presets exempt those from the replay guard. Such a
-    // delivery is inserted again, with another replay key or none. If its id is known, that insert conflicts too.
+    // Some providers send the same body for distinct events, and their presets exempt those from
+    // the replay guard. Such a delivery is inserted again, with another replay key or none. If its
+    // id is known, that insert conflicts too.
     for (seq, delivery) in seqs.iter_mut().zip(&candidates) {
         if seq.is_none()
             && let Some(exempted) = exceptions::exempt_from_replay_guard(conn, delivery).await?
@@ -207,7 +219,8 @@ async fn insert_first_deliveries(
         .collect())
 }
 
-/// Stores the error message and the detail code of each new dead letter. Those are rare, so the insert has no columns for them.
+/// Stores the error message and the detail code of each new dead letter.
+/// Those are rare, so the insert has no columns for them.
 async fn store_problems(
     conn: &mut Conn<'_>,
     batch: &[Delivery],
@@ -230,7 +243,8 @@ async fn store_problems(
     details::save(conn, &detail_codes).await
 }
 
-/// Decides the outcome of each delivery, and stores variants. Returns the receipts in arrival order.
+/// Decides the outcome of each delivery, and stores variants.
+/// Returns the receipts in arrival order.
 async fn decide_outcomes(
     conn: &mut Conn<'_>,
     batch: &[Delivery],
@@ -256,12 +270,14 @@ async fn decide_outcomes(
         let receipt = match inserted_by_key.get(&key) {
             // This delivery inserted the event.
             Some(event) if event.index == index => accepted_receipt(event.seq, delivery),
-            // Another delivery of this batch did. This one is a duplicate or a variant of it, unless it is refused for its time.
+            // Another delivery of this batch did.
+            // This one is a duplicate or a variant of it, unless it is refused for its time.
             Some(event) => {
                 let existing = ExistingEvent::just_inserted(event.seq, &batch[event.index]);
                 admit_not_inserted(conn, delivery, Some(&existing), now_ms).await?
             }
-            // The id was stored earlier. If it was not, the delivery is a replay, or its time has expired.
+            // The id was stored earlier. If it was not, the delivery is a replay, or its time has
+            // expired.
             None => admit_not_inserted(conn, delivery, stored_earlier.get(&key), now_ms).await?,
         };
         receipts[index] = Some(receipt);
@@ -271,7 +287,8 @@ async fn decide_outcomes(
 
 /// Stores the payloads of the new events, queues those that are due, and records every delivery.
 ///
-/// Returns the chunk's id if the due events form exactly one chunk, and it was written with `chunk_lease`.
+/// Returns the chunk's id if the due events form exactly one chunk, and it was written with
+/// `chunk_lease`.
 async fn write_batch(
     conn: &mut Conn<'_>,
     batch: &[Delivery],
@@ -321,7 +338,8 @@ async fn write_batch(
     Ok(None)
 }
 
-/// Creates the receipt of a delivery that inserted its event. It is `Accepted` even if the event is a dead letter or erased.
+/// Creates the receipt of a delivery that inserted its event.
+/// It is `Accepted` even if the event is a dead letter or erased.
 fn accepted_receipt(seq: i64, delivery: &Delivery) -> Receipt {
     let (reason, lease) = match delivery.event.initial_state {
         InitialState::Due => (None, None),
@@ -364,7 +382,8 @@ const KEY_LEN: usize = 3;
 /// How many columns the insert has after the shared ones of [`columns`].
 const STATE_LEN: usize = 7;
 
-/// Inserts events and returns the `seq` of each, or `None` if another event has its event key or its replay key.
+/// Inserts events and returns the `seq` of each, or `None` if another event has its event key or
+/// its replay key.
 async fn insert_events(
     conn: &mut Conn<'_>,
     deliveries: &[&Delivery],
@@ -372,8 +391,9 @@ async fn insert_events(
 ) -> Result<Vec<Option<i64>>> {
     const STEP: &str = "store events";
 
-    // MySQL does not report which rows an insert has added. There they get a random tag in `lease_token`, by which they are found
-    // again. The event's first real lease overwrites the tag.
+    // MySQL does not report which rows an insert has added. There they get a random tag in
+    // `lease_token`, by which they are found again. The event's first real lease overwrites the
+    // tag.
     let tag = if conn.reports_new_rows() {
         None
     } else {
@@ -467,12 +487,14 @@ fn payload_rows<'d>(events: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>])
     BulkWrite::insert(&PAYLOADS, rows)
 }
 
-/// Returns the entity, version and `seq` of each new event that is a dead letter or erased from the start.
+/// Returns the entity, version and `seq` of each new event that is a dead letter or erased from the
+/// start.
 ///
-/// Workers record the positions of events, but no worker sees these. Admission records them, so that later versions of the
-/// entity do not wait for them.
+/// Workers record the positions of events, but no worker sees these.
+/// Admission records them, so that later versions of the entity do not wait for them.
 ///
-/// Example: a source waits for gaps in versions, and version 2 is stored as a dead letter. Version 3 does not wait for it.
+/// Example: a source waits for gaps in versions, and version 2 is stored as a dead letter.
+/// Version 3 does not wait for it.
 fn settled_positions(events: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
     events
         .iter()
@@ -507,7 +529,8 @@ fn lease_to_requests<'r>(
     queue::EVENTS.scheduled.lease_locked(leases)
 }
 
-/// Groups the due events into one chunk per source. Events that are scheduled, leased to a request or settled are in no chunk.
+/// Groups the due events into one chunk per source.
+/// Events that are scheduled, leased to a request or settled are in no chunk.
 fn chunks_of<'d>(in_arrival_order: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
     let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
     for (seq, delivery) in in_arrival_order {

@@ -1,7 +1,9 @@
-//! Tracks a worker's leases, and reads the leased events and their payloads. The relay tracks its messages in the same way.
+//! Tracks a worker's leases, and reads the leased events and their payloads.
+//! The relay tracks its messages in the same way.
 //!
-//! InnoDB commits in two steps. On MySQL a locking read can therefore see a row that a plain read just after it cannot
-//! see yet. A missing row thus proves nothing, and the caller must read again in a new transaction.
+//! InnoDB commits in two steps. On MySQL a locking read can therefore see a row that a plain read
+//! just after it cannot see yet. A missing row thus proves nothing, and the caller must read again
+//! in a new transaction.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +30,8 @@ pub(crate) struct Leases {
     pub(crate) token: String,
     /// The id of each leased chunk, with its events' sequence numbers.
     pub(crate) chunks: Vec<(i64, Vec<i64>)>,
-    /// When the first event of each chunk arrived, in milliseconds UTC, by the chunk's id. Chunks made by a split are left out.
+    /// When the first event of each chunk arrived, in milliseconds UTC, by the chunk's id.
+    /// Chunks made by a split are left out.
     pub(crate) arrivals: HashMap<i64, i64>,
     /// The sequence numbers of scheduled events, which are leased individually.
     pub(crate) scheduled: Vec<i64>,
@@ -37,7 +40,8 @@ pub(crate) struct Leases {
     /// When the claim ran, in milliseconds UTC on the database's clock.
     pub(crate) claimed_at_ms: i64,
     pub(crate) deadline: LeaseDeadline,
-    /// Whether the claim took an event whose previous lease expired. Such an event is always claimed alone.
+    /// Whether the claim took an event whose previous lease expired.
+    /// Such an event is always claimed alone.
     pub(crate) is_takeover: bool,
     /// Whether another claim may find work immediately.
     pub(crate) has_more_work: bool,
@@ -63,8 +67,8 @@ pub(crate) struct LeaseDeadline(Arc<Mutex<Option<Instant>>>);
 impl LeaseDeadline {
     /// Records that a statement acquired or renewed the lease.
     ///
-    /// The lease is counted from `began`, the time at which that statement started. The database read its clock later, so the
-    /// deadline errs on the early side.
+    /// The lease is counted from `began`, the time at which that statement started.
+    /// The database read its clock later, so the deadline errs on the early side.
     pub(crate) fn record_renewal(&self, began: Instant, lease: Duration) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(began + lease);
     }
@@ -81,7 +85,8 @@ impl LeaseDeadline {
 pub(crate) struct WaitingDelivery {
     /// When the delivery arrived, in milliseconds UTC.
     pub(crate) received_at_ms: i64,
-    /// Whether the request is still waiting. If it was already answered, its delivery row is not updated.
+    /// Whether the request is still waiting.
+    /// If it was already answered, its delivery row is not updated.
     pub(crate) is_caller_waiting: Arc<AtomicBool>,
     /// Whether the previous lease on the delivery's event expired.
     pub(crate) was_taken_over: bool,
@@ -93,7 +98,8 @@ impl Leases {
         std::mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Merges the leases of synchronous requests, so that their events can be applied together. All must have the same token.
+    /// Merges the leases of synchronous requests, so that their events can be applied together.
+    /// All must have the same token.
     pub(crate) fn join_requests(requests: Vec<Self>) -> Self {
         let mut joint = Self::default();
         for leases in requests {
@@ -104,9 +110,11 @@ impl Leases {
         joint
     }
 
-    /// Updates one request's leases after its events ran under the `joint` leases from [`Self::join_requests`].
+    /// Updates one request's leases after its events ran under the `joint` leases from
+    /// [`Self::join_requests`].
     ///
-    /// Moves the results of the request's events here, and drops the events that `joint` no longer holds.
+    /// Moves the results of the request's events here, and drops the events that `joint` no longer
+    /// holds.
     pub(crate) fn update_from_joint(&mut self, joint: &Self) {
         let mut answered = joint
             .answered
@@ -121,7 +129,8 @@ impl Leases {
         self.scheduled.retain(|seq| joint.scheduled.contains(seq));
     }
 
-    /// Returns when the delivery arrived whose sender still waits for event `seq`, in milliseconds UTC.
+    /// Returns when the delivery arrived whose sender still waits for event `seq`, in milliseconds
+    /// UTC.
     pub(crate) fn waiting_delivery_at_ms(&self, seq: i64) -> Option<i64> {
         let delivery = self.waiting_deliveries.get(&seq)?;
         if delivery.is_caller_waiting.load(Ordering::Relaxed) {
@@ -149,7 +158,8 @@ impl Leases {
         self.chunks.retain_mut(|(_, seqs)| {
             let len_before = seqs.len();
             seqs.retain(|seq| !is_done(*seq));
-            // A chunk that was empty before is still in the database, because the transaction did not touch it.
+            // A chunk that was empty before is still in the database, because the transaction did
+            // not touch it.
             let was_deleted = len_before > 0 && seqs.is_empty();
             !was_deleted
         });
@@ -175,7 +185,8 @@ impl Leases {
         }
     }
 
-    /// Drops events that are no longer leased. Empty chunks are kept, so that releasing the leases deletes them.
+    /// Drops events that are no longer leased.
+    /// Empty chunks are kept, so that releasing the leases deletes them.
     pub(crate) fn remove(&mut self, is_gone: impl Fn(i64) -> bool) {
         self.scheduled.retain(|seq| !is_gone(*seq));
         for (_, seqs) in &mut self.chunks {
@@ -183,7 +194,8 @@ impl Leases {
         }
     }
 
-    /// Forgets an event whose lease was lost, and its whole chunk. In the database, the chunk stays leased until the lease expires.
+    /// Forgets an event whose lease was lost, and its whole chunk.
+    /// In the database, the chunk stays leased until the lease expires.
     pub(crate) fn forget(&mut self, lost_seq: i64) {
         self.scheduled.retain(|seq| *seq != lost_seq);
         self.chunks.retain(|(_, seqs)| !seqs.contains(&lost_seq));
@@ -254,9 +266,11 @@ impl<T> LeasedRows<T> {
     }
 }
 
-/// Runs `query` for every leased `seq`, and sorts the rows into those that are still leased, gone or not visible.
+/// Runs `query` for every leased `seq`, and sorts the rows into those that are still leased, gone
+/// or not visible.
 ///
-/// `read` decodes a row, and returns `None` if the row is no longer leased. For a scheduled row, it also gets the expected token.
+/// `read` decodes a row, and returns `None` if the row is no longer leased.
+/// For a scheduled row, it also gets the expected token.
 pub(super) async fn read_leased<T: Send>(
     conn: &mut Conn<'_>,
     leases: &Leases,
@@ -299,7 +313,8 @@ pub(crate) struct ReadLeasedEvents {
     pub(crate) leases: Leases,
 }
 
-/// Reads an event with its payload. The join is a left join, so that an event whose payload is not visible is still found.
+/// Reads an event with its payload.
+/// The join is a left join, so that an event whose payload is not visible is still found.
 ///
 /// The columns are listed in the order in which the code reads them, because that is the fastest.
 static EVENTS: Select = Select::new(
@@ -338,7 +353,8 @@ impl Transaction for ReadLeasedEvents {
 
 /// Returns whether a row is still leased under `token`.
 ///
-/// A row that is leased through its chunk has no token. It counts as leased while it is `received` and has no due time.
+/// A row that is leased through its chunk has no token.
+/// It counts as leased while it is `received` and has no due time.
 pub(super) fn is_still_leased(row: &NamedRow<'_>, token: Option<&str>) -> Result<bool, DbError> {
     let status: Option<Status> = row.get("processing_status")?;
     Ok(match token {
@@ -381,7 +397,8 @@ fn decode_event(
         event_id: row.get("event_id")?,
     };
 
-    // If `headers` was overwritten with another type, treat the payload as unreadable, so that only this event fails.
+    // If `headers` was overwritten with another type, treat the payload as unreadable, so that only
+    // this event fails.
     let headers = row.get::<Option<String>>("headers").ok().flatten();
     let headers_text = headers.as_deref().unwrap_or_default();
 
@@ -417,7 +434,8 @@ fn decode_event(
             .unwrap_or_default(),
         received_at: received_at_ms,
         waited_ms: leases.claimed_at_ms.saturating_sub(due_at_ms).max(0),
-        // The claim already counted the attempt of a scheduled event, but not that of an event in a chunk.
+        // The claim already counted the attempt of a scheduled event, but not that of an event in a
+        // chunk.
         attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
         was_taken_over,
         waited_for: row.get("status_reason")?,

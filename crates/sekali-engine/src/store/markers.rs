@@ -1,7 +1,9 @@
-//! Legacy markers: the values by which 0.1.1 recorded facts about an event in fields with another purpose.
+//! Legacy markers: the values by which 0.1.1 recorded facts about an event in fields with another
+//! purpose.
 //!
-//! Each of these facts has a column. Only this module knows where 0.1.1 kept them, so other code must read them through it. Do not
-//! add a marker: a new fact gets a column or a [detail code](super::details).
+//! Each of these facts has a column. Only this module knows where 0.1.1 kept them, so other code
+//! must read them through it. Do not add a marker: a new fact gets a column or a [detail
+//! code](super::details).
 //!
 //! | fact | column | legacy marker |
 //! | --- | --- | --- |
@@ -11,8 +13,8 @@
 //! | overtaken | `overtaken_at` | the text of `error_message` |
 //! | note of a retry | `webhook_outbox_attempts.kind` | `attempt = 0` |
 //!
-//! A column that is set decides. If it is null, an old node may have written the row, so the marker decides. The markers
-//! are still written, because old nodes and users' SQL read them.
+//! A column that is set decides. If it is null, an old node may have written the row, so the marker
+//! decides. The markers are still written, because old nodes and users' SQL read them.
 
 use std::borrow::Cow;
 
@@ -22,12 +24,14 @@ use serde::Deserialize;
 
 /// The start of the stored headers of an event that may run only row effects.
 ///
-/// No header name starts with a colon, so no sender can set this member or `:key`, and `headers::read` skips both.
+/// No header name starts with a colon, so no sender can set this member or `:key`, and
+/// `headers::read` skips both.
 const ROWS_ONLY: &str = r#"{":effects":"rows""#;
 
 /// Returns how an event entered the inbox.
 ///
-/// A delivery with a wrong signature never enters the inbox, so `signature_valid = 0` was free for use as a marker.
+/// A delivery with a wrong signature never enters the inbox, so `signature_valid = 0` was free for
+/// use as a marker.
 pub fn origin(
     column: Option<EventOrigin>,
     signature_valid: Option<bool>,
@@ -108,7 +112,8 @@ pub const IMPORTED: (i64, &[u8]) = (0, &[]);
 
 /// Returns the headers to store for an event, with the legacy markers that it needs.
 ///
-/// The headers of the released type `NewEvent` have their markers already, so a marker is only added if it is missing.
+/// The headers of the released type `NewEvent` have their markers already, so a marker is only
+/// added if it is missing.
 pub(crate) fn headers(event: &NewEvent) -> Cow<'_, str> {
     let mut headers = Cow::Borrowed(&*event.headers);
     if let Some(form) = event.key_form.column()
@@ -150,13 +155,14 @@ macro_rules! overtaken_message {
     };
 }
 
-/// The SQL condition that a row of `webhook_inbox` is a dead letter because it was overtaken. It is never null.
+/// The SQL condition that a row of `webhook_inbox` is a dead letter because it was overtaken.
+/// It is never null.
 ///
-/// An event is overtaken if a later event of its entity was applied while it waited for a row. Only older nodes make it a dead
-/// letter for that.
+/// An event is overtaken if a later event of its entity was applied while it waited for a row.
+/// Only older nodes make it a dead letter for that.
 ///
-/// Nothing clears `overtaken_at`. But every node sets `processed_at` when it finishes an event, so the two differ after any later
-/// attempt.
+/// Nothing clears `overtaken_at`. But every node sets `processed_at` when it finishes an event, so
+/// the two differ after any later attempt.
 pub const IS_OVERTAKEN: &str = concat!(
     "(processing_status = 'dead_letter' and coalesce(overtaken_at = processed_at or error_message = '",
     overtaken_message!(),
@@ -166,7 +172,8 @@ pub const IS_OVERTAKEN: &str = concat!(
 /// The `attempt` to store in the row of `webhook_outbox_attempts` that notes an operator's retry.
 pub const RETRY_NOTE_ATTEMPT: i64 = 0;
 
-/// The SQL condition that a row of `webhook_outbox_attempts` is the note of a retry. It is never null.
+/// The SQL condition that a row of `webhook_outbox_attempts` is the note of a retry.
+/// It is never null.
 pub const IS_RETRY_NOTE: &str = "coalesce(kind = 'retry_note', attempt = 0)";
 
 #[cfg(test)]

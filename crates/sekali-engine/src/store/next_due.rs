@@ -18,11 +18,13 @@ pub(crate) enum WorkKind {
 }
 
 impl WorkKind {
-    /// Returns queries that each select one due time in milliseconds UTC, or null if there is no work.
+    /// Returns queries that each select one due time in milliseconds UTC, or null if there is no
+    /// work.
     ///
-    /// A queue has two: one for its chunks and one for its scheduled rows. A chunk without a lease is due at once, and leased work
-    /// is due when its lease ends. Only 1,000 chunks are read, so that a backlog does not slow the poll. `seq > 0` is always true,
-    /// and lets PostgreSQL use the partial index `webhook_inbox_open`.
+    /// A queue has two: one for its chunks and one for its scheduled rows. A chunk without a lease
+    /// is due at once, and leased work is due when its lease ends. Only 1,000 chunks are read, so
+    /// that a backlog does not slow the poll. `seq > 0` is always true, and lets PostgreSQL use the
+    /// partial index `webhook_inbox_open`.
     fn queries(self) -> &'static [&'static str] {
         match self {
             Self::Events => &[
@@ -45,7 +47,8 @@ impl WorkKind {
 pub(crate) struct ReadNextDue(pub(crate) Vec<WorkKind>);
 
 impl Transaction for ReadNextDue {
-    /// A kind has one entry for each of its queries that found work. Overdue work has the duration zero.
+    /// A kind has one entry for each of its queries that found work.
+    /// Overdue work has the duration zero.
     type Output = Vec<(WorkKind, Duration)>;
     const STEP: &'static str = "look for due work";
 
@@ -62,7 +65,8 @@ impl Transaction for ReadNextDue {
             .flat_map(|kind| kind.queries().iter().map(|query| (*kind, *query)))
             .unzip();
 
-        // A server's clock is read as the last column, which saves a round trip. SQLite and a test's clock need no query.
+        // A server's clock is read as the last column, which saves a round trip.
+        // SQLite and a test's clock need no query.
         let mut local_now_ms = None;
         match conn.clock_query() {
             Some(query) => queries.push(query),

@@ -1,10 +1,11 @@
 //! The stored order of shared rows and of lists, and the owners of tables.
 //!
-//! An *entry* is a row of `webhook_origins`. It says which event gave each column of a shared row, or of a list's rows, its value.
-//! A table's *owner* is the kind of entity or the list that owns its rows, and is stored in `webhook_row_owners`.
+//! An *entry* is a row of `webhook_origins`. It says which event gave each column of a shared row,
+//! or of a list's rows, its value. A table's *owner* is the kind of entity or the list that owns
+//! its rows, and is stored in `webhook_row_owners`.
 //!
-//! Workers lock [entities](super::entities) first, and then these entries, each in key order. Workers that took these locks in
-//! different orders could deadlock.
+//! Workers lock [entities](super::entities) first, and then these entries, each in key order.
+//! Workers that took these locks in different orders could deadlock.
 
 use std::collections::HashMap;
 
@@ -39,7 +40,8 @@ static INSERT_MISSING: Insert = Insert::new(
 
 /// Locks and reads entries, creating the missing ones first. `keys` must be sorted.
 ///
-/// Returns each entry's JSON by its index in `keys`. An entry without origins is `None` or left out.
+/// Returns each entry's JSON by its index in `keys`.
+/// An entry without origins is `None` or left out.
 pub(crate) async fn lock_origins(
     conn: &mut Conn<'_>,
     keys: &[&EntryKey],
@@ -64,8 +66,9 @@ pub(crate) async fn lock_origins(
         .await
         .step("create the origins of rows")?;
 
-    // An entry that this transaction created is locked and empty, so it need not be read. But another worker may have created some
-    // of the entries meanwhile, and MySQL does not report whether that happened.
+    // An entry that this transaction created is locked and empty, so it need not be read. But
+    // another worker may have created some of the entries meanwhile, and MySQL does not report
+    // whether that happened.
     let created_all = conn.reports_new_rows() && inserted == missing_count as u64;
     if created_all {
         return Ok(found);
@@ -136,7 +139,8 @@ pub(crate) fn save(changed: &[ChangedOrigins], now_ms: i64) -> BulkWrite<'_> {
     BulkWrite::insert(&SAVE, rows)
 }
 
-/// Records that the own rows of these entities have become shared, and have entries. The entities must be locked.
+/// Records that the own rows of these entities have become shared, and have entries.
+/// The entities must be locked.
 pub(crate) async fn mark_shared(
     conn: &mut Conn<'_>,
     entities: &[EntityKey],
@@ -161,7 +165,8 @@ pub(crate) async fn mark_shared(
 
 /// Reads a table's owner as JSON.
 ///
-/// Returns `None` if no event has decided on an owner yet, and `Some(None)` if the decision was that the table has none.
+/// Returns `None` if no event has decided on an owner yet, and `Some(None)` if the decision was
+/// that the table has none.
 pub async fn read_owner(
     conn: &mut Conn<'_>,
     (table, key): &EntryKey,
@@ -207,7 +212,8 @@ pub(crate) async fn claim_owner(
         .step(STEP)
 }
 
-/// Returns whether the database role may store the order of shared rows. A role with the grants of 0.1.1 may not.
+/// Returns whether the database role may store the order of shared rows.
+/// A role with the grants of 0.1.1 may not.
 pub async fn may_order_rows(conn: &mut Conn<'_>) -> Result<bool> {
     const STEP: &str = "check the grants for the order of rows";
     // Returns a row if the role may set `shared_at`, and lacks none of the listed privileges.

@@ -1,8 +1,9 @@
 //! The outbox: messages for destinations, written in the transaction that applies their events.
 //!
-//! Each message has its own id. A destination can use it to detect a duplicate caused by a lost answer. A deliberate
-//! replay creates a new message with a new id. In edition 2, the id of an event's first message is derived from the event,
-//! so the message has the same id if it is sent again after a restore of the database.
+//! Each message has its own id. A destination can use it to detect a duplicate caused by a lost
+//! answer. A deliberate replay creates a new message with a new id. In edition 2, the id of an
+//! event's first message is derived from the event, so the message has the same id if it is sent
+//! again after a restore of the database.
 //!
 //! Messages with the same `order_key` are sent one at a time, in the order of their `seq`. An
 //! event's messages to one application are sent one at a time too, but in any order: see `rivals`.
@@ -61,11 +62,13 @@ pub(crate) struct NewMessage<'m> {
     pub(crate) is_stale: bool,
     /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
     pub(crate) problem: Option<&'m str>,
-    /// The event's position for an application's handlers. `None` if the message goes to another kind of destination.
+    /// The event's position for an application's handlers.
+    /// `None` if the message goes to another kind of destination.
     pub(crate) handler_position: Option<&'m HandlerPosition>,
 }
 
-/// Inserts messages. MySQL does not report new rows, so there `lease_token` gets a random tag by which they are found again.
+/// Inserts messages. MySQL does not report new rows, so there `lease_token` gets a random tag by
+/// which they are found again.
 static INSERT: Insert = Insert::new(
     "webhook_outbox",
     &[
@@ -104,9 +107,11 @@ pub(crate) struct WrittenMessages<'m> {
 }
 
 impl WrittenMessages<'_> {
-    /// Builds the message at `index` from memory, as its first attempt would read it from the database.
+    /// Builds the message at `index` from memory, as its first attempt would read it from the
+    /// database.
     ///
-    /// `event` is the message's event as it is stored, and `body` is that event's body. Returns `None` if the message cannot be sent.
+    /// `event` is the message's event as it is stored, and `body` is that event's body.
+    /// Returns `None` if the message cannot be sent.
     pub(crate) fn leased(
         &self,
         index: usize,
@@ -203,7 +208,8 @@ pub(crate) async fn write_messages<'m>(
     Ok(WrittenMessages { rows, chunks })
 }
 
-/// Returns how many of these messages the next insert takes: as many as fit in [`MAX_INSERT_BYTES`], but at least one.
+/// Returns how many of these messages the next insert takes: as many as fit in
+/// [`MAX_INSERT_BYTES`], but at least one.
 fn next_insert_len(messages: &[NewMessage<'_>]) -> usize {
     let mut bytes = 0;
     for (index, message) in messages.iter().enumerate() {
@@ -312,7 +318,8 @@ pub(crate) async fn has_pending_message(
     Ok(statuses.into_iter().flatten().any(Status::is_pending))
 }
 
-/// Reads the handler position, with its sort key, of each message that an event has for an application.
+/// Reads the handler position, with its sort key, of each message that an event has for an
+/// application.
 pub(crate) async fn read_handler_positions(
     conn: &mut Conn<'_>,
     inbox_seq: i64,
@@ -338,8 +345,8 @@ pub(crate) struct ReadMessages {
     pub(crate) leases: Leases,
     /// The destinations at which a dead letter blocks later messages.
     pub(crate) blocking: Arc<HashSet<Arc<str>>>,
-    /// The sources whose events can contradict their signatures. The relay checks that against the signed body, so it needs the
-    /// original body of a transformed message.
+    /// The sources whose events can contradict their signatures. The relay checks that against the
+    /// signed body, so it needs the original body of a transformed message.
     pub(crate) with_claims: Arc<HashSet<Arc<str>>>,
     /// The sources that are set to the test environment. The relay checks whether their events are
     /// live.
@@ -352,9 +359,11 @@ const ORIGINAL_BODY: &str = "select p.body, p.encoding, p.raw_bytes \
 
 /// Reads a message (`o`) with its event (`i`) and that event's payload (`p`).
 ///
-/// A message stores a body only if it was transformed, and otherwise sends the event's. `encoding` and `payload_hash` describe the
-/// event's body, so they are null for a transformed one. If a handler has asked the message to wait, `waits_since` is the start of
-/// its latest recorded attempt. `first_wait` is read only for a scheduled message, because a message in a chunk has never waited.
+/// A message stores a body only if it was transformed, and otherwise sends the event's. `encoding`
+/// and `payload_hash` describe the event's body, so they are null for a transformed one. If a
+/// handler has asked the message to wait, `waits_since` is the start of its latest recorded
+/// attempt. `first_wait` is read only for a scheduled message, because a message in a chunk has
+/// never waited.
 static LEASED: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.inbox_seq, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
@@ -499,7 +508,8 @@ fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessa
         order_key: row.get("order_key")?,
         topic: row.get("topic")?,
         is_stale: row.get("stale")?,
-        // The claim already counted the attempt of a scheduled message, but not that of a message in a chunk.
+        // The claim already counted the attempt of a scheduled message, but not that of a message
+        // in a chunk.
         attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
         token: token.map(str::to_owned),
         source: row.get("source")?,

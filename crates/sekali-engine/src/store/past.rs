@@ -1,4 +1,5 @@
-//! Reads stored events and the effects that they had, without leasing them. Used for replays, for example.
+//! Reads stored events and the effects that they had, without leasing them.
+//! Used for replays, for example.
 
 use std::collections::HashMap;
 
@@ -51,7 +52,8 @@ pub async fn find_entity(
 
 /// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
 ///
-/// A damaged body is logged and left out, so that it cannot influence the decision about another event.
+/// A damaged body is logged and left out, so that it cannot influence the decision about another
+/// event.
 pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
     let Some((_, mut event)) = read_unleased(conn, seq).await? else {
         return Ok(None);
@@ -97,7 +99,8 @@ impl UnleasedEvent {
             let origins = decode_origins(&key, &state);
             damage = origins.as_ref().err().map(|error| chain(error));
 
-            // No sender has sent an imported object. So if one set the position, the sender's newest event counts instead.
+            // No sender has sent an imported object.
+            // So if one set the position, the sender's newest event counts instead.
             let latest = match state.position {
                 Some(position) if position.is_import() => {
                     origins.ok().and_then(|origins| origins.last_sent)
@@ -151,7 +154,8 @@ impl Transaction for ReadPast {
     }
 }
 
-/// Reads the applied effects of each event, by `seq`. The entry is empty if the event's attempts were pruned.
+/// Reads the applied effects of each event, by `seq`.
+/// The entry is empty if the event's attempts were pruned.
 pub struct ReadAppliedEffects {
     /// The events' sequence numbers.
     pub seqs: Vec<i64>,

@@ -1,9 +1,11 @@
 //! The stored form of an event's body: its bytes as they arrived, or one zstd frame.
 //!
-//! Only this module knows how a body is compressed, and every read of `webhook_payloads.body` goes through it. A query that selects
-//! `body` must also select `encoding`, `raw_bytes` and the inbox's `payload_hash`, and read them with [`StoredBody::read`].
+//! Only this module knows how a body is compressed, and every read of `webhook_payloads.body` goes
+//! through it. A query that selects `body` must also select `encoding`, `raw_bytes` and the inbox's
+//! `payload_hash`, and read them with [`StoredBody::read`].
 //!
-//! Each row names its own form in `encoding`, so a node reads both forms, whatever `store.compression` says.
+//! Each row names its own form in `encoding`, so a node reads both forms, whatever
+//! `store.compression` says.
 //!
 //! The frames need no dictionary, so any zstd library opens them.
 
@@ -22,7 +24,8 @@ const ZSTD: &str = "zstd";
 const LEVEL: i32 = 1;
 /// Shorter bodies are not compressed, because they save too little to pay for a frame's tables.
 const MIN_BYTES: usize = 2048;
-/// The largest body that is decompressed. No database stores a longer value, and a damaged `raw_bytes` must not allocate more.
+/// The largest body that is decompressed.
+/// No database stores a longer value, and a damaged `raw_bytes` must not allocate more.
 const MAX_RAW_BYTES: usize = 1 << 30;
 
 thread_local! {
@@ -37,7 +40,8 @@ fn compressor() -> Option<Compressor<'static>> {
     Some(compressor)
 }
 
-/// Sets the event's `zstd_body`, if the setting asks for compression and the compressed body is shorter.
+/// Sets the event's `zstd_body`, if the setting asks for compression and the compressed body is
+/// shorter.
 pub fn compress(event: &mut NewEvent, compression: Compression) {
     let body = &event.body;
     let has_suitable_size = (MIN_BYTES..=MAX_RAW_BYTES).contains(&body.len());
@@ -53,7 +57,8 @@ pub fn compress(event: &mut NewEvent, compression: Compression) {
     };
 }
 
-/// Returns the values for the columns `body`, `encoding` and `raw_bytes`. The last two are null for an uncompressed body.
+/// Returns the values for the columns `body`, `encoding` and `raw_bytes`.
+/// The last two are null for an uncompressed body.
 pub(super) fn columns(event: &NewEvent) -> [Value<'_>; 3] {
     match event.zstd_body.as_deref() {
         Some(frame) => {
@@ -78,9 +83,11 @@ pub enum StoredBody {
 }
 
 impl StoredBody {
-    /// Reads the columns `body`, `encoding`, `raw_bytes` and `payload_hash`. Returns `None` if there is no body.
+    /// Reads the columns `body`, `encoding`, `raw_bytes` and `payload_hash`.
+    /// Returns `None` if there is no body.
     ///
-    /// The hash is null for a body that Sekali has built itself, such as the output of a transform. It is then not checked.
+    /// The hash is null for a body that Sekali has built itself, such as the output of a transform.
+    /// It is then not checked.
     pub fn read(row: &NamedRow<'_>) -> Result<Option<Self>, DbError> {
         let stored = Self::read_decoded(row)?;
         let hash: Option<Vec<u8>> = row.get("payload_hash")?;
@@ -119,12 +126,14 @@ impl StoredBody {
 
     /// Reads a body's bytes, even if they are damaged.
     ///
-    /// This is for a caller that compares the body's hash or fingerprint anyway, and so notices any damage itself.
+    /// This is for a caller that compares the body's hash or fingerprint anyway, and so notices any
+    /// damage itself.
     pub(super) fn read_bytes(row: &NamedRow<'_>) -> Result<Option<Vec<u8>>, DbError> {
         Ok(Self::read_decoded(row)?.map(|(Self::Raw(bytes) | Self::Damaged(bytes))| bytes))
     }
 
-    /// Decompresses a body. It is damaged unless it is a zstd frame that expands to exactly `raw_bytes`.
+    /// Decompresses a body. It is damaged unless it is a zstd frame that expands to exactly
+    /// `raw_bytes`.
     fn decode(stored: Vec<u8>, encoding: &str, raw_bytes: Option<i64>) -> Self {
         let Some(len) = raw_bytes.and_then(|len| usize::try_from(len).ok()) else {
             return Self::Damaged(stored);

@@ -1,7 +1,8 @@
 //! The position index, which lists each entity's events in version order.
 //!
-//! An event is added when a worker first processes it, or at admission if no worker will. The index is used to find
-//! conflicts, gaps and an entity's history. The position itself is stored in the inbox and never changes.
+//! An event is added when a worker first processes it, or at admission if no worker will. The index
+//! is used to find conflicts, gaps and an entity's history. The position itself is stored in the
+//! inbox and never changes.
 
 use std::collections::HashSet;
 
@@ -68,10 +69,11 @@ macro_rules! of_entity {
 
 /// Finds another event of the same entity and version whose content differs.
 ///
-/// The sender's content hashes are compared if both events have one, and otherwise the fingerprints. Imported objects, from
-/// the provider's API or from a file, are left out.
+/// The sender's content hashes are compared if both events have one, and otherwise the
+/// fingerprints. Imported objects, from the provider's API or from a file, are left out.
 ///
-/// Parameters: the entity's key (4 values), version, the event's `seq`, its content hash, its fingerprint.
+/// Parameters: the entity's key (4 values), version, the event's `seq`, its content hash, its
+/// fingerprint.
 static CONFLICTING: Select = Select::new(
     "i.seq",
     "webhook_positions p join webhook_inbox i on i.seq = p.seq",
@@ -92,7 +94,8 @@ static CONFLICTING: Select = Select::new(
 )
 .first();
 
-/// Returns the `seq` of those `events` that have the same entity and version as an indexed event, but different content.
+/// Returns the `seq` of those `events` that have the same entity and version as an indexed event,
+/// but different content.
 pub(crate) async fn conflicting(
     conn: &mut Conn<'_>,
     events: &[(&EntityKey, &ClaimedEvent)],
@@ -132,10 +135,12 @@ const FINISHED_VERSIONS: &str = of_entity!(
 
 /// Counts the versions in `from..below` that are not finished.
 ///
-/// A version is finished once its event is processed, ignored or a dead letter. A dead letter counts, so that it does not block
-/// the entity's later versions. A failed event does not count, because it is still retried.
+/// A version is finished once its event is processed, ignored or a dead letter. A dead letter
+/// counts, so that it does not block the entity's later versions. A failed event does not count,
+/// because it is still retried.
 ///
-/// Example: version 1 is processed, 2 is a dead letter, 3 has failed and 4 has not arrived. In `1..5`, two versions are missing.
+/// Example: version 1 is processed, 2 is a dead letter, 3 has failed and 4 has not arrived.
+/// In `1..5`, two versions are missing.
 pub(crate) async fn missing_versions(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -197,7 +202,8 @@ const IS_OTHER_HELD: &str = of_entity!(
     "and i.seq <> ? and i.processing_status in ('received', 'processing') and i.status_reason = 'effect_failed' limit 1"
 );
 
-/// Returns whether another event of the entity is [held](super::held), or was held and is being tried again.
+/// Returns whether another event of the entity is [held](super::held), or was held and is being
+/// tried again.
 pub(crate) async fn is_other_held(conn: &mut Conn<'_>, key: &EntityKey, seq: i64) -> Result<bool> {
     let mut values = columns(key).to_vec();
     values.push(seq.into());
@@ -216,7 +222,8 @@ const WAITING_FOR_TRANSITION_OR_ROW: &str = of_entity!(
     "and i.processing_status = 'received' and i.status_reason in ('waiting_for_transition', 'waiting_for_row') and i.next_attempt_at > ?"
 );
 
-/// Makes a waiting event due earlier, at `{1}`. An event that is leased or already due is left alone.
+/// Makes a waiting event due earlier, at `{1}`.
+/// An event that is leased or already due is left alone.
 static WAKE: Update = Update::new(
     "webhook_inbox",
     "next_attempt_at = {1}",
@@ -224,10 +231,11 @@ static WAKE: Update = Update::new(
     &[Kind::Int, Kind::Int],
 );
 
-/// Wakes the entity's events above `version` that wait for an earlier version. Returns how many it woke.
+/// Wakes the entity's events above `version` that wait for an earlier version.
+/// Returns how many it woke.
 ///
-/// Example: version 3 waits for version 2. When 2 is applied or becomes a dead letter, 3 is due at once instead of at the end of
-/// its wait.
+/// Example: version 3 waits for version 2.
+/// When 2 is applied or becomes a dead letter, 3 is due at once instead of at the end of its wait.
 pub(crate) async fn wake_followers(
     conn: &mut Conn<'_>,
     key: &EntityKey,

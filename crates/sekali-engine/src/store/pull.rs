@@ -1,10 +1,13 @@
-//! Leases for the pull API. Each fetched message has its own lease, so the worker can report to any node.
+//! Leases for the pull API. Each fetched message has its own lease, so the worker can report to any
+//! node.
 //!
-//! The attempt row is written with the lease, and its id is the fencing token. Tokens only increase. A later lease on
-//! the message has a higher token, and so has a lease on the next message for the same entity.
+//! The attempt row is written with the lease, and its id is the fencing token. Tokens only
+//! increase. A later lease on the message has a higher token, and so has a lease on the next
+//! message for the same entity.
 //!
-//! Example: a worker gets a message with the token 7 and stalls. The lease expires, and another worker gets the message with the
-//! token 8. If the workers store the token with their data, the first one can see that its write is outdated.
+//! Example: a worker gets a message with the token 7 and stalls. The lease expires, and another
+//! worker gets the message with the token 8. If the workers store the token with their data, the
+//! first one can see that its write is outdated.
 
 use std::time::Duration;
 
@@ -27,7 +30,8 @@ pub(crate) struct MessageToLease {
     pub(crate) is_scheduled: bool,
 }
 
-/// Leases messages individually, under the token of their claim. Fails with a conflict if any of them was taken over.
+/// Leases messages individually, under the token of their claim.
+/// Fails with a conflict if any of them was taken over.
 pub(crate) struct LeaseToPuller {
     pub(crate) leases: Vec<MessageToLease>,
     pub(crate) token: String,
@@ -71,7 +75,8 @@ impl Transaction for LeaseToPuller {
             token: &self.token,
         };
 
-        // A scheduled message has its own lease already, which only gets a new end. A message in a chunk leaves that chunk.
+        // A scheduled message has its own lease already, which only gets a new end.
+        // A message in a chunk leaves that chunk.
         let scheduled = self.seqs_where(|message| message.is_scheduled);
         let in_chunks = self.seqs_where(|message| !message.is_scheduled);
         let [shrink_chunks, delete_chunks] =
@@ -109,7 +114,8 @@ impl LeaseToPuller {
             .collect()
     }
 
-    /// Builds the insert for the attempt rows. Duration, reason, HTTP status and message are filled in when the worker reports.
+    /// Builds the insert for the attempt rows.
+    /// Duration, reason, HTTP status and message are filled in when the worker reports.
     fn start_attempts(&self, now_ms: i64) -> BulkWrite<'static> {
         let mut rows = ValueRows::with_capacity(8, self.leases.len());
         for message in &self.leases {
@@ -169,7 +175,8 @@ impl Transaction for ExtendLease {
     }
 }
 
-/// Reads the status in which an attempt left its message. Returns `None` if the attempt is unknown or in flight.
+/// Reads the status in which an attempt left its message.
+/// Returns `None` if the attempt is unknown or in flight.
 pub(crate) struct ReadAttemptStatus {
     pub(crate) seq: i64,
     pub(crate) fence: i64,

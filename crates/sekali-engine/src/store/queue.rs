@@ -1,7 +1,7 @@
 //! The two queues: events to apply and messages to deliver.
 //!
-//! Each consists of a chunk table and the scheduled rows of the inbox or outbox. Both use the same code to claim, renew
-//! and release leases and to find the low-water mark ([`super::claim`]).
+//! Each consists of a chunk table and the scheduled rows of the inbox or outbox. Both use the same
+//! code to claim, renew and release leases and to find the low-water mark ([`super::claim`]).
 
 use super::{chunks, scheduled};
 

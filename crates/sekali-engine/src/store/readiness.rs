@@ -10,8 +10,9 @@ use sekali_model::limits::NEVER_MS;
 #[derive(Clone, Copy, Debug)]
 pub struct PendingSources;
 
-/// A pending event is either in a chunk or scheduled. The parameter is [`NEVER_MS`], which leaves out dead letters. `seq > 0` is
-/// always true, and lets PostgreSQL use the partial index for lists of scheduled events.
+/// A pending event is either in a chunk or scheduled. The parameter is [`NEVER_MS`], which leaves
+/// out dead letters. `seq > 0` is always true, and lets PostgreSQL use the partial index for lists
+/// of scheduled events.
 const PENDING_SOURCES: &str = "select distinct source from webhook_parcels union select distinct source from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing')";
 
@@ -63,7 +64,8 @@ pub struct Grants {
     pub row_keys: bool,
     /// Whether the role may read erasure marks.
     pub erasures: bool,
-    /// Whether the role may write a node's reports, and record outages and the effects that passed their schema check.
+    /// Whether the role may write a node's reports, and record outages and the effects that passed
+    /// their schema check.
     pub reports: bool,
     /// Whether the role may store detail codes.
     pub details: bool,

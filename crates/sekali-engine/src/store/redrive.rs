@@ -1,4 +1,5 @@
-//! Queues stored events again, for a redrive or a replay. Each gets an attempt row, which appears in its history.
+//! Queues stored events again, for a redrive or a replay.
+//! Each gets an attempt row, which appears in its history.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -12,7 +13,8 @@ use super::markers::IS_OVERTAKEN;
 use super::scan::EventFilter;
 use crate::detail_columns;
 
-/// Retries events now: dead letters, events that wait for a retry, and events that an application refused.
+/// Retries events now: dead letters, events that wait for a retry, and events that an application
+/// refused.
 #[derive(Clone, Debug)]
 pub struct Redrive {
     /// The events' sequence numbers.
@@ -23,7 +25,8 @@ pub struct Redrive {
     pub note: Option<String>,
 }
 
-/// Schedules an event with a fresh count of attempts, if its status is unchanged and its payload still exists.
+/// Schedules an event with a fresh count of attempts, if its status is unchanged and its payload
+/// still exists.
 ///
 /// A replay clears the stored answer, so that the application is called again. A redrive keeps it.
 ///
@@ -47,7 +50,8 @@ pub struct StoredState {
 }
 
 impl Transaction for Redrive {
-    /// The number of requeued events. Ineligible events are skipped. It is an error if all are ineligible.
+    /// The number of requeued events. Ineligible events are skipped.
+    /// It is an error if all are ineligible.
     type Output = usize;
     const STEP: &'static str = "redrive events";
 
@@ -57,7 +61,8 @@ impl Transaction for Redrive {
 }
 
 impl Redrive {
-    /// Queues the eligible events. With `only_from`, an event that has another status is not eligible.
+    /// Queues the eligible events. With `only_from`, an event that has another status is not
+    /// eligible.
     async fn requeue_all(&self, conn: &mut Conn<'_>, only_from: Option<Status>) -> Result<usize> {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
@@ -80,7 +85,8 @@ impl Redrive {
         }
     }
 
-    /// Queues one event and records that in its history. Fails with [`Error::Conflict`] if the event is not eligible.
+    /// Queues one event and records that in its history.
+    /// Fails with [`Error::Conflict`] if the event is not eligible.
     async fn requeue(
         &self,
         conn: &mut Conn<'_>,
@@ -125,7 +131,8 @@ impl Redrive {
         let why = state.reason.map_or("", Reason::sentence);
 
         let problem = match state.status {
-            // Only an operator's discard has that reason. Any other discarded event is a reconciled one that gave way to its webhook.
+            // Only an operator's discard has that reason.
+            // Any other discarded event is a reconciled one that gave way to its webhook.
             Some(Status::Discarded) if state.reason != Some(Reason::DiscardedByOperator) => {
                 format!("{id} was replaced by its webhook")
             }
@@ -134,7 +141,8 @@ impl Redrive {
                     "{id} was unusable when it arrived and has been discarded, so it can never be applied"
                 )
             }
-            // The event became a dead letter at admission, so its fields must be read from the body again first.
+            // The event became a dead letter at admission, so its fields must be read from the body
+            // again first.
             Some(Status::DeadLetter) if state.attempts == 0 => {
                 format!(
                     "{id} was unusable when it arrived: {why} Correct the source, then redrive it by its id or with --unusable"
@@ -208,7 +216,8 @@ impl Transaction for FindRedrivable {
     }
 }
 
-/// Returns these events without the [overtaken](IS_OVERTAKEN) ones, which would overwrite a later event's values.
+/// Returns these events without the [overtaken](IS_OVERTAKEN) ones, which would overwrite a later
+/// event's values.
 ///
 /// Every action that selects events by a filter leaves them out, except a forced replay.
 #[derive(Clone, Debug)]
@@ -243,8 +252,9 @@ impl Transaction for WithoutOvertaken {
 /// | asks for the status `ignored_unmatched`   | the live events that were ignored by a source set to `test` |
 /// | is any other                              | all that are not overtaken, of which only failed ones run   |
 ///
-/// Example: a source has no effects for a week, while an old handler still credits the payments. Then it gets its effects, and by
-/// mistake `environment = "test"`. The events of both times are `ignored_unmatched`, but only the later ones are unpaid.
+/// Example: a source has no effects for a week, while an old handler still credits the payments.
+/// Then it gets its effects, and by mistake `environment = "test"`. The events of both times are
+/// `ignored_unmatched`, but only the later ones are unpaid.
 #[derive(Clone, Debug)]
 pub struct ChooseReplayed {
     seqs: Vec<i64>,
@@ -262,17 +272,20 @@ impl ChooseReplayed {
         }
     }
 
-    /// Chooses the events and queues them, with a note for their history. Returns how many were queued.
+    /// Chooses the events and queues them, with a note for their history.
+    /// Returns how many were queued.
     pub(crate) async fn queue(&self, conn: &mut Conn<'_>, note: &str) -> Result<usize> {
         let redrive = Redrive {
             note: Some(note.to_owned()),
             ..self.run(conn).await?
         };
 
-        // An ignored event is finished, so it has to be forced. But the operator has not asked to apply anything twice.
+        // An ignored event is finished, so it has to be forced.
+        // But the operator has not asked to apply anything twice.
         //
-        // Example: the command is run twice, and two nodes choose the same payment. The first queues it, and a worker credits it
-        // before the second gets to it. The second must then leave it alone.
+        // Example: the command is run twice, and two nodes choose the same payment. The first
+        // queues it, and a worker credits it before the second gets to it. The second must then
+        // leave it alone.
         let only_from = if self.is_for_ignored && !self.force {
             Some(Status::IgnoredUnmatched)
         } else {

@@ -1,4 +1,5 @@
-//! Stores the latest requests with a wrong signature for debugging, if the source sets `keep_rejected`.
+//! Stores the latest requests with a wrong signature for debugging, if the source sets
+//! `keep_rejected`.
 //!
 //! These requests are unauthenticated, so every insert also enforces the limit.
 
@@ -33,8 +34,9 @@ pub struct KeepRejected {
 const INSERT: &str = "insert into webhook_rejected_requests (source, at_ms, reason, method, url, headers, body) \
     values (?, ?, ?, ?, ?, ?, ?)";
 
-/// Deletes all but a source's newest rows. The inner query finds the newest row beyond the limit. It is wrapped in a derived
-/// table, because MySQL does not let a delete select directly from its own table.
+/// Deletes all but a source's newest rows. The inner query finds the newest row beyond the limit.
+/// It is wrapped in a derived table, because MySQL does not let a delete select directly from its
+/// own table.
 const DELETE_OLDEST: &str = "delete from webhook_rejected_requests where source = ? and id <= \
     (select id from (select id from webhook_rejected_requests where source = ? order by id desc limit 1 offset ?) as last)";
 

@@ -1,11 +1,11 @@
 //! Replays: jobs that apply or deliver stored events again.
 //!
-//! A replay's whole state is one row. The node that replays a batch advances the cursor in the same transaction,
-//! provided that no other node has. So any number of nodes can take part, a crash repeats nothing, and pausing is a
-//! single update.
+//! A replay's whole state is one row. The node that replays a batch advances the cursor in the same
+//! transaction, provided that no other node has. So any number of nodes can take part, a crash
+//! repeats nothing, and pausing is a single update.
 //!
-//! Operators start replays through `sekali_repair`, but workers run them. That is why this module and the event filter are in the
-//! engine.
+//! Operators start replays through `sekali_repair`, but workers run them.
+//! That is why this module and the event filter are in the engine.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
@@ -46,7 +46,8 @@ pub struct ReplayRow {
     pub end_seq: i64,
     /// The number of events applied or delivered.
     pub replayed: i64,
-    /// The number of matching events that were skipped because their payload is gone, they are still pending, or they were overtaken.
+    /// The number of matching events that were skipped because their payload is gone, they are
+    /// still pending, or they were overtaken.
     pub passed_over: i64,
     /// When it began, in milliseconds UTC.
     pub started_at: i64,
@@ -79,7 +80,8 @@ impl ReplayRow {
 
     /// Returns the note for each replayed event's history: who started the replay and why.
     ///
-    /// The report of a replay's outcome finds the events by the prefix `replay {id} by`, so that prefix must not change.
+    /// The report of a replay's outcome finds the events by the prefix `replay {id} by`, so that
+    /// prefix must not change.
     pub(crate) fn note(&self) -> String {
         let Self {
             id,
@@ -179,7 +181,8 @@ impl Transaction for ReadReplayTenant {
     }
 }
 
-/// Returns the substitute for a stored filter that cannot be parsed, such as one from a newer version. It matches no event.
+/// Returns the substitute for a stored filter that cannot be parsed, such as one from a newer
+/// version. It matches no event.
 fn unreadable_filter() -> EventFilter {
     EventFilter {
         since_ms: Some(1),
@@ -232,7 +235,8 @@ impl Transaction for ChangeReplay {
             return Err(conflict());
         }
 
-        // The update expects the status that was just read, so it changes nothing if the replay has ended meanwhile.
+        // The update expects the status that was just read, so it changes nothing if the replay has
+        // ended meanwhile.
         let ended_at_ms = if self.to == ReplayStatus::Cancelled {
             Some(now_ms)
         } else {
@@ -270,11 +274,11 @@ pub(crate) struct ReplayProgress {
 const ADVANCE: &str = "update webhook_replays set next_seq = ?, due_at = ?, status = ?, ended_at = ? \
     where id = ? and next_seq = ? and status = 'running' and due_at <= ?";
 
-/// Advances a replay's cursor. Returns `false` if another node did so first, or the replay is not running or not due.
-/// The caller must then skip the batch.
+/// Advances a replay's cursor. Returns `false` if another node did so first, or the replay is not
+/// running or not due. The caller must then skip the batch.
 ///
-/// Example: two nodes read a batch that starts at 100. The first moves the cursor to 150. The update of the second expects 100 and
-/// changes nothing, so the batch is replayed once.
+/// Example: two nodes read a batch that starts at 100. The first moves the cursor to 150.
+/// The update of the second expects 100 and changes nothing, so the batch is replayed once.
 pub(crate) async fn advance_replay(
     conn: &mut Conn<'_>,
     progress: &ReplayProgress,

@@ -1,7 +1,8 @@
-//! An index from the key of a user's row to the events that name that row. Operators use it to learn why a row has its values.
+//! An index from the key of a user's row to the events that name that row.
+//! Operators use it to learn why a row has its values.
 //!
-//! A key that equals its event's entity id is left out, because the position index finds those events. So a table that simply
-//! mirrors entities needs no entries.
+//! A key that equals its event's entity id is left out, because the position index finds those
+//! events. So a table that simply mirrors entities needs no entries.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
@@ -20,7 +21,8 @@ static ENTRIES: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
-/// Returns the hash under which a value is indexed: the first 8 bytes of its SHA-256, as a big-endian integer.
+/// Returns the hash under which a value is indexed: the first 8 bytes of its SHA-256, as a
+/// big-endian integer.
 pub fn hash(value: &str) -> i64 {
     Sha256::digest(value)[..8]
         .iter()

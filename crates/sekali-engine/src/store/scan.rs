@@ -1,4 +1,5 @@
-//! Finds the events that match a filter, oldest first, for bulk operations such as replay and export.
+//! Finds the events that match a filter, oldest first, for bulk operations such as replay and
+//! export.
 //!
 //! It covers the whole inbox. Each step reads a limited number of rows.
 
@@ -43,7 +44,8 @@ impl Transaction for FindSpan {
             end = end.min(times::first_after(conn, until_ms).await?);
         }
 
-        // A new or small source may begin late in a large inbox. If it has few events, the range starts at the first of them.
+        // A new or small source may begin late in a large inbox.
+        // If it has few events, the range starts at the first of them.
         let of_source = EventFilter {
             source: self.filter.source.clone(),
             ..EventFilter::default()
@@ -69,12 +71,14 @@ pub struct NextEvents {
     pub limit: usize,
 }
 
-/// Finds the `seq` that lies a given number of rows ahead. The numbers have gaps, so it cannot be computed.
+/// Finds the `seq` that lies a given number of rows ahead.
+/// The numbers have gaps, so it cannot be computed.
 const END_OF_STEP: &str =
     "select seq from webhook_inbox where seq >= ? order by seq limit 1 offset ?";
 
 impl Transaction for NextEvents {
-    /// The sequence numbers, and the next value for `from`. That value equals `below` when the scan is complete.
+    /// The sequence numbers, and the next value for `from`.
+    /// That value equals `below` when the scan is complete.
     type Output = (Vec<i64>, i64);
     const STEP: &'static str = "find the next events";
 

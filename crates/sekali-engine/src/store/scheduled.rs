@@ -1,8 +1,10 @@
-//! Scheduled events and messages. These are queued by their own row's due time instead of in a chunk.
+//! Scheduled events and messages.
+//! These are queued by their own row's due time instead of in a chunk.
 //!
-//! An event is scheduled when it has to wait, is retried or is redriven, or when the lease on its chunk expires.
-//! `next_attempt_at` holds its due time, or the lease's expiry time while it is leased. So a row whose worker died simply becomes
-//! due again. Both times are on the database's clock. A dead letter is never due. Index names call these rows `parked`.
+//! An event is scheduled when it has to wait, is retried or is redriven, or when the lease on its
+//! chunk expires. `next_attempt_at` holds its due time, or the lease's expiry time while it is
+//! leased. So a row whose worker died simply becomes due again. Both times are on the database's
+//! clock. A dead letter is never due. Index names call these rows `parked`.
 
 use std::sync::Arc;
 
@@ -29,7 +31,8 @@ pub(super) struct ScheduledRow {
 }
 
 impl ScheduledTable {
-    /// Locks the earliest due events of each source. Returns each event with its source's index in `shares`.
+    /// Locks the earliest due events of each source.
+    /// Returns each event with its source's index in `shares`.
     pub(super) async fn lock_due(
         &'static self,
         conn: &mut Conn<'_>,
@@ -82,7 +85,8 @@ impl ScheduledTable {
         Ok(earliest)
     }
 
-    /// Builds the update that leases events, and counts an attempt for each. This transaction must have locked them.
+    /// Builds the update that leases events, and counts an attempt for each.
+    /// This transaction must have locked them.
     pub(super) fn lease_locked<'l>(
         &'static self,
         events: impl Iterator<Item = (i64, Lease<'l>)>,
@@ -96,8 +100,8 @@ impl ScheduledTable {
 
     /// Builds the update that schedules the events of chunks whose lease expired.
     ///
-    /// Each event gets a lease of its own that has already ended. So it uses up an attempt, and is then claimed alone like any other
-    /// event whose worker died.
+    /// Each event gets a lease of its own that has already ended.
+    /// So it uses up an attempt, and is then claimed alone like any other event whose worker died.
     pub(super) fn schedule_expired(
         &'static self,
         chunks: &[&FreeChunk],
@@ -115,7 +119,8 @@ impl ScheduledTable {
         self.lease_from_chunk(&seqs, &lease)
     }
 
-    /// Builds the update that gives events in leased chunks a lease of their own, and counts an attempt for each.
+    /// Builds the update that gives events in leased chunks a lease of their own, and counts an
+    /// attempt for each.
     pub(super) fn lease_from_chunk<'l>(
         &'static self,
         seqs: &[i64],
@@ -124,7 +129,8 @@ impl ScheduledTable {
         BulkWrite::update(&self.lease_from_chunk, lease_rows(seqs, lease))
     }
 
-    /// Builds the update that releases events which were not processed. Their attempt does not count.
+    /// Builds the update that releases events which were not processed.
+    /// Their attempt does not count.
     ///
     /// `due_times` has the `seq` and the new due time of each event.
     pub(super) fn release<'l>(

@@ -1,10 +1,12 @@
 //! Saves the new state of events at the end of an attempt. The code calls this settling.
 //!
-//! Every write checks the lease on the event or its chunk. If another worker took the lease over, the transaction rolls
-//! back and changes nothing. That includes the effects, which ran in the same transaction.
+//! Every write checks the lease on the event or its chunk. If another worker took the lease over,
+//! the transaction rolls back and changes nothing. That includes the effects, which ran in the same
+//! transaction.
 //!
-//! Example: a worker stalls until its lease expires, and a second worker takes over the event. When the first worker goes on, its
-//! status update matches no row. Its effects are rolled back, so the event is applied once.
+//! Example: a worker stalls until its lease expires, and a second worker takes over the event. When
+//! the first worker goes on, its status update matches no row. Its effects are rolled back, so the
+//! event is applied once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,14 +44,16 @@ pub(crate) struct StatusUpdate {
     pub(crate) message: Option<String>,
     /// When to try again in milliseconds UTC, if the status is pending.
     pub(crate) next_attempt_at_ms: Option<i64>,
-    /// The number of attempts that count toward the retry limit. Excludes this one if the event only waited.
+    /// The number of attempts that count toward the retry limit.
+    /// Excludes this one if the event only waited.
     pub(crate) attempts: i64,
 }
 
 /// Saves an event's new state and ends its lease, but only if the lease still holds.
 ///
-/// `{1}` is the token of an event that is leased individually. An event in a chunk has no token. It must still be `received` without
-/// a due time, which is no longer true once another claim has broken up the chunk.
+/// `{1}` is the token of an event that is leased individually. An event in a chunk has no token. It
+/// must still be `received` without a due time, which is no longer true once another claim has
+/// broken up the chunk.
 static SAVE_STATE: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
@@ -68,7 +72,8 @@ static SAVE_STATE: Update = Update::new(
     ],
 );
 
-/// Like [`SAVE_STATE`], but also stores an answer and its HTTP status. An event that gets no answer keeps the one that it has.
+/// Like [`SAVE_STATE`], but also stores an answer and its HTTP status.
+/// An event that gets no answer keeps the one that it has.
 static SAVE_STATE_AND_ANSWER: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
@@ -141,7 +146,8 @@ fn save_states<'s>(
     }
 }
 
-/// Saves the events' new states now instead of at the end of the transaction. Fails if a lease was taken over.
+/// Saves the events' new states now instead of at the end of the transaction.
+/// Fails if a lease was taken over.
 pub(crate) async fn settle<'s>(
     conn: &mut Conn<'_>,
     updates: impl Iterator<Item = &'s StatusUpdate>,
@@ -194,12 +200,14 @@ pub(crate) struct AttemptResults<'e> {
     pub(crate) answers: &'e [DeliveryAnswer],
     /// The message chunks to queue.
     pub(crate) messages: &'e [EncodedChunk<'e>],
-    /// The message chunks that are handed over to the relay in memory. They are inserted with the relay's lease.
+    /// The message chunks that are handed over to the relay in memory.
+    /// They are inserted with the relay's lease.
     pub(crate) handed_over: &'e [(&'e EncodedChunk<'e>, &'e WorkerLease)],
 }
 
 impl AttemptResults<'_> {
-    /// Writes everything, and returns the id of each chunk that is handed over. That usually takes one round trip.
+    /// Writes everything, and returns the id of each chunk that is handed over.
+    /// That usually takes one round trip.
     ///
     /// Fails if a lease was taken over, which rolls back the transaction.
     pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<i64>> {
@@ -227,8 +235,9 @@ impl AttemptResults<'_> {
             changes.push(entities::save(states, now_ms));
         }
 
-        // Each chunk that is handed over needs an insert of its own, which returns its id. The other writes share the round trip of
-        // the first such insert. If there is none, they run alone.
+        // Each chunk that is handed over needs an insert of its own, which returns its id. The
+        // other writes share the round trip of the first such insert. If there is none, they run
+        // alone.
         let mut counts = None;
         let mut chunk_ids = Vec::with_capacity(self.handed_over.len());
         for (chunk, lease) in self.handed_over {
@@ -261,8 +270,8 @@ impl AttemptResults<'_> {
     }
 }
 
-/// A wait for a row that is at least this long is rounded down to end on a whole second. Events that arrived one by one are then
-/// retried together, instead of each needing a claim.
+/// A wait for a row that is at least this long is rounded down to end on a whole second.
+/// Events that arrived one by one are then retried together, instead of each needing a claim.
 ///
 /// Example: two events would be due at 10:00:30.200 and 10:00:30.700. Both become due at 10:00:30.
 const ALIGN_WAITS_FROM_MS: i64 = 10_000;
@@ -353,7 +362,8 @@ impl Transaction for RecordFailures {
 
         // An event that is no longer retried does not block later versions.
         //
-        // Example: version 3 waits for version 2, which becomes a dead letter. Version 3 is woken and applied.
+        // Example: version 3 waits for version 2, which becomes a dead letter.
+        // Version 3 is woken and applied.
         for failed in &self.failed {
             if let Some(entity) = &failed.entity
                 && failed.has_followers

@@ -15,7 +15,8 @@ pub(crate) struct FairShare {
     pub(crate) from: QueueHead,
 }
 
-/// The low-water mark of a source queue. Claims start here to skip the index entries of finished rows.
+/// The low-water mark of a source queue.
+/// Claims start here to skip the index entries of finished rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueHead {
     /// No chunk has a lower id.
@@ -30,7 +31,8 @@ impl FairShare {
         i64::try_from(self.max_len).unwrap_or(i64::MAX)
     }
 
-    /// Returns how many chunks the claim reads. Each has at least one event, so more than `max_len` cannot be used.
+    /// Returns how many chunks the claim reads.
+    /// Each has at least one event, so more than `max_len` cannot be used.
     pub(super) fn chunk_limit(&self) -> i64 {
         self.limit().min(MAX_CHUNKS)
     }

@@ -16,7 +16,8 @@ use super::timeout::WORKER_TIMEOUT;
 pub const SAMPLE_SIZE: usize = 20;
 /// Older deliveries are ignored.
 pub const MAX_AGE_MS: i64 = 24 * 3_600_000;
-/// How many deliveries must be rejected before a source is reported for that. Fewer may come from a test or a scanner.
+/// How many deliveries must be rejected before a source is reported for that.
+/// Fewer may come from a test or a scanner.
 const MIN_REJECTED: usize = 5;
 
 const NEWEST: &str = "select outcome, reason, inbox_seq, payload_hash, received_at, signature_valid, source from webhook_deliveries \
@@ -53,7 +54,8 @@ impl fmt::Display for WrongSignatures {
     }
 }
 
-/// A source whose last delivery, and at least half of its recent deliveries, were rejected for a reason other than the signature.
+/// A source whose last delivery, and at least half of its recent deliveries, were rejected for a
+/// reason other than the signature.
 #[derive(Clone, Debug)]
 pub struct RejectedDeliveries {
     /// The source's stable id.
@@ -113,7 +115,8 @@ struct DeliverySample {
 }
 
 impl DeliverySample {
-    /// Decodes a row of [`NEWEST`]. `probe_hashes` are the hashes of the bodies that checks of the endpoint send.
+    /// Decodes a row of [`NEWEST`]. `probe_hashes` are the hashes of the bodies that checks of the
+    /// endpoint send.
     fn read(row: &NamedRow<'_>, probe_hashes: &[Option<Vec<u8>>]) -> Result<Self, DbError> {
         let outcome: Option<Outcome> = row.get("outcome")?;
         let reason: Option<Reason> = row.get("reason")?;
@@ -225,7 +228,8 @@ pub struct BadSample<'d, D> {
     pub len: usize,
 }
 
-/// Examines the first [`SAMPLE_SIZE`] deliveries. Returns `None` unless the newest and at least half of them are bad.
+/// Examines the first [`SAMPLE_SIZE`] deliveries.
+/// Returns `None` unless the newest and at least half of them are bad.
 pub fn mostly_bad<'d, D>(
     newest_first: impl Iterator<Item = &'d D>,
     is_bad: fn(&D) -> bool,

@@ -1,9 +1,11 @@
 //! Stalls: sources whose events are due while none is applied.
 //!
-//! Stalls are detected from the database alone, so `doctor` and all nodes agree. Workers store their error in the
-//! `error_message` of the source's oldest due event, and the next attempt at that event overwrites it.
+//! Stalls are detected from the database alone, so `doctor` and all nodes agree. Workers store
+//! their error in the `error_message` of the source's oldest due event, and the next attempt at
+//! that event overwrites it.
 //!
-//! A source with [held](super::held) events counts as stalled too, although its other events are still applied.
+//! A source with [held](super::held) events counts as stalled too, although its other events are
+//! still applied.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -80,7 +82,8 @@ pub async fn read_stalls(store: &Store) -> Result<Vec<Stall>> {
 
 /// Returns whether no attempt has ended lately, on any node.
 pub(crate) async fn is_idle(store: &Store) -> bool {
-    // A failed read counts as idle, because the attempts table may itself be the cause of the stall.
+    // A failed read counts as idle, because the attempts table may itself be the cause of the
+    // stall.
     store.read(ReadIdle).await.unwrap_or(true)
 }
 
@@ -93,7 +96,8 @@ pub(crate) struct DueEvents {
     /// Why the oldest event is not applied, if a worker has recorded that.
     pub(crate) error: Option<String>,
     count: i64,
-    /// The longest time for which one of the events has been due. For held events, this is counted from their arrival.
+    /// The longest time for which one of the events has been due.
+    /// For held events, this is counted from their arrival.
     due_for_ms: i64,
     /// Whether these are only the source's held events.
     pub(crate) is_held: bool,
@@ -111,7 +115,8 @@ impl DueEvents {
         self.waits_for_provider = matches!(message, StallMessage::Provider(_));
     }
 
-    /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old it is.
+    /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old
+    /// it is.
     pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
         let is_stalled =
             self.error.is_some() || (is_idle && self.due_for_ms >= timings::STALLED_AFTER.ms());
@@ -133,7 +138,8 @@ impl DueEvents {
 /// Reads the due events of every source that has any.
 pub(crate) struct ReadDue;
 
-/// Counts each source's events in chunks, and reads the source's oldest chunk. `{int}` is replaced by the dialect's integer type.
+/// Counts each source's events in chunks, and reads the source's oldest chunk.
+/// `{int}` is replaced by the dialect's integer type.
 const QUEUED: &str = "select p.source, q.due, p.received_at, p.seqs \
     from (select min(id) as id, cast(sum(events) as {int}) as due from webhook_parcels group by source) q \
     join webhook_parcels p on p.id = q.id";
@@ -144,9 +150,11 @@ const SCHEDULED: &str = "select source, count(*) as due, min(next_attempt_at) as
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
     and (next_attempt_at <= ? or processing_status = 'processing') group by source";
 
-/// Counts each source's held events. Parameters: [`NEVER_MS`], the pattern of a message about a lock.
+/// Counts each source's held events.
+/// Parameters: [`NEVER_MS`], the pattern of a message about a lock.
 ///
-/// An event that waits for a row's lock is tried often. It is `processing` during each try, and must still be counted then.
+/// An event that waits for a row's lock is tried often.
+/// It is `processing` during each try, and must still be counted then.
 const HELD: &str = "select source, count(*) as held, min(seq) as oldest_seq, min(received_at) as since from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and status_reason = 'effect_failed' \
     and (processing_status = 'received' or (processing_status = 'processing' and error_message like ?)) group by source";
@@ -168,13 +176,15 @@ impl Transaction for ReadDue {
         for due in sources.values_mut() {
             let stored = read_message(conn, due.oldest_seq).await?;
             match StallMessage::parse(&stored) {
-                // An event that was held keeps its message until its next attempt, although the lock may be gone.
+                // An event that was held keeps its message until its next attempt, although the
+                // lock may be gone.
                 Some(StallMessage::Lock(_)) | None => {}
                 Some(message) => due.set_cause(message),
             }
         }
 
-        // If a source has held events with a known cause, they are reported in place of its due events.
+        // If a source has held events with a known cause, they are reported in place of its due
+        // events.
         for mut held in read_held(conn, now_ms).await? {
             let stored = read_message(conn, held.oldest_seq).await?;
             let Some(message) = StallMessage::parse(&stored) else {
@@ -200,7 +210,8 @@ struct DueCount {
     oldest_seq: i64,
 }
 
-/// Sums up each source's events that are due or leased, both in chunks and scheduled. The cause is not read.
+/// Sums up each source's events that are due or leased, both in chunks and scheduled.
+/// The cause is not read.
 async fn read_due(conn: &mut Conn<'_>, now_ms: i64) -> Result<BTreeMap<String, DueEvents>> {
     let in_chunks = conn
         .query(&QUEUED.replace("{int}", conn.integer()), &[], |row| {

@@ -49,7 +49,8 @@ impl RecordedStep {
     }
 }
 
-/// A transition after which the row had the state that its event reports. The event has made it, or found the row there already.
+/// A transition after which the row had the state that its event reports.
+/// The event has made it, or found the row there already.
 pub(crate) struct ReachedStep {
     /// The id of the attempt, which orders the transitions of one row.
     pub(crate) attempt_id: i64,

@@ -11,8 +11,8 @@ use super::leases;
 
 /// Reads an entity's events through the position index.
 ///
-/// A reset of the entity adds an attempt row with the reason `entity_reset` to the entity's last event. So `resets` marks the last
-/// event before each reset.
+/// A reset of the entity adds an attempt row with the reason `entity_reset` to the entity's last
+/// event. So `resets` marks the last event before each reset.
 const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.received_at, \
     i.processing_status, i.bypass_equal, \
     (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets \
@@ -26,7 +26,8 @@ pub async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSu
 
 /// Reads an entity's recent events, highest version and latest arrival first.
 ///
-/// `bounds` has the highest version and the latest `occurred_at` (in nanoseconds) to include. `None` means no bound.
+/// `bounds` has the highest version and the latest `occurred_at` (in nanoseconds) to include.
+/// `None` means no bound.
 pub(crate) async fn recent_events(
     conn: &mut Conn<'_>,
     key: &EntityKey,

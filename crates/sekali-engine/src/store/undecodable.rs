@@ -1,19 +1,22 @@
-//! The errors for a stored order that cannot be decoded. Each error names the row, and the SQL that repairs it.
+//! The errors for a stored order that cannot be decoded.
+//! Each error names the row, and the SQL that repairs it.
 //!
-//! Such an order must not simply count as absent, because a late event would then overwrite newer values.
+//! Such an order must not simply count as absent, because a late event would then overwrite newer
+//! values.
 
 use sekali_db::NamedRow;
 use sekali_db::error::Error;
 use sekali_model::event::EntityKey;
 use sekali_order::DecodeError;
 
-/// Replaces an undecodable value that cannot be kept. It is not valid JSON, so the damage is still noticed.
+/// Replaces an undecodable value that cannot be kept.
+/// It is not valid JSON, so the damage is still noticed.
 pub(super) const PLACEHOLDER: &str = "damaged";
 
 /// Reads a column of JSON.
 ///
-/// A value that is not even text is returned as a placeholder. It then fails when it is decoded, and does not fail the query's
-/// other rows.
+/// A value that is not even text is returned as a placeholder.
+/// It then fails when it is decoded, and does not fail the query's other rows.
 pub fn read_json(row: &NamedRow<'_>, column: &'static str) -> Option<String> {
     row.get(column)
         .unwrap_or_else(|_| Some(PLACEHOLDER.to_owned()))
@@ -37,8 +40,9 @@ pub(crate) fn owner((table, key): &(String, String), cause: &DecodeError) -> Err
 
 /// Creates the error for an entity's origins.
 pub(crate) fn entity(key: &EntityKey, cause: &DecodeError) -> Error {
-    // A sender chooses the key's values, and an operator will run this SQL, so they must be quoted safely. MySQL reads a backslash
-    // as an escape, and the message puts the SQL in backticks. A value with either character is left for the operator to fill in.
+    // A sender chooses the key's values, and an operator will run this SQL, so they must be quoted
+    // safely. MySQL reads a backslash as an escape, and the message puts the SQL in backticks. A
+    // value with either character is left for the operator to fill in.
     let literal = |value: &str| {
         if value.contains(['\\', '`']) {
             "?".to_owned()

@@ -26,8 +26,8 @@ pub struct VariantRow {
     pub first_at: i64,
     /// When it was last received, in milliseconds UTC.
     pub last_at: i64,
-    /// The operator's decision, if any: `accepted` or `dismissed`. It is `reconciled` if one of the two bodies came from
-    /// the provider's API, and no review is needed.
+    /// The operator's decision, if any: `accepted` or `dismissed`. It is `reconciled` if one of the
+    /// two bodies came from the provider's API, and no review is needed.
     pub decision: Option<String>,
     /// Its stored headers, as a JSON object.
     pub headers: String,
@@ -46,13 +46,14 @@ const COUNT: &str = "select count(*) from webhook_variants where inbox_seq = ?";
 const INSERT: &str = "insert into webhook_variants (inbox_seq, event_id, payload_hash, seen, first_at, last_at, headers, \
     body, decision) values (?, ?, ?, 1, ?, ?, ?, ?, ?)";
 
-/// Stores a delivery as a variant of event `seq`. Without a `decision`, the variant waits for an operator's review.
+/// Stores a delivery as a variant of event `seq`.
+/// Without a `decision`, the variant waits for an operator's review.
 ///
-/// A variant that is stored already is only counted. Once the event has [`MAX_VARIANTS`] variants, a further one is recorded only by
-/// its delivery row.
+/// A variant that is stored already is only counted. Once the event has [`MAX_VARIANTS`] variants,
+/// a further one is recorded only by its delivery row.
 ///
-/// Example: `evt_1` is stored with the body A. Then `evt_1` arrives twice with the body B. The event keeps A, and has one variant
-/// with B and `seen = 2`.
+/// Example: `evt_1` is stored with the body A. Then `evt_1` arrives twice with the body B.
+/// The event keeps A, and has one variant with B and `seen = 2`.
 pub(super) async fn store_variant(
     conn: &mut Conn<'_>,
     seq: i64,
@@ -61,7 +62,8 @@ pub(super) async fn store_variant(
 ) -> Result<()> {
     const STEP: &str = "store a variant";
     if !conn.is_local() {
-        // Lock the event so that concurrent nodes neither store a variant twice nor exceed the limit.
+        // Lock the event so that concurrent nodes neither store a variant twice nor exceed the
+        // limit.
         conn.fetch_one(LOCK, &[seq.into()], |_| Ok(()))
             .await
             .step(STEP)?;

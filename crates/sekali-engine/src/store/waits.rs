@@ -22,8 +22,8 @@ pub(crate) struct ReadWaits(pub(crate) Vec<i64>);
 
 /// Reads one row for each wait of an event.
 ///
-/// Only the try that starts a wait gets an attempt row, so the wait began when that attempt ended. The error of the latest try is
-/// in the inbox.
+/// Only the try that starts a wait gets an attempt row, so the wait began when that attempt ended.
+/// The error of the latest try is in the inbox.
 static WAITS: Select = Select::new(
     "a.started_at, a.duration_us, i.error_message",
     "webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq",
@@ -52,7 +52,8 @@ impl Transaction for ReadWaits {
         });
         let mut waits = waits.await.step(Self::STEP)?;
 
-        // A redriven event may have waited more than once. The map keeps the last entry for a key, so sort the latest wait last.
+        // A redriven event may have waited more than once.
+        // The map keeps the last entry for a key, so sort the latest wait last.
         waits.sort_by_key(|(_, wait)| wait.since_ms);
         Ok(waits.into_iter().collect())
     }
@@ -60,8 +61,8 @@ impl Transaction for ReadWaits {
 
 /// Reads when the event with this sequence number first waited, in milliseconds UTC.
 ///
-/// Waits from before a forced replay do not count. With `wait_for_row = "0s"`, the first wait is already a dead letter, and is
-/// recorded with the reason `constraint`.
+/// Waits from before a forced replay do not count. With `wait_for_row = "0s"`, the first wait is
+/// already a dead letter, and is recorded with the reason `constraint`.
 pub(crate) struct ReadFirstWait(pub(crate) i64);
 
 impl Transaction for ReadFirstWait {

@@ -1,9 +1,10 @@
-//! Classifies IP addresses as public or not. An IPv6 address that embeds an IPv4 address (mapped, NAT64, 6to4) is
-//! classified by that address.
+//! Classifies IP addresses as public or not.
+//! An IPv6 address that embeds an IPv4 address (mapped, NAT64, 6to4) is classified by that address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Returns whether an address is on the public internet. A sender must not be able to make Sekali call any other address.
+/// Returns whether an address is on the public internet.
+/// A sender must not be able to make Sekali call any other address.
 pub(super) fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => is_public_v4(address),
@@ -14,8 +15,9 @@ pub(super) fn is_public(address: IpAddr) -> bool {
 fn is_public_v4(address: Ipv4Addr) -> bool {
     let [a, b, c, _] = address.octets();
 
-    // The reserved ranges that the standard library has no stable test for: 100.64.0.0/10 (carrier-grade NAT), 198.18.0.0/15
-    // (benchmarks), 192.0.0.0/24 (protocol assignments) and 192.88.99.0/24 (6to4 relays).
+    // The reserved ranges that the standard library has no stable test for: 100.64.0.0/10
+    // (carrier-grade NAT), 198.18.0.0/15 (benchmarks), 192.0.0.0/24 (protocol assignments) and
+    // 192.88.99.0/24 (6to4 relays).
     let is_shared = a == 100 && b & 0xc0 == 64;
     let is_benchmark = a == 198 && b & 0xfe == 18;
     let is_protocol = [a, b, c] == [192, 0, 0];

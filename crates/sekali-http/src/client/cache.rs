@@ -1,8 +1,8 @@
 //! Caches key documents, so that a delivery rarely waits for another server.
 //!
-//! Concurrent requests for a document share one fetch. Failures are cached briefly, and by default a document is
-//! refreshed at most once a minute. This keeps a flood of bad deliveries from flooding the key server. Expired
-//! documents are never returned.
+//! Concurrent requests for a document share one fetch. Failures are cached briefly, and by default
+//! a document is refreshed at most once a minute. This keeps a flood of bad deliveries from
+//! flooding the key server. Expired documents are never returned.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,8 @@ use lru::LruMap;
 
 /// The capacity for documents. Failures have a separate cache of the same size.
 const MAX_DOCUMENTS: usize = 64;
-/// The limit on concurrent fetches per source, so that a slow key server cannot block other sources.
+/// The limit on concurrent fetches per source, so that a slow key server cannot block other
+/// sources.
 const MAX_IN_FLIGHT: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +54,8 @@ pub(crate) struct KeyCache {
 struct CacheState {
     documents: LruMap<CachedDocument>,
     failures: LruMap<CachedFailure>,
-    /// The number of waiters and the lock of each fetch in flight. The waiter that holds the lock fetches.
+    /// The number of waiters and the lock of each fetch in flight.
+    /// The waiter that holds the lock fetches.
     in_flight: HashMap<FetchRequest, (usize, FetchLock)>,
 }
 
@@ -101,7 +103,8 @@ impl KeyCache {
         self.lookup(request, now_ms, MaxAge::Unexpired)?.ok()
     }
 
-    /// Returns a document, fetching it if necessary. `may_fetch` is called before a fetch and can refuse it.
+    /// Returns a document, fetching it if necessary.
+    /// `may_fetch` is called before a fetch and can refuse it.
     pub(crate) async fn get(
         &self,
         request: &FetchRequest,
@@ -114,7 +117,8 @@ impl KeyCache {
 
     /// Refreshes a document that lacks a key.
     ///
-    /// Within [`CacheLifetimes::between_refreshes`] of the last attempt, returns that attempt's document or error.
+    /// Within [`CacheLifetimes::between_refreshes`] of the last attempt, returns that attempt's
+    /// document or error.
     pub(crate) async fn refresh(
         &self,
         request: &FetchRequest,
@@ -155,7 +159,8 @@ impl KeyCache {
         answer
     }
 
-    /// Returns the cached document or failure that answers a request, or `None` if it needs a fetch.
+    /// Returns the cached document or failure that answers a request, or `None` if it needs a
+    /// fetch.
     fn lookup(
         &self,
         request: &FetchRequest,
@@ -193,7 +198,8 @@ impl KeyCache {
         }
     }
 
-    /// Caches the result of a fetch. After a failure, an earlier document stays usable until it expires.
+    /// Caches the result of a fetch. After a failure, an earlier document stays usable until it
+    /// expires.
     fn record(&self, request: &FetchRequest, now_ms: i64, answer: &Result<Bytes, FetchError>) {
         let mut state = self.lock();
         match answer {
@@ -206,7 +212,8 @@ impl KeyCache {
                 };
                 state.documents.put(request.clone(), document);
             }
-            // Nothing was sent, so no server needs protection. Caching this would let senders evict real failures.
+            // Nothing was sent, so no server needs protection.
+            // Caching this would let senders evict real failures.
             Err(FetchError::HostNotAllowed) => {}
             Err(error) => {
                 if let Some(document) = state.documents.get(request) {
@@ -239,7 +246,8 @@ impl KeyCache {
     }
 }
 
-/// A request's registration for a fetch. The last waiter removes the entry, even if its request was cancelled.
+/// A request's registration for a fetch.
+/// The last waiter removes the entry, even if its request was cancelled.
 struct Waiter<'a> {
     cache: &'a KeyCache,
     request: &'a FetchRequest,
@@ -258,8 +266,8 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// Returns whether two times are less than `span` apart. The distance is absolute, so that an entry also expires if the
-/// clock is set back.
+/// Returns whether two times are less than `span` apart.
+/// The distance is absolute, so that an entry also expires if the clock is set back.
 fn is_within(span: Duration, at_ms: i64, now_ms: i64) -> bool {
     u128::from(now_ms.abs_diff(at_ms)) < span.as_millis()
 }

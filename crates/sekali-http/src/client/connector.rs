@@ -1,7 +1,9 @@
-//! Opens connections for hyper-util's client: resolves the host, checks its addresses, connects and starts TLS.
+//! Opens connections for hyper-util's client: resolves the host, checks its addresses, connects and
+//! starts TLS.
 //!
-//! A host is resolved once per connection, and only those addresses are tried, which prevents DNS rebinding. This
-//! replaces hyper-util's `HttpConnector`, which does not show a literal IP address to its resolver.
+//! A host is resolved once per connection, and only those addresses are tried, which prevents DNS
+//! rebinding. This replaces hyper-util's `HttpConnector`, which does not show a literal IP address
+//! to its resolver.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,8 +26,8 @@ use super::stream::Stream;
 
 /// The time limit of a TLS handshake.
 ///
-/// A request's own timeout is not enough. If another connection becomes idle first, the request uses that one, and the pool
-/// finishes the new connection in the background.
+/// A request's own timeout is not enough. If another connection becomes idle first, the request
+/// uses that one, and the pool finishes the new connection in the background.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How connections are opened.
@@ -60,7 +62,8 @@ impl Connector {
             .map_err(handshake_error)
     }
 
-    /// Returns the addresses of a name or a literal address. Refuses the host if any of them is not allowed.
+    /// Returns the addresses of a name or a literal address.
+    /// Refuses the host if any of them is not allowed.
     async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, FetchError> {
         let found = lookup_host((host, port)).await.map_err(connect_error)?;
         let addresses: Vec<_> = found.collect();

@@ -1,4 +1,5 @@
-//! The HTTP client that enforces a policy and limits. It uses TLS unless the policy allows plain HTTP.
+//! The HTTP client that enforces a policy and limits.
+//! It uses TLS unless the policy allows plain HTTP.
 //!
 //! Connection reuse is optional, since key documents are cached and rarely fetched.
 
@@ -50,13 +51,15 @@ impl Default for FetchLimits {
 pub struct FetchClient {
     limits: FetchLimits,
     pub(super) permits: Semaphore,
-    /// An address is checked only when connecting, so the two kinds of policy must not share a pool.
+    /// An address is checked only when connecting, so the two kinds of policy must not share a
+    /// pool.
     public_only: Transport,
     any_address: Transport,
 }
 
 impl FetchClient {
-    /// Creates a client that trusts the public certificate authorities and those in `further_roots` (PEM).
+    /// Creates a client that trusts the public certificate authorities and those in `further_roots`
+    /// (PEM).
     pub fn new(limits: FetchLimits, further_roots: Option<&[u8]>) -> Result<Self> {
         let tls = tls_connector(further_roots)
             .map_err(|problem| Error::config("keys.ca_file", problem))?;

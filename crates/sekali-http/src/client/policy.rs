@@ -18,10 +18,11 @@ pub struct FetchPolicy {
 }
 
 impl FetchPolicy {
-    /// Allows the hosts that match patterns such as `sns.*.amazonaws.com` or `keys.example.com:8443`.
+    /// Allows the hosts that match patterns such as `sns.*.amazonaws.com` or
+    /// `keys.example.com:8443`.
     ///
-    /// `*` matches any characters within one label, and `?` matches one letter. A URL may have a port only if the
-    /// pattern has the same one.
+    /// `*` matches any characters within one label, and `?` matches one letter.
+    /// A URL may have a port only if the pattern has the same one.
     pub fn hosts<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let hosts = patterns.into_iter().map(HostPattern::parse);
         Ok(Self {
@@ -70,7 +71,8 @@ impl FetchPolicy {
             return None;
         }
 
-        // The authority must be exactly the host and the port. This refuses user info, an empty port and a port with leading zeros.
+        // The authority must be exactly the host and the port.
+        // This refuses user info, an empty port and a port with leading zeros.
         let host = uri.host()?.to_ascii_lowercase();
         let port = uri.port_u16();
         let authority = port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
@@ -109,7 +111,8 @@ pub(crate) struct CheckedUrl {
 }
 
 impl CheckedUrl {
-    /// Builds the URI from the checked parts, so that nothing else in the URL can decide where a request goes.
+    /// Builds the URI from the checked parts, so that nothing else in the URL can decide where a
+    /// request goes.
     pub(super) fn uri(&self) -> http::Result<Uri> {
         Uri::builder()
             .scheme(if self.is_tls {

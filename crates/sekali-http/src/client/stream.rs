@@ -15,8 +15,9 @@ pub(super) struct StreamState {
     pub(super) opened_at: Instant,
     /// Whether a response has arrived on this connection.
     pub(super) has_answered: AtomicBool,
-    /// Makes writes fail. hyper sends the rest of a cancelled request before it closes the connection, so a server
-    /// that has stopped reading would otherwise keep the socket and the body alive.
+    /// Makes writes fail. hyper sends the rest of a cancelled request before it closes the
+    /// connection, so a server that has stopped reading would otherwise keep the socket and the
+    /// body alive.
     pub(super) is_abandoned: AtomicBool,
 }
 

@@ -334,7 +334,8 @@ async fn a_request_is_resent_if_a_reused_connection_breaks() {
     assert_eq!(serving.await.unwrap(), 3);
 }
 
-/// Starts a server that answers its first `answers` requests. After reading any other, it closes the connection.
+/// Starts a server that answers its first `answers` requests.
+/// After reading any other, it closes the connection.
 async fn failing_server(answers: usize) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Server {

@@ -8,7 +8,8 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-/// Creates a TLS connector that trusts the public certificate authorities and those in `further_roots` (PEM).
+/// Creates a TLS connector that trusts the public certificate authorities and those in
+/// `further_roots` (PEM).
 ///
 /// # Errors
 ///

@@ -1,6 +1,7 @@
 //! Sends HTTP/1 requests with hyper-util's client. It follows no redirect and uses no proxy.
 //!
-//! It takes any URL and has no timeout. For a URL that a sender can influence, use [`FetchClient`](super::FetchClient).
+//! It takes any URL and has no timeout.
+//! For a URL that a sender can influence, use [`FetchClient`](super::FetchClient).
 
 use std::error::Error;
 use std::fmt;
@@ -24,8 +25,8 @@ use super::stream::StreamState;
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// How long an idle connection stays reusable.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The age after which a connection does not return to the pool. With [`IDLE_TIMEOUT`], a request uses an address that
-/// was resolved within the last minute.
+/// The age after which a connection does not return to the pool.
+/// With [`IDLE_TIMEOUT`], a request uses an address that was resolved within the last minute.
 const MAX_AGE: Duration = Duration::from_secs(45);
 /// The limit on idle connections per host.
 const MAX_IDLE: usize = 64;
@@ -50,7 +51,8 @@ struct RequestFailure {
 }
 
 impl Transport {
-    /// Creates a transport with an empty pool. `max_body_bytes` is the size limit of a response body.
+    /// Creates a transport with an empty pool.
+    /// `max_body_bytes` is the size limit of a response body.
     pub fn new(connector: Connector, max_body_bytes: usize) -> Self {
         let client = |max_idle| {
             Client::builder(TokioExecutor::new())
@@ -74,8 +76,9 @@ impl Transport {
         sent.map_err(|failure| failure.error)
     }
 
-    /// Sends a request on a pooled connection, and once more on a new one if a reused connection fails before the
-    /// response. A server may close an idle connection at any time. The price is that the server may get the request twice.
+    /// Sends a request on a pooled connection, and once more on a new one if a reused connection
+    /// fails before the response. A server may close an idle connection at any time. The price is
+    /// that the server may get the request twice.
     pub(super) async fn send_or_resend(
         &self,
         request: OutgoingRequest,
@@ -117,7 +120,8 @@ impl Transport {
     }
 }
 
-/// Sends a request and waits for the status and headers. Dropping this future closes the connection.
+/// Sends a request and waits for the status and headers.
+/// Dropping this future closes the connection.
 async fn await_head(
     client: &Client<Connector, Full<Bytes>>,
     request: OutgoingRequest,
@@ -126,8 +130,9 @@ async fn await_head(
     let started = Instant::now();
     let mut response = client.request(request);
 
-    // If this future is dropped while it waits, the guard marks the connection as abandoned. The guard is declared after `response`,
-    // so it is dropped first. That order matters, because dropping `response` wakes the connection's task.
+    // If this future is dropped while it waits, the guard marks the connection as abandoned. The
+    // guard is declared after `response`, so it is dropped first. That order matters, because
+    // dropping `response` wakes the connection's task.
     let abandon = AbandonOnDrop(connection);
     let response = (&mut response).await;
     std::mem::forget(abandon);
@@ -150,7 +155,8 @@ async fn await_head(
     }
 }
 
-/// Marks a request's connection as abandoned if the request is cancelled. See [`StreamState::is_abandoned`].
+/// Marks a request's connection as abandoned if the request is cancelled.
+/// See [`StreamState::is_abandoned`].
 struct AbandonOnDrop<'c>(&'c CaptureConnection);
 
 impl Drop for AbandonOnDrop<'_> {
@@ -189,7 +195,8 @@ fn fetch_error(error: legacy::Error) -> FetchError {
     }
 }
 
-/// Leaves out hyper-util's own message, such as "client error (SendRequest)", which tells a user nothing.
+/// Leaves out hyper-util's own message, such as "client error (SendRequest)", which tells a user
+/// nothing.
 #[derive(Debug)]
 struct CauseOf(legacy::Error);
 

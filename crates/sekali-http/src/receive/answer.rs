@@ -46,7 +46,8 @@ impl CustomBody {
         Some(Self::new(answers.refused_body.as_deref()?, "text/plain"))
     }
 
-    /// Returns the body and headers that a preset prescribes for the answer. The body may repeat fields of `request_body`.
+    /// Returns the body and headers that a preset prescribes for the answer.
+    /// The body may repeat fields of `request_body`.
     pub(crate) fn of_form(
         form: &AnswerForm,
         status: u16,
@@ -60,7 +61,8 @@ impl CustomBody {
         Some(body)
     }
 
-    /// Returns the body and headers of a stored answer. Headers that are not valid in HTTP are left out.
+    /// Returns the body and headers of a stored answer.
+    /// Headers that are not valid in HTTP are left out.
     pub(crate) fn stored(answer: StoredAnswer) -> Self {
         let header = |(name, value): (String, String)| {
             Some((name.parse().ok()?, HeaderValue::from_str(&value).ok()?))
@@ -115,7 +117,8 @@ impl IntoResponse for HttpAnswer {
             self.default_body()
         };
 
-        // axum sets a content type for bytes, but the answer must have only that of its body, if any.
+        // axum sets a content type for bytes, but the answer must have only that of its body, if
+        // any.
         let mut response = (status, body.bytes).into_response();
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_TYPE);

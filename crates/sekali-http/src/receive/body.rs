@@ -20,7 +20,8 @@ const MAX_SMALL_BYTES: usize = 64 << 10;
 
 /// Limits the total size of the bodies in flight.
 ///
-/// Up to a quarter is reserved for small bodies. So large uploads that never end can block only other large bodies.
+/// Up to a quarter is reserved for small bodies.
+/// So large uploads that never end can block only other large bodies.
 #[derive(Clone)]
 pub struct MemoryBudget {
     /// The bytes that any body may use.
@@ -60,7 +61,8 @@ impl MemoryBudget {
 }
 
 impl MemoryShare {
-    /// Grows the share to this many bytes, without using the reserve for small bodies. Returns whether there was room.
+    /// Grows the share to this many bytes, without using the reserve for small bodies.
+    /// Returns whether there was room.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.general_bytes);
         let has_room = withdraw(&self.budget.general, more);
@@ -70,7 +72,8 @@ impl MemoryShare {
         has_room
     }
 
-    /// Takes more bytes for a body. A small body may fall back on the reserve. Returns whether there was room.
+    /// Takes more bytes for a body. A small body may fall back on the reserve.
+    /// Returns whether there was room.
     fn take(&mut self, bytes: usize) -> bool {
         if self.grow_to(self.general_bytes + bytes) {
             return true;
@@ -129,7 +132,8 @@ pub(crate) async fn receive(
 ) -> Result<ReceivedBody, BodyError> {
     let announced = body.size_hint().exact();
     if announced.is_some_and(|bytes| bytes > limits.max_bytes as u64) {
-        // A sender that waits for "100 Continue" gets the refusal instead. Any other sender is already uploading.
+        // A sender that waits for "100 Continue" gets the refusal instead.
+        // Any other sender is already uploading.
         if !headers.contains_key(http::header::EXPECT) {
             discard(body).await;
         }
@@ -166,7 +170,8 @@ async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBod
         }
 
         if bytes.is_empty() {
-            // A sender can announce any length without sending it. So at most twice the size of the first frame is allocated ahead.
+            // A sender can announce any length without sending it.
+            // So at most twice the size of the first frame is allocated ahead.
             let rest = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
             bytes.reserve_exact(data.len() + rest.min(data.len()));
         }

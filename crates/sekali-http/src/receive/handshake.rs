@@ -45,8 +45,8 @@ impl HookRequest<'_> {
             None
         };
 
-        // Unsigned handshakes are always answered. But anyone can send them, so they are recorded and confirmed only within the rate
-        // limit for unverified requests.
+        // Unsigned handshakes are always answered. But anyone can send them, so they are recorded
+        // and confirmed only within the rate limit for unverified requests.
         let is_flood = !handshake.is_verified() && self.charge_unverified().is_err();
         if !is_flood {
             let state = Arc::clone(self.state);
@@ -68,7 +68,8 @@ impl HookRequest<'_> {
         response
     }
 
-    /// Answers the request if it is a handshake, and returns `None` otherwise. A handshake that must be signed is verified first.
+    /// Answers the request if it is a handshake, and returns `None` otherwise.
+    /// A handshake that must be signed is verified first.
     pub(super) async fn handshake(
         &self,
         request: &sekali_verify::Request<'_>,
@@ -88,7 +89,8 @@ impl HookRequest<'_> {
     }
 }
 
-/// Records a handshake. If `confirm` has a URL and its allowed hosts, calls the URL and records the result.
+/// Records a handshake. If `confirm` has a URL and its allowed hosts, calls the URL and records the
+/// result.
 async fn record_and_confirm(
     state: &ReceiverState,
     note: NoteHandshake,

@@ -1,7 +1,8 @@
-//! The handler of `/hooks/{source}`. It reads the body, answers handshakes, verifies the signature, then identifies and
-//! admits the events.
+//! The handler of `/hooks/{source}`. It reads the body, answers handshakes, verifies the signature,
+//! then identifies and admits the events.
 //!
-//! The futures of rare branches are boxed. They take kilobytes, which every request's future would otherwise include and copy.
+//! The futures of rare branches are boxed.
+//! They take kilobytes, which every request's future would otherwise include and copy.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -40,9 +41,11 @@ const MAX_KEY_FETCHES: usize = 2;
 pub(super) struct HookRequest<'a> {
     pub(super) state: &'a Arc<ReceiverState>,
     pub(super) source: &'a Arc<Source>,
-    /// The tenant that the URL names, if the source has `secrets_query`. It is only a claim until the request is verified.
+    /// The tenant that the URL names, if the source has `secrets_query`.
+    /// It is only a claim until the request is verified.
     tenant: Option<String>,
-    /// The sender's address, behind any trusted proxies. `None` if the server does not report its peer.
+    /// The sender's address, behind any trusted proxies.
+    /// `None` if the server does not report its peer.
     pub(super) remote: Option<IpAddr>,
     /// When the request arrived. Signed times are compared with this.
     pub(super) received_at_ms: i64,
@@ -143,7 +146,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Runs the checks that do not need the body. A refusal closes the connection, because the body stays unread.
+    /// Runs the checks that do not need the body.
+    /// A refusal closes the connection, because the body stays unread.
     fn check_head(&self, parts: &Parts) -> Result<(), Box<HttpAnswer>> {
         let closing = RefusedDelivery {
             closes_connection: true,
@@ -169,7 +173,8 @@ impl HookRequest<'_> {
         Err(Box::new(refused))
     }
 
-    /// Returns whether the source accepts the sender's address. If it has a list, an unknown address is refused.
+    /// Returns whether the source accepts the sender's address.
+    /// If it has a list, an unknown address is refused.
     fn is_address_allowed(&self) -> bool {
         let Some(list) = &self.source.allow_from else {
             return true;
@@ -202,7 +207,8 @@ impl HookRequest<'_> {
         self.respond(answer, parts, &body)
     }
 
-    /// Converts an answer to a response. If the preset prescribes a body for this kind of request, the answer gets that body.
+    /// Converts an answer to a response.
+    /// If the preset prescribes a body for this kind of request, the answer gets that body.
     fn respond(&self, mut answer: HttpAnswer, parts: &Parts, body: &Bytes) -> Response {
         self.record_answer_for_tenant(&answer);
 
@@ -221,8 +227,8 @@ impl HookRequest<'_> {
         answer.into_response()
     }
 
-    /// Returns the URL that the sender called. If the source has a `public_url`, only the path suffix and the query
-    /// come from the request.
+    /// Returns the URL that the sender called.
+    /// If the source has a `public_url`, only the path suffix and the query come from the request.
     fn url(&self, parts: &Parts) -> String {
         let Some(base) = &self.source.public_url else {
             return public_url(parts, &self.state.config);
@@ -258,7 +264,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Verifies a request, fetching missing keys if necessary. If a key cannot be fetched, the result is `Rejection::KeyNeeded`.
+    /// Verifies a request, fetching missing keys if necessary.
+    /// If a key cannot be fetched, the result is `Rejection::KeyNeeded`.
     async fn verify_for_source(
         &self,
         request: &sekali_verify::Request<'_>,
@@ -271,7 +278,8 @@ impl HookRequest<'_> {
                 break;
             };
 
-            // The sender chooses what is fetched and is not verified yet, so fetches are rate limited.
+            // The sender chooses what is fetched and is not verified yet, so fetches are rate
+            // limited.
             let may_fetch = || {
                 let throttle = &self.state.throttle;
                 throttle.charge_key_fetch(&self.source.id, self.remote, self.received_at_ms)
@@ -304,7 +312,8 @@ impl HookRequest<'_> {
         result
     }
 
-    /// Applies the source's rate limit to a verified request, then identifies and stores its events.
+    /// Applies the source's rate limit to a verified request, then identifies and stores its
+    /// events.
     async fn admit_verified(
         &self,
         verified: &Verified,
@@ -331,7 +340,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Counts the request against its address's limit for unverified requests. The error is the `Retry-After` in seconds.
+    /// Counts the request against its address's limit for unverified requests.
+    /// The error is the `Retry-After` in seconds.
     pub(super) fn charge_unverified(&self) -> Result<(), u64> {
         match self.remote {
             Some(address) => self

@@ -1,12 +1,13 @@
-//! Idempotency for ordinary routes. A request with an `Idempotency-Key` is handled once, and duplicates get the stored
-//! answer.
+//! Idempotency for ordinary routes.
+//! A request with an `Idempotency-Key` is handled once, and duplicates get the stored answer.
 //!
-//! The first request and its response pass through unchanged, with all headers. The response is stored by the rules of
-//! [`sekali_sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
-//! attempt.
+//! The first request and its response pass through unchanged, with all headers. The response is
+//! stored by the rules of [`sekali_sources::forward`]. Workers never retry a route. After a failure
+//! or a crash, the client's retry is the next attempt.
 //!
-//! Example: a client sends `POST /payments` with the key `k`, and the route answers 201. The same request again gets that stored
-//! answer, and the route does not run. If the route had answered 500, the second request would run it again.
+//! Example: a client sends `POST /payments` with the key `k`, and the route answers 201. The same
+//! request again gets that stored answer, and the route does not run. If the route had answered
+//! 500, the second request would run it again.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -104,7 +105,8 @@ where
 }
 
 impl Idempotent {
-    /// Stores a request and runs its route, unless an earlier request with the same key has a stored answer or is still running.
+    /// Stores a request and runs its route, unless an earlier request with the same key has a
+    /// stored answer or is still running.
     async fn run_once<F>(
         self,
         request: Request<Body>,
@@ -136,7 +138,8 @@ impl Idempotent {
             Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
         };
 
-        // Only the request that holds the lease runs the route. Any other is a duplicate, is in progress, or has another body.
+        // Only the request that holds the lease runs the route.
+        // Any other is a duplicate, is in progress, or has another body.
         let Some((lease, seq)) = receipt.lease.zip(receipt.seq) else {
             return self.respond(receipt.outcome, None, receipt.stored);
         };
@@ -172,7 +175,8 @@ impl Idempotent {
 
         match running.await {
             Ok(Ok(Some(response))) => response,
-            // The route may have done its work, but an unknown result must not be reported as success.
+            // The route may have done its work, but an unknown result must not be reported as
+            // success.
             _ => self.respond(Outcome::Failed, Some(Reason::StoreUnavailable), None),
         }
     }
@@ -189,7 +193,8 @@ impl Idempotent {
         const NOT_STORED: (Outcome, Reason) = (Outcome::Unavailable, Reason::StoreUnavailable);
         let state = &self.receiver.state;
 
-        // Only the header identifies the request, so a placeholder is parsed instead of the real body.
+        // Only the header identifies the request, so a placeholder is parsed instead of the real
+        // body.
         let placeholder = Bytes::from_static(b"{}");
         let arrival = Arrival {
             headers: &parts.headers,
@@ -205,7 +210,8 @@ impl Idempotent {
             .map_err(|refusal| (Outcome::Malformed, refusal.reason))?;
         let mut event = events.pop().ok_or(MISSING_KEY)?;
 
-        // Now the event gets the real body. That is compared byte for byte, so the same key with other bytes is a variant.
+        // Now the event gets the real body.
+        // That is compared byte for byte, so the same key with other bytes is a variant.
         event.payload_hash = Sha256::digest(body).into();
         event.fingerprint = self
             .source
@@ -229,7 +235,8 @@ impl Idempotent {
         }
     }
 
-    /// Builds the response to a request that does not get its route's own response. A stored answer decides its status and body.
+    /// Builds the response to a request that does not get its route's own response.
+    /// A stored answer decides its status and body.
     fn respond(
         &self,
         outcome: Outcome,
@@ -259,8 +266,8 @@ impl Idempotent {
     }
 }
 
-/// Returns the scope of an idempotency key, which is stored as the event's tenant. Under another client, method or URL, the same key
-/// is another request.
+/// Returns the scope of an idempotency key, which is stored as the event's tenant.
+/// Under another client, method or URL, the same key is another request.
 fn scope(parts: &Parts, client: &str) -> String {
     let mut hash = Sha256::new();
     let address = parts

@@ -1,7 +1,8 @@
 //! Fetches and caches the verification keys that providers publish.
 //!
-//! Verification does no I/O. It names the document that it lacks, this module fetches it, and the request is verified
-//! again. If the fetch fails, the delivery is refused and the sender is asked to retry.
+//! Verification does no I/O. It names the document that it lacks, this module fetches it, and the
+//! request is verified again. If the fetch fails, the delivery is refused and the sender is asked
+//! to retry.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -71,7 +72,8 @@ impl FetchedKeys {
         self.fetcher.fetch(request).await.map(drop)
     }
 
-    /// Builds a request that may go only to `hosts`, because the sender can influence `url`. With `post` it is a POST of that JSON.
+    /// Builds a request that may go only to `hosts`, because the sender can influence `url`.
+    /// With `post` it is a POST of that JSON.
     fn request(
         &self,
         url: &str,

@@ -1,11 +1,12 @@
 //! Finds the sender's address and the URL that it called, behind reverse proxies.
 //!
-//! A sender can forge forwarding headers, so only entries written by trusted proxies count. They are followed hop by
-//! hop from the connection's peer towards the sender, up to the first untrusted address. Malformed headers are ignored.
-//! This module never refuses a request.
+//! A sender can forge forwarding headers, so only entries written by trusted proxies count. They
+//! are followed hop by hop from the connection's peer towards the sender, up to the first untrusted
+//! address. Malformed headers are ignored. This module never refuses a request.
 //!
-//! Example: `10.0.0.0/8` is trusted. The peer `10.0.0.1` sends `X-Forwarded-For: 192.0.2.1, 198.51.100.7, 10.0.0.2`. The sender is
-//! `198.51.100.7`. It is not trusted, so it may have made up `192.0.2.1`.
+//! Example: `10.0.0.0/8` is trusted. The peer `10.0.0.1` sends
+//! `X-Forwarded-For: 192.0.2.1, 198.51.100.7, 10.0.0.2`. The sender is `198.51.100.7`. It is not
+//! trusted, so it may have made up `192.0.2.1`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -72,10 +73,11 @@ pub(crate) fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &Addres
     find_sender(peer, headers, trusted).address
 }
 
-/// Returns the absolute URL that the sender called. Path and query are copied from the request byte for byte.
+/// Returns the absolute URL that the sender called.
+/// Path and query are copied from the request byte for byte.
 ///
-/// The peer is read from the request's extensions. If neither the request nor the configuration names a host, the URL
-/// has none.
+/// The peer is read from the request's extensions.
+/// If neither the request nor the configuration names a host, the URL has none.
 pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     let target = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     if let Some(base) = &config.public_url {
@@ -94,7 +96,8 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     [proto.name(), "://", &host, &port, target].concat()
 }
 
-/// Finds the sender through both kinds of headers. For the URL, `Forwarded` takes precedence over `X-Forwarded-*`.
+/// Finds the sender through both kinds of headers.
+/// For the URL, `Forwarded` takes precedence over `X-Forwarded-*`.
 fn find_sender(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> TracedSender {
     let peer = peer.to_canonical();
     let peer_itself = TracedSender {
@@ -119,8 +122,8 @@ fn find_sender(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> Traced
         };
     }
 
-    // A proxy that supports one kind of header passes the other on unchecked. If the two name different senders, either could be
-    // forged, so both are ignored.
+    // A proxy that supports one kind of header passes the other on unchecked.
+    // If the two name different senders, either could be forged, so both are ignored.
     if x_forwarded_has_address && by_forwarded.address != by_x_forwarded.address {
         return peer_itself;
     }
@@ -168,7 +171,8 @@ fn has_port(host: &str) -> bool {
         .is_some_and(|rest| rest.contains(':'))
 }
 
-/// Parses an address with an optional port. An IPv6 address needs brackets unless `is_bare_allowed`.
+/// Parses an address with an optional port.
+/// An IPv6 address needs brackets unless `is_bare_allowed`.
 fn parse_address(text: &str, is_bare_allowed: bool) -> Option<IpAddr> {
     let (address, rest) = match text.strip_prefix('[') {
         Some(text) => {

@@ -10,7 +10,8 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(6);
 pub(super) struct StoreHealth {
     /// The moment from which times are counted.
     since: Instant,
-    /// The time of the last failure, from [`Self::now_ms`]. It is 0 if there was none, or a delivery has been stored since.
+    /// The time of the last failure, from [`Self::now_ms`].
+    /// It is 0 if there was none, or a delivery has been stored since.
     last_failure_ms: AtomicU64,
 }
 

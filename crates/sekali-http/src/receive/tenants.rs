@@ -1,16 +1,20 @@
 //! Keeps the result of each source's `secrets_query`, and decides when to run the query again.
 //!
-//! A request uses the cached result, so it costs no statement. It waits for another run in two cases:
+//! A request uses the cached result, so it costs no statement.
+//! It waits for another run in two cases:
 //!
 //! - The result is [`MAX_AGE`] old. That is how a removed tenant or secret stops working.
-//! - The request fails against a result from before its arrival. That is how a new tenant or secret works at once.
+//! - The request fails against a result from before its arrival.
+//!   That is how a new tenant or secret works at once.
 //!
-//! One task runs the query for all waiting requests, and pauses between runs. A request that fails waits for the end of that pause,
-//! and is not refused at once. The price is that a forged request holds its connection for about a second. Without the wait, a flood
-//! of unknown names would use up every run, and the first event of a new tenant would be refused.
+//! One task runs the query for all waiting requests, and pauses between runs. A request that fails
+//! waits for the end of that pause, and is not refused at once. The price is that a forged request
+//! holds its connection for about a second. Without the wait, a flood of unknown names would use up
+//! every run, and the first event of a new tenant would be refused.
 //!
-//! Example: a run starts at 0.0 s. Shop 7 signs up at 0.2 s, and its first event arrives at 0.3 s, among a thousand forged
-//! requests. All of them wait for the run at 1.0 s. Then the event is stored, and the others are refused.
+//! Example: a run starts at 0.0 s. Shop 7 signs up at 0.2 s, and its first event arrives at 0.3 s,
+//! among a thousand forged requests. All of them wait for the run at 1.0 s. Then the event is
+//! stored, and the others are refused.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,9 +35,11 @@ use activity::TenantActivity;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// The least time between the starts of two runs.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// After a slow run, the task pauses this many times as long. So a flood keeps the database busy for a fifth of the time.
+/// After a slow run, the task pauses this many times as long.
+/// So a flood keeps the database busy for a fifth of the time.
 const PAUSE_FACTOR: u32 = 4;
-/// The longest pause. A new tenant's request may wait for the rest of one run, the pause and another run, and has ten seconds.
+/// The longest pause. A new tenant's request may wait for the rest of one run, the pause and
+/// another run, and has ten seconds.
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 
 /// The tenants of all sources that have a `secrets_query`.
@@ -50,7 +56,8 @@ pub struct TenantReporter {
 /// The tenants of one source. Dropping this ends the task that runs its query.
 pub(super) struct SourceTenants {
     runs: watch::Receiver<LatestRuns>,
-    /// Asks the task for a run. The channel has room for one message, so all who ask during a pause share the next run.
+    /// Asks the task for a run. The channel has room for one message, so all who ask during a pause
+    /// share the next run.
     ask: mpsc::Sender<()>,
     activity: Arc<Mutex<TenantActivity>>,
 }
@@ -65,16 +72,19 @@ pub(super) struct CachedSecrets {
 
 #[derive(Default)]
 struct LatestRuns {
-    /// The last result. A failed run leaves it, or a forged request could take it away from all tenants.
+    /// The last result. A failed run leaves it, or a forged request could take it away from all
+    /// tenants.
     success: Option<CachedSecrets>,
     /// When the last failed run ended, and the reason to give to senders.
     failure: Option<(Instant, Reason)>,
 }
 
 impl Tenants {
-    /// Starts a task for each source with a query. No query runs until a request or [`Self::read_now`] asks for it.
+    /// Starts a task for each source with a query.
+    /// No query runs until a request or [`Self::read_now`] asks for it.
     ///
-    /// Each task holds a clone of `drop_signal`, so that a shutdown waits until it has released the store.
+    /// Each task holds a clone of `drop_signal`, so that a shutdown waits until it has released the
+    /// store.
     pub(super) fn start(store: &Store, sources: &Sources, drop_signal: &watch::Sender<()>) -> Self {
         let start = |source: &Arc<Source>| {
             let tenants = SourceTenants::start(store, source, source.secrets_query()?, drop_signal);
@@ -89,7 +99,8 @@ impl Tenants {
         self.by_source.get(source)
     }
 
-    /// Runs each query in the background, so that a mistake in it is reported before a sender meets it.
+    /// Runs each query in the background, so that a mistake in it is reported before a sender meets
+    /// it.
     pub fn read_now(&self) {
         self.by_source.values().for_each(SourceTenants::ask_for_run);
     }
@@ -106,7 +117,8 @@ impl Tenants {
 }
 
 impl TenantReporter {
-    /// Returns a report for each source whose query has run. `now_ms` is the time of the receiver's clock.
+    /// Returns a report for each source whose query has run.
+    /// `now_ms` is the time of the receiver's clock.
     pub fn reports(&self, now_ms: i64) -> BTreeMap<String, TenantReport> {
         self.by_source
             .iter()
@@ -153,7 +165,8 @@ impl SourceTenants {
         self.wait_for(|started| started.elapsed() < MAX_AGE).await
     }
 
-    /// Returns the result of a run that started at `time` or later. The error is the reason for a 503.
+    /// Returns the result of a run that started at `time` or later.
+    /// The error is the reason for a 503.
     pub(super) async fn since(&self, time: Instant) -> Result<CachedSecrets, Reason> {
         self.wait_for(|started| started >= time).await
     }
@@ -197,7 +210,8 @@ impl SourceTenants {
     }
 }
 
-/// The task that runs one source's query. A run belongs to no request, so a sender that disconnects cannot cancel it.
+/// The task that runs one source's query.
+/// A run belongs to no request, so a sender that disconnects cannot cancel it.
 struct QueryRunner {
     store: Store,
     source: Arc<Source>,
@@ -222,7 +236,8 @@ impl QueryRunner {
     /// Runs the query whenever a request asks for it.
     async fn serve(&mut self) {
         loop {
-            // While the node reports a mistake, the query also runs without a request. Otherwise an idle node would never see the correction.
+            // While the node reports a mistake, the query also runs without a request.
+            // Otherwise an idle node would never see the correction.
             let asked = tokio::time::timeout(MAX_AGE, self.asked.recv()).await;
             match asked {
                 Ok(None) => return,
@@ -243,12 +258,14 @@ impl QueryRunner {
         let now_ms = self.store.clock().now_ms();
         lock(&self.activity).record_run(&result, now_ms);
 
-        // This run may be enough for the requests that asked during it. Those for which it started too early ask again.
+        // This run may be enough for the requests that asked during it.
+        // Those for which it started too early ask again.
         let _ = self.asked.try_recv();
         match result {
             Ok(secrets) => {
                 let cached = CachedSecrets { secrets, started };
-                // The former result is dropped after the channel's lock is released, since that takes a while.
+                // The former result is dropped after the channel's lock is released, since that
+                // takes a while.
                 let mut former = None;
                 self.runs
                     .send_modify(|runs| former = runs.success.replace(cached));

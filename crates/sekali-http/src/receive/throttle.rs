@@ -1,8 +1,9 @@
-//! Token buckets that limit verified deliveries per source or tenant, and unverified deliveries per address.
+//! Token buckets that limit verified deliveries per source or tenant, and unverified deliveries per
+//! address.
 //!
-//! Behind a proxy, genuine senders may share an address with a forger. So the limit per address never applies to a correct
-//! signature. A wrong signature gets 429 instead of 401 once the address's bucket is empty. Key fetches are limited too, since
-//! unverified requests cause them.
+//! Behind a proxy, genuine senders may share an address with a forger. So the limit per address
+//! never applies to a correct signature. A wrong signature gets 429 instead of 401 once the
+//! address's bucket is empty. Key fetches are limited too, since unverified requests cause them.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -39,7 +40,8 @@ pub(crate) struct Throttle {
     address_fetches: Buckets<IpAddr>,
     /// Limits the key fetches for each source.
     source_fetches: HashMap<Arc<str>, Mutex<TokenBucket>>,
-    /// Limits the verified deliveries of each source that has a `rate_limit`. With `secrets_query`, each tenant has its own bucket.
+    /// Limits the verified deliveries of each source that has a `rate_limit`.
+    /// With `secrets_query`, each tenant has its own bucket.
     verified: HashMap<Arc<str>, Buckets<Option<String>>>,
     /// Limits the requests to unknown paths that are verified.
     strays: Buckets<()>,
@@ -139,7 +141,8 @@ impl Throttle {
         address: Option<IpAddr>,
         now_ms: i64,
     ) -> bool {
-        // The address is checked first, so that one address over its limit does not use up the source's fetches.
+        // The address is checked first, so that one address over its limit does not use up the
+        // source's fetches.
         if address.is_some_and(|address| self.address_fetches.take(address, now_ms).is_err()) {
             return false;
         }
@@ -162,8 +165,9 @@ impl<K: Eq + Hash> Buckets<K> {
         let limit = self.limit;
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
 
-        // To make room for a new key, the buckets that have filled up again are dropped, since they are the same as new ones.
-        // If that frees nothing, all are dropped, and every key starts again with a full bucket.
+        // To make room for a new key, the buckets that have filled up again are dropped, since they
+        // are the same as new ones. If that frees nothing, all are dropped, and every key starts
+        // again with a full bucket.
         if buckets.len() >= MAX_BUCKETS && !buckets.contains_key(&key) {
             buckets.retain(|_, bucket| {
                 let elapsed_secs = now_ms.saturating_sub(bucket.at_ms) as f64 / 1000.0;

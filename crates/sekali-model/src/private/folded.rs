@@ -1,4 +1,5 @@
-//! Case folding, so that a search finds a private value in whichever letter case an application has quoted it.
+//! Case folding, so that a search finds a private value in whichever letter case an application has
+//! quoted it.
 
 use std::ops::Range;
 
@@ -7,8 +8,8 @@ const DOT_ABOVE: char = '\u{307}';
 
 /// A case-folded text, with a map from its bytes back to those of the original.
 ///
-/// Folding changes lengths: `Straße` and `STRASSE` both become `strasse`. JSON's escapes are decoded first, since
-/// `\u00c9` and `\u00e9` are two cases of one letter.
+/// Folding changes lengths: `Straße` and `STRASSE` both become `strasse`.
+/// JSON's escapes are decoded first, since `\u00c9` and `\u00e9` are two cases of one letter.
 pub(super) struct CaseFoldedText {
     pub(super) text: String,
     /// For each byte of `text`, the bytes of the original that it came from.
@@ -22,7 +23,8 @@ impl CaseFoldedText {
         let mut start = 0;
         while let Some((letter, len)) = first_letter(&original[start..]) {
             let end = start + len;
-            // Lower case alone is not enough. Only a detour through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
+            // Lower case alone is not enough.
+            // Only a detour through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
             let folded = letter
                 .to_lowercase()
                 .flat_map(char::to_uppercase)
@@ -40,7 +42,8 @@ impl CaseFoldedText {
     }
 }
 
-/// Returns the first letter of a text, and its length in bytes. The letter may be written as one or two JSON escapes.
+/// Returns the first letter of a text, and its length in bytes.
+/// The letter may be written as one or two JSON escapes.
 fn first_letter(text: &str) -> Option<(char, usize)> {
     const ESCAPE_LEN: usize = r"\u00e9".len();
     let unit = |index: usize| {

@@ -1,6 +1,7 @@
 //! Finds the name that a user has probably meant.
 
-/// Counts the letters that have to be added, removed, replaced or swapped to turn one name into another. Case is ignored.
+/// Counts the letters that have to be added, removed, replaced or swapped to turn one name into
+/// another. Case is ignored.
 pub fn typos(one: &str, other: &str) -> usize {
     strsim::damerau_levenshtein(&one.to_lowercase(), &other.to_lowercase())
 }
@@ -21,7 +22,8 @@ pub fn nearest_within<'k>(
 
 /// Returns whether a name is a known one in another spelling, or with one wrong letter.
 ///
-/// A different final digit or `s` is no typo: `line2` and `refunds` are other fields than `line1` and `refund`.
+/// A different final digit or `s` is no typo: `line2` and `refunds` are other fields than `line1`
+/// and `refund`.
 pub fn looks_like_typo(name: &str, known: &str) -> bool {
     const MIN_LEN: usize = 5;
     let stem = |text: &str| {

@@ -1,10 +1,12 @@
-//! Escapes characters with which a sender's text could command a terminal, forge a line, or reorder the text around it.
+//! Escapes characters with which a sender's text could command a terminal, forge a line, or reorder
+//! the text around it.
 //!
 //! This is only for display. What is stored and delivered is never changed.
 
 use std::borrow::Cow;
 
-/// Returns whether a character is a control, a bidirectional mark or a line separator. Newline and tab are safe.
+/// Returns whether a character is a control, a bidirectional mark or a line separator.
+/// Newline and tab are safe.
 pub fn is_unsafe(character: char) -> bool {
     match character {
         '\n' | '\t' => false,
@@ -33,7 +35,8 @@ pub fn escape_line(text: &str) -> Cow<'_, str> {
     })
 }
 
-/// Escapes the output of `serde_json`. It has unsafe characters only inside strings, so its value stays the same.
+/// Escapes the output of `serde_json`.
+/// It has unsafe characters only inside strings, so its value stays the same.
 pub fn escape_json(json: &str) -> Cow<'_, str> {
     replace(json, is_unsafe, |character| {
         format!("\\u{:04x}", u32::from(character))

@@ -1,6 +1,7 @@
 //! The declaration of every warning. `docs/reference/warnings.md` is generated from it.
 //!
-//! A code never changes its meaning. A new one goes at the end, with `strict: OnlyAll` unless it is about a new key.
+//! A code never changes its meaning.
+//! A new one goes at the end, with `strict: OnlyAll` unless it is about a new key.
 
 use std::fmt;
 
@@ -148,7 +149,8 @@ warnings! {
         remedy: "Write `final = []` to retry after every 4xx status, or list the statuses that \
             must not be retried.",
     }
-    /// Events of several sources or tenants can reach one application under the same `Idempotency-Key`.
+    /// Events of several sources or tenants can reach one application under the same
+    /// `Idempotency-Key`.
     SharedIdempotencyKey {
         strict: Always, found_by: Settings, shown_by: [Check],
         meaning: "Events of several sources or tenants are forwarded to the same host and port, \
@@ -157,7 +159,8 @@ warnings! {
         remedy: "Write [`idempotency_key = \"scoped\"`](effects.md#the-key). Accept the warning if \
             the senders never use the same id.",
     }
-    /// A forward or an HTTP destination has no `header_encoding`, so ids outside of ASCII may arrive garbled.
+    /// A forward or an HTTP destination has no `header_encoding`, so ids outside of ASCII may
+    /// arrive garbled.
     ImplicitHeaderEncoding {
         strict: Always, found_by: Settings, shown_by: [Check],
         meaning: "A forward or an `http` destination does not set `header_encoding`. Ids with \
@@ -192,7 +195,8 @@ warnings! {
         remedy: "Remove that event type from `when`. Accept the warning if running twice does no \
             harm.",
     }
-    /// A type in `when` has leading or trailing whitespace, or an invisible or typographic character.
+    /// A type in `when` has leading or trailing whitespace, or an invisible or typographic
+    /// character.
     OddEventType {
         strict: Always, found_by: Settings, shown_by: [Check],
         meaning: "An event type in `when` has leading or trailing whitespace, or an invisible or \
@@ -273,7 +277,8 @@ warnings! {
             that arrives after a newer event.",
         remedy: "[Set `order`](effects.md#sql) to `\"none\"` or `\"latest_wins\"`.",
     }
-    /// An `sql` effect has no `no_row`, so its update or delete is lost if the row does not exist yet.
+    /// An `sql` effect has no `no_row`, so its update or delete is lost if the row does not exist
+    /// yet.
     ImplicitNoRow {
         strict: FromEdition2, found_by: Effects, shown_by: [Check],
         meaning: "An `sql` effect does not set `no_row`. If the row that it updates or deletes \
@@ -389,7 +394,8 @@ warnings! {
             hide ids, so the value is visible in the console, the API and the logs.",
         remedy: "Use another field for the id, or accept the warning.",
     }
-    /// A setting waits until no node of an earlier version runs, or a change of the tables was postponed.
+    /// A setting waits until no node of an earlier version runs, or a change of the tables was
+    /// postponed.
     UnfinishedUpgrade {
         strict: FromEdition2, found_by: Connection, shown_by: [Check, Doctor, Serve],
         meaning: "A step of an [upgrade](../run/upgrade/0.1.2.md) is still open. Either \
@@ -416,7 +422,8 @@ warnings! {
             `status_detail_at`, so events get no [detail code](codes.md#details).",
         remedy: "Run [the grant script](../run/database-roles.md) again.",
     }
-    /// A configuration without `store.schema` uses one set of Sekali's tables, and that key has placed another.
+    /// A configuration without `store.schema` uses one set of Sekali's tables, and that key has
+    /// placed another.
     SecondSet {
         strict: OnlyAll, found_by: Connection, shown_by: [Check, Doctor, Serve],
         meaning: "Sekali's tables exist in two schemas of the database, for example `sekali` and \
@@ -585,7 +592,8 @@ warnings! {
         remedy: "Use the object's id as the key. Accept the warning if the table is meant to be a \
             log of events.",
     }
-    /// An amount in minor units goes into a column with decimals unconverted, or one in whole units is converted.
+    /// An amount in minor units goes into a column with decimals unconverted, or one in whole units
+    /// is converted.
     WrongUnits {
         strict: OnlyAll, found_by: Tables, shown_by: [Check, Serve],
         meaning: "An amount would be stored in the wrong unit. Either an amount in minor units, \
@@ -611,7 +619,8 @@ warnings! {
         remedy: "Handle only one of the two types. Or first insert the payment's id into a ledger \
             table, and set `only_if_changed = true`.",
     }
-    /// A source has several secrets and takes its tenant from the URL, so any tenant can sign for another.
+    /// A source has several secrets and takes its tenant from the URL, so any tenant can sign for
+    /// another.
     TenantFromUrl {
         strict: OnlyAll, found_by: Settings, shown_by: [Check],
         meaning: "A source has several secrets, and reads the tenant from the URL. Every secret is \

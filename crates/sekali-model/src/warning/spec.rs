@@ -5,8 +5,9 @@
 pub struct WarningSpec {
     /// Which form of `check --strict` fails on the warning.
     pub strict: Strictness,
-    /// The search that finds the warning, which also says what [has to be read](WarningSearch::needs). If the config file alone
-    /// shows some cases, [`WarningSearch::Effects`] may find those too.
+    /// The search that finds the warning, which also says what [has to be
+    /// read](WarningSearch::needs). If the config file alone shows some cases,
+    /// [`WarningSearch::Effects`] may find those too.
     pub found_by: WarningSearch,
     /// The commands that show the warning.
     pub shown_by: &'static [WarningCommand],
@@ -18,12 +19,13 @@ pub struct WarningSpec {
 
 /// Which form of `check --strict` fails for a warning.
 ///
-/// Users start Sekali with `check --strict && serve`, so a new code must not stop a configuration that worked before an upgrade.
-/// That is why a code that an older file can cause gets neither `Always` nor `FromEdition2`.
+/// Users start Sekali with `check --strict && serve`, so a new code must not stop a configuration
+/// that worked before an upgrade. That is why a code that an older file can cause gets neither
+/// `Always` nor `FromEdition2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
-    /// Plain `--strict` fails for it. These are the codes of 0.1.1, and those that no older file can cause: `guess`, and the
-    /// warnings about a key that came with them.
+    /// Plain `--strict` fails for it. These are the codes of 0.1.1, and those that no older file
+    /// can cause: `guess`, and the warnings about a key that came with them.
     Always,
     /// Plain `--strict` fails for it if the file has edition 2. These are the codes of 0.1.2.
     FromEdition2,
@@ -44,12 +46,14 @@ pub enum WarningCommand {
     Reload,
 }
 
-/// A check that finds several kinds of warning at once. A command runs it only if it shows one of them.
+/// A check that finds several kinds of warning at once.
+/// A command runs it only if it shows one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WarningSearch {
     /// Reads single settings: `Config::warnings` in `sekali-node`.
     Settings,
-    /// Compares effects with each other and with their presets: `Sources::risks` in `sekali-engine`.
+    /// Compares effects with each other and with their presets: `Sources::risks` in
+    /// `sekali-engine`.
     Effects,
     /// Happens while the database is opened: `Store::warnings` in `sekali-db`.
     Connection,
@@ -57,9 +61,11 @@ pub enum WarningSearch {
     Tables,
     /// Reads the role's grants and the foreign keys: `row_order_warnings` in `sekali-status`.
     Catalog,
-    /// Compares the largest body with the database's limit: `Config::oversized_bodies` in `sekali-node`.
+    /// Compares the largest body with the database's limit: `Config::oversized_bodies` in
+    /// `sekali-node`.
     PacketSize,
-    /// Checks the settings for imports and fetches: `cli::check::providers::check` in `sekali-server`.
+    /// Checks the settings for imports and fetches: `cli::check::providers::check` in
+    /// `sekali-server`.
     Providers,
     /// Plans the effects of the newest events again: `event_warnings` in `sekali-status`.
     RecentEvents,

@@ -1,11 +1,14 @@
 //! Sends the alert about an outage of the database without the queue, which is in that database.
 //!
-//! This is best effort. Only HTTP destinations get the alert, each node sends its own, and a node that stops forgets it.
+//! This is best effort. Only HTTP destinations get the alert, each node sends its own, and a node
+//! that stops forgets it.
 //!
-//! Once the database is back, [`Alerts::check`] stores the alert. The usual path then sends its resolution, with retries.
+//! Once the database is back, [`Alerts::check`] stores the alert.
+//! The usual path then sends its resolution, with retries.
 //!
-//! Example: the disk is full from 10:00:00 to 10:05:00. At 10:00:30 the node posts `store_unavailable.raised` to the chat. After
-//! 10:05:00 it stores that alert without sending it again, and then queues `store_unavailable.resolved`.
+//! Example: the disk is full from 10:00:00 to 10:05:00. At 10:00:30 the node posts
+//! `store_unavailable.raised` to the chat. After 10:05:00 it stores that alert without sending it
+//! again, and then queues `store_unavailable.resolved`.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,7 +32,8 @@ pub(super) struct DirectAlertState(Mutex<SharedState>);
 
 #[derive(Default)]
 struct SharedState {
-    /// The number of the latest stored alert about an outage, as of the last check that could read it.
+    /// The number of the latest stored alert about an outage, as of the last check that could read
+    /// it.
     last_number: i64,
     unstored: Option<UnstoredAlert>,
 }
@@ -60,9 +64,11 @@ impl DirectAlertState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the alert that has to be stored so that a resolution follows the direct one, and whether its effects are complete.
+    /// Returns the alert that has to be stored so that a resolution follows the direct one, and
+    /// whether its effects are complete.
     ///
-    /// There is none if a stored alert already covers the outage. Another node may have stored that.
+    /// There is none if a stored alert already covers the outage.
+    /// Another node may have stored that.
     pub(super) fn to_store(&self, sent: &SentAlerts, now_ms: i64) -> Option<(Alert, bool)> {
         let key = outage_key();
         let (number, last) = match sent.get(&key) {
@@ -83,7 +89,8 @@ impl DirectAlertState {
 }
 
 impl Alerts {
-    /// Sends an alert for each outage of the database that lasts long enough, until the future is dropped.
+    /// Sends an alert for each outage of the database that lasts long enough, until the future is
+    /// dropped.
     pub(super) async fn watch_outages(&self, state: &DirectAlertState) {
         let report = self.node.report();
         let mut current: Option<OutageProgress> = None;
@@ -118,7 +125,8 @@ impl Alerts {
         progress: &mut OutageProgress,
         state: &DirectAlertState,
     ) -> Result<()> {
-        // The number may be out of date, so the id also has the outage's start. A receiver that drops known ids then keeps this one.
+        // The number may be out of date, so the id also has the outage's start.
+        // A receiver that drops known ids then keeps this one.
         let known = SentAlerts::from([(outage_key(), (state.lock().last_number, None))]);
         let now_ms = Clock::System.now_ms();
         let mut raised = alert(&outage_key(), AlertState::Raised, &outage, &known, now_ms);

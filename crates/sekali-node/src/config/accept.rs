@@ -22,7 +22,8 @@ impl CheckConfig {
 
     /// Returns whether the user has accepted a warning.
     ///
-    /// A warning about a guess is never accepted, because that would also hide the guesses of the next `init --add`.
+    /// A warning about a guess is never accepted, because that would also hide the guesses of the
+    /// next `init --add`.
     pub fn accepts(&self, warning: &Warning) -> bool {
         if warning.code == WarningCode::Guess {
             return false;
@@ -37,7 +38,8 @@ impl CheckConfig {
     }
 }
 
-/// `"code"` accepts every warning of a kind. `"code:effect"` and `{ code = …, effect = … }` accept those about one effect.
+/// `"code"` accepts every warning of a kind.
+/// `"code:effect"` and `{ code = …, effect = … }` accept those about one effect.
 #[derive(Clone, Debug)]
 struct AcceptedWarnings(AcceptEntry);
 

@@ -36,8 +36,8 @@ impl Config {
     /// `/events/*/email` also hides `/email`. With `map.inner`, a path may start at the inner
     /// document, so with the preset `aws-sns`, `/email` also hides `/Message/email`.
     ///
-    /// Like every private path, an added one applies to all sources. It may hide too much in another
-    /// source that has a field of the same name, but never too little.
+    /// Like every private path, an added one applies to all sources. It may hide too much in
+    /// another source that has a field of the same name, but never too little.
     pub(super) fn add_forms_of_private_paths(&mut self) {
         let Some(admin) = &mut self.admin else {
             return;

@@ -48,7 +48,8 @@ impl Config {
     /// Returns the settings of the health check. Without `[alerts]`, the default thresholds apply.
     pub fn health(&self) -> HealthSettings {
         let alerts = self.alerts.clone().unwrap_or_default();
-        // `status` may run without the variable of a forward's URL, and must still see the source's effects.
+        // `status` may run without the variable of a forward's URL, and must still see the source's
+        // effects.
         let watched = |source| {
             self.with_placeholders(source)
                 .as_ref()
@@ -100,7 +101,8 @@ impl Config {
         let config = json!({
             "id": ALERTS,
             "unsigned": true,
-            // Two nodes that emit the same alert may have different times and counts. That must count as a duplicate, not a variant.
+            // Two nodes that emit the same alert may have different times and counts.
+            // That must count as a duplicate, not a variant.
             "volatile": ["/timestamp", "/text", "/detail", "/data"],
             "map": {
                 "event_id": "/id",

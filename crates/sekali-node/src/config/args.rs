@@ -31,8 +31,8 @@ impl ConfigArgs {
         Config::load(path.as_deref()).inspect(|config| config.worker.filter_sandbox().enable())
     }
 
-    /// Reloads the configuration of a running server. An empty file is an error: a pipe is empty on the second read,
-    /// and that must not remove every source.
+    /// Reloads the configuration of a running server. An empty file is an error: a pipe is empty on
+    /// the second read, and that must not remove every source.
     pub fn reload(&self) -> anyhow::Result<Config> {
         let config = self.load_quietly().inspect(log_env_file)?;
         anyhow::ensure!(
@@ -42,8 +42,8 @@ impl ConfigArgs {
         Ok(config)
     }
 
-    /// Loads the configuration and warns if `source` is not in it, so a typo does not look like a source without
-    /// events.
+    /// Loads the configuration and warns if `source` is not in it, so a typo does not look like a
+    /// source without events.
     pub fn load_for_source(&self, source: Option<&str>) -> anyhow::Result<Config> {
         let config = self.load()?;
         if let Some(warning) = source.and_then(|id| config.unknown_source_note(id)) {

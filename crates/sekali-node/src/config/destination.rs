@@ -1,4 +1,5 @@
-//! The `[[destination]]` tables, and the destinations built from them. [`target`] has what depends on the kind.
+//! The `[[destination]]` tables, and the destinations built from them.
+//! [`target`] has what depends on the kind.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -42,7 +43,8 @@ pub(crate) enum OnDead {
     Block,
 }
 
-/// A `[[destination]]` table as it is written. It is flat, so that the parser can name the line of every wrong key.
+/// A `[[destination]]` table as it is written.
+/// It is flat, so that the parser can name the line of every wrong key.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DestinationConfig {
@@ -112,7 +114,8 @@ impl DestinationConfig {
         }
     }
 
-    /// Returns the settings of the destination's kind. Fails if a key is set that this kind does not have.
+    /// Returns the settings of the destination's kind.
+    /// Fails if a key is set that this kind does not have.
     fn target(&self) -> Result<DestinationTarget, InvalidKey> {
         let mut rest = self.clone();
         let target = DestinationTarget::take(self.kind, &mut rest);
@@ -235,14 +238,16 @@ impl Config {
             .any(|to| to.id == id && matches!(to.kind, DestinationKind::App))
     }
 
-    /// Returns whether a destination answers a message only after processing it, unlike a broker or a file.
+    /// Returns whether a destination answers a message only after processing it, unlike a broker or
+    /// a file.
     pub fn is_called(&self, id: &str) -> bool {
         self.destination.iter().any(|to| {
             to.id == id && matches!(to.kind, DestinationKind::App | DestinationKind::Http)
         })
     }
 
-    /// Builds one destination, all of whose requests go through the caller's client. `client` gets the destination's `ca_file`.
+    /// Builds one destination, all of whose requests go through the caller's client.
+    /// `client` gets the destination's `ca_file`.
     pub fn destination_through(
         &self,
         id: &str,
@@ -254,7 +259,8 @@ impl Config {
             name: id.to_owned(),
         })?;
 
-        // `ca_file` is removed, because a destination with that key would create its own client and ignore the caller's.
+        // `ca_file` is removed, because a destination with that key would create its own client and
+        // ignore the caller's.
         let ca_file = to.ca_file.take().map(|path| self.resolver.path(path));
         to.build(self, &client(ca_file))
             .map_err(|invalid| to.error(invalid))
@@ -289,7 +295,8 @@ impl Config {
         written.map(build).transpose()
     }
 
-    /// Returns the destinations for a process that only queues messages. They cannot send, and need no secrets.
+    /// Returns the destinations for a process that only queues messages.
+    /// They cannot send, and need no secrets.
     pub(super) fn destinations_for_queueing(&self) -> Vec<Destination> {
         let queue = |to: &DestinationConfig| Destination {
             in_order: to.order == MessageOrder::Entity,

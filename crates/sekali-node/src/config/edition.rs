@@ -1,4 +1,5 @@
-//! The line `edition = 2`: the defaults that it fills in, and what it would change for a file without it.
+//! The line `edition = 2`: the defaults that it fills in, and what it would change for a file
+//! without it.
 
 use sekali_model::edition::Edition;
 use sekali_model::order::EffectOrder;
@@ -9,7 +10,8 @@ use sekali_verify::Preset;
 use super::Config;
 
 impl Config {
-    /// Fills in the defaults of the file's edition, so that the code that reads a setting does not depend on the edition.
+    /// Fills in the defaults of the file's edition, so that the code that reads a setting does not
+    /// depend on the edition.
     pub(super) fn apply_edition(&mut self) {
         if self.edition < Edition::Second {
             return;

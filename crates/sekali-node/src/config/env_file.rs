@@ -1,7 +1,8 @@
 //! Parses a `.env` file.
 //!
-//! The file often belongs to an application too, so a line that cannot be read is an error only for its own variable. No
-//! error quotes a value. The `dotenvy` crate is not used, because it guarantees neither, and silently drops the `$word` in a password.
+//! The file often belongs to an application too, so a line that cannot be read is an error only for
+//! its own variable. No error quotes a value. The `dotenvy` crate is not used, because it
+//! guarantees neither, and silently drops the `$word` in a password.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -71,8 +72,8 @@ fn value(text: &str) -> Result<(String, &str), &'static str> {
 
 /// Returns whether a value looks as if its author expects shell expansion.
 ///
-/// A `$` within a password is literal. But a value of only `$OTHER` is meant as a reference. Taken literally, it would be a secret
-/// that anyone can guess.
+/// A `$` within a password is literal. But a value of only `$OTHER` is meant as a reference.
+/// Taken literally, it would be a secret that anyone can guess.
 fn needs_expansion(value: &str) -> bool {
     let is_name = |name: &str| {
         name.bytes()

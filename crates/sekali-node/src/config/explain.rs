@@ -2,7 +2,8 @@
 
 use sekali_model::text::spelling::nearest_within;
 
-/// Describes a character and its fix, if it is one that is typically pasted from a web page or a word processor.
+/// Describes a character and its fix, if it is one that is typically pasted from a web page or a
+/// word processor.
 pub(super) fn pasted(character: char) -> Option<&'static str> {
     match character {
         '“' | '”' | '„' | '‘' | '’' | '‚' | '«' | '»' => {
@@ -30,7 +31,8 @@ fn pasting_mistake(line: &str) -> Option<String> {
         .find_map(|(character, column)| Some(format!("column {column} has {}", pasted(character)?)))
 }
 
-/// Finds a table name written in the plural. The parser would only fail later, at one of its subtables.
+/// Finds a table name written in the plural.
+/// The parser would only fail later, at one of its subtables.
 fn plural_table(text: &str) -> Option<(usize, String)> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let tables = ["source", "destination", "source.effect", "alerts.effect"];
@@ -75,7 +77,8 @@ fn remedy(message: &str, line: &str) -> String {
     }
 }
 
-/// Describes a parse error with its line number. For an unknown key, suggests the closest known one.
+/// Describes a parse error with its line number.
+/// For an unknown key, suggests the closest known one.
 pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String {
     if let Some((line, problem)) = plural_table(text) {
         return format!("{name}:{line}: {problem}");

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use super::Config;
 
-/// An address as it is written in the file. It may be a bare port, because that is all that hosting platforms provide.
+/// An address as it is written in the file.
+/// It may be a bare port, because that is all that hosting platforms provide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ListenAddress {
     Port(u16),
@@ -43,7 +44,8 @@ impl FromStr for ListenAddress {
 }
 
 impl Config {
-    /// Returns the address that receives webhooks. A bare port listens on all interfaces, since a platform's proxy is on another host.
+    /// Returns the address that receives webhooks.
+    /// A bare port listens on all interfaces, since a platform's proxy is on another host.
     pub fn listen(&self) -> anyhow::Result<SocketAddr> {
         let listen = self.value("server.listen", &self.server.listen)?;
         Ok(listen.or_on(Ipv4Addr::UNSPECIFIED))
@@ -55,7 +57,8 @@ impl Config {
         Ok(listen.or_on(Ipv4Addr::LOCALHOST))
     }
 
-    /// Returns the address of the console and the API, if they are enabled. A bare port listens only on localhost.
+    /// Returns the address of the console and the API, if they are enabled.
+    /// A bare port listens only on localhost.
     pub(crate) fn admin_listen(&self) -> anyhow::Result<Option<SocketAddr>> {
         let Some(admin) = &self.admin else {
             return Ok(None);

@@ -3,7 +3,8 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Returns the line of a setting such as `source.orders.effect[0].statements[1]`, or of its closest existing parent.
+/// Returns the line of a setting such as `source.orders.effect[0].statements[1]`, or of its closest
+/// existing parent.
 pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
     let root = DeTable::parse(text).ok()?;
     let (kind, rest) = field.split_once('.')?;
@@ -74,8 +75,8 @@ fn child<'v, 'i>(value: &'v Spanned<DeValue<'i>>, step: &str) -> Option<&'v Span
     }
 }
 
-/// Finds the list item whose id starts `path`, and returns the rest of the path. Ids may contain dots, so the longest
-/// match wins.
+/// Finds the list item whose id starts `path`, and returns the rest of the path.
+/// Ids may contain dots, so the longest match wins.
 fn named<'v, 'i, 'p>(
     list: &'v Spanned<DeValue<'i>>,
     path: &'p str,

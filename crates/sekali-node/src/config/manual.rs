@@ -1,7 +1,9 @@
-//! Generates the tables of `docs/reference/configuration.md` from the template, and compares the template with the parser.
+//! Generates the tables of `docs/reference/configuration.md` from the template, and compares the
+//! template with the parser.
 //!
 //! To document a key, add `# key = value  # meaning` to `config.default.toml`, and run these tests with `SEKALI_WRITE_DOCS=1`.
-//! If the value is only an example, start the meaning with `(required)`, `(unset)` or `(default: …)`.
+//! If the value is only an example, start the meaning with `(required)`, `(unset)` or
+//! `(default: …)`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +16,8 @@ const PAGE: &str = concat!(
     "/../../docs/reference/configuration.md"
 );
 
-/// The keys whose values describe a provider. A separate page documents the keys inside those values.
+/// The keys whose values describe a provider.
+/// A separate page documents the keys inside those values.
 const DESCRIPTIONS: [&str; 4] = ["scheme", "handshake", "batch_when", "description"];
 
 /// Lists the template's headers and the settings that have a comment, each as TOML and its comment.
@@ -33,7 +36,8 @@ fn rows(name: &str) -> String {
     let mut rows = String::new();
     for (code, comment) in lines() {
         let Some((key, value)) = code.split_once(" = ") else {
-            // Only three parts name the table. The fourth, as in `source.effect.columns.total`, is a name that the user chooses.
+            // Only three parts name the table.
+            // The fourth, as in `source.effect.columns.total`, is a name that the user chooses.
             table = Vec::from_iter(code.trim_matches(['[', ']']).split('.').take(3)).join(".");
             continue;
         };
@@ -86,7 +90,8 @@ fn the_reference_has_the_keys_of_the_template() {
     }
 }
 
-/// Returns the keys that the parser accepts in the table that has the key `?`. They are read from the parser's error.
+/// Returns the keys that the parser accepts in the table that has the key `?`.
+/// They are read from the parser's error.
 fn expected_keys(document: Value) -> Vec<String> {
     let error = serde_json::from_value::<Config>(document).err();
     let error = error.map(|error| error.to_string()).unwrap_or_default();
@@ -99,12 +104,14 @@ fn expected_keys(document: Value) -> Vec<String> {
         .collect()
 }
 
-/// The keys that the template shows for each kind of table. A kind is identified by the keys that the parser accepts in it.
+/// The keys that the template shows for each kind of table.
+/// A kind is identified by the keys that the parser accepts in it.
 type ShownKeys = BTreeMap<Vec<String>, BTreeSet<String>>;
 
 /// Collects the keys in a value of the template, and in all values below it.
 ///
-/// `place` builds a document that contains only its argument, at the position that `value` has in the template.
+/// `place` builds a document that contains only its argument, at the position that `value` has in
+/// the template.
 fn visit(value: &Value, place: &dyn Fn(Value) -> Value, shown: &mut ShownKeys) {
     let keys = shown
         .entry(expected_keys(place(json!({ "?": 0 }))))

@@ -6,7 +6,8 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct MetricsConfig {
-    /// Whether the histogram of timestamp drift has buckets below zero. OpenMetrics forbids that in a histogram with a sum.
+    /// Whether the histogram of timestamp drift has buckets below zero.
+    /// OpenMetrics forbids that in a histogram with a sum.
     pub(super) negative_buckets: Option<bool>,
 }
 

@@ -1,4 +1,5 @@
-//! Builds the components that call the providers' APIs: reconcilers, importers, fetchers and endpoint checks.
+//! Builds the components that call the providers' APIs: reconcilers, importers, fetchers and
+//! endpoint checks.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -160,7 +161,8 @@ impl ProviderSource<'_> {
             .map_err(|error| self.config.placed(error))
     }
 
-    /// Builds the endpoint check, if the source has an `api` table and the provider's API can show webhook endpoints.
+    /// Builds the endpoint check, if the source has an `api` table and the provider's API can show
+    /// webhook endpoints.
     pub fn endpoint_check(&self) -> anyhow::Result<Option<EndpointCheck>> {
         if self.settings.api.is_none() || self.source.objects.endpoint.is_none() {
             return Ok(None);
@@ -206,7 +208,8 @@ impl ProviderSource<'_> {
         Ok(schedules)
     }
 
-    /// Validates the source's `api`, `reconcile` and `import` tables, by building everything that uses them.
+    /// Validates the source's `api`, `reconcile` and `import` tables, by building everything that
+    /// uses them.
     pub fn check(&self) -> anyhow::Result<()> {
         let SourceDefinition { api, reconcile, .. } = self.settings;
         let objects = &self.source.objects;

@@ -1,7 +1,8 @@
 //! Resolves `env:NAME` and `file:PATH`.
 //!
-//! The variables of `env_file` belong to one configuration, and never enter the process's environment. So a failed reload
-//! changes none of them, and the file cannot set a variable that the configuration does not name.
+//! The variables of `env_file` belong to one configuration, and never enter the process's
+//! environment. So a failed reload changes none of them, and the file cannot set a variable that
+//! the configuration does not name.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -19,7 +20,8 @@ const USUAL_FILES: [&str; 2] = [".env", ".env.local"];
 const PASTED_SECRET: &str = "the variable after `env:` is not set. Its name is not shown, because it looks like a secret; \
     put the secret into a variable, and write that variable's name, such as \"env:API_KEY\"";
 
-/// Resolves the references of one config file. `Resolver::default()` resolves those in command-line options.
+/// Resolves the references of one config file.
+/// `Resolver::default()` resolves those in command-line options.
 #[derive(Clone, Default)]
 pub(crate) struct Resolver {
     /// The config file's folder.
@@ -30,7 +32,8 @@ pub(crate) struct Resolver {
 #[derive(Clone)]
 struct EnvFile {
     path: PathBuf,
-    /// The file's variables that the configuration names and the environment lacks, or why the file could not be read.
+    /// The file's variables that the configuration names and the environment lacks, or why the file
+    /// could not be read.
     supplied: Result<EnvEntries, String>,
 }
 
@@ -41,7 +44,8 @@ impl fmt::Debug for Resolver {
 }
 
 impl Resolver {
-    /// Reads `env_file` if the environment lacks a variable that `document` names. A host that sets them all needs no file.
+    /// Reads `env_file` if the environment lacks a variable that `document` names.
+    /// A host that sets them all needs no file.
     pub(super) fn new(folder: &Path, env_file: Option<&Path>, document: &Value) -> Self {
         let env_file = env_file.map(|name| {
             let path = folder.join(name);
@@ -66,7 +70,8 @@ impl Resolver {
             .then(|| format!("read {} from {}", names.join(", "), file.path.display()))
     }
 
-    /// Reads a variable from the environment, or else from `env_file`. The error says where it was looked for.
+    /// Reads a variable from the environment, or else from `env_file`.
+    /// The error says where it was looked for.
     pub(super) fn variable(&self, name: &str) -> Result<String, String> {
         if let Some(value) = environment(name) {
             return Ok(value);
@@ -89,7 +94,8 @@ impl Resolver {
         Err(problem + &self.hint(name).unwrap_or_default())
     }
 
-    /// Returns a hint if one of [`USUAL_FILES`] has the variable, beside the config file or in the current folder.
+    /// Returns a hint if one of [`USUAL_FILES`] has the variable, beside the config file or in the
+    /// current folder.
     fn hint(&self, name: &str) -> Option<String> {
         let folder = self.folder.as_ref()?;
         let current = std::env::current_dir().unwrap_or_default();
@@ -148,7 +154,8 @@ impl Resolver {
     }
 }
 
-/// Returns whether someone has probably pasted a secret in place of its variable's name. Errors end up in logs and tickets.
+/// Returns whether someone has probably pasted a secret in place of its variable's name.
+/// Errors end up in logs and tickets.
 fn looks_like_secret(name: &str) -> bool {
     const KEY_PREFIXES: [&str; 4] = ["whsec_", "k_live_", "k_test_", "Mid-server-"];
     let has_key_prefix = KEY_PREFIXES.iter().any(|prefix| name.contains(prefix));

@@ -1,4 +1,5 @@
-//! Compares two config files for a reload: whether they differ at all, and whether they differ in settings that need a restart.
+//! Compares two config files for a reload: whether they differ at all, and whether they differ in
+//! settings that need a restart.
 
 use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
@@ -27,7 +28,8 @@ const STARTUP_ONLY: &[&str] = &[
 /// Lists the settings that differ between two configurations and need a restart.
 pub(super) fn needs_restart(new: &Config, former: &Config) -> Vec<&'static str> {
     let documents = [new, former].map(Config::document);
-    // A setting with the same text may still have changed, because `env_file` can give its variable another value.
+    // A setting with the same text may still have changed, because `env_file` can give its variable
+    // another value.
     let has_changed =
         |name: &str| new.resolver.variable(name).ok() != former.resolver.variable(name).ok();
     let differs = |setting: &&str| {
@@ -61,7 +63,8 @@ fn digest_without(text: &str, settings: &[&str]) -> String {
             };
         }
 
-        // A table that had only removed settings must give the same digest as a file without that table.
+        // A table that had only removed settings must give the same digest as a file without that
+        // table.
         table.retain(|_, value| {
             settings.is_empty() || !value.as_table().is_some_and(Table::is_empty)
         });

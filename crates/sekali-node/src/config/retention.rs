@@ -70,9 +70,10 @@ impl Config {
             }
         }
 
-        // A signed time may be `tolerance` in the past and, by default, as far in the future. So a captured request verifies for
-        // twice the tolerance, and only the event's key shows that it is a duplicate. A preset's tolerance and `tolerance_future`
-        // are no errors here, since such files have always loaded. `longer_keys_ms` covers them.
+        // A signed time may be `tolerance` in the past and, by default, as far in the future. So a
+        // captured request verifies for twice the tolerance, and only the event's key shows that it
+        // is a duplicate. A preset's tolerance and `tolerance_future` are no errors here, since
+        // such files have always loaded. `longer_keys_ms` covers them.
         for source in &self.source {
             let tolerance = source
                 .tolerance

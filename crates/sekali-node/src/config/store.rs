@@ -28,7 +28,8 @@ pub struct StoreConfig {
     pub(crate) connect_within: Option<Span>,
     /// Whether to accept a server that may lose commits when its machine crashes (false).
     pub allow_unsafe_durability: bool,
-    /// Safeguards that the server does not need, because its storage protects commits in another way.
+    /// Safeguards that the server does not need, because its storage protects commits in another
+    /// way.
     pub(crate) durable_without: Vec<Safeguard>,
     /// How a pooler at `url` shares its connections.
     pub(crate) pooler: Pooler,
@@ -38,7 +39,8 @@ pub struct StoreConfig {
     pub(crate) compression: Compression,
 }
 
-/// The SQLite files that this process has inspected, and may have open. Inspecting a file again would drop the process's locks on it.
+/// The SQLite files that this process has inspected, and may have open.
+/// Inspecting a file again would drop the process's locks on it.
 static INSPECTED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 impl Config {
@@ -50,7 +52,8 @@ impl Config {
         )
     }
 
-    /// Returns what the user should know and do if `store.url` names a database that is billed for the time it is awake.
+    /// Returns what the user should know and do if `store.url` names a database that is billed for
+    /// the time it is awake.
     pub fn serverless_warning(&self) -> Option<(&'static str, &'static str)> {
         const COST: &str = "store.url leads to Neon, and a running Sekali never lets a database sleep; by Neon's published limits, \
             its free plan then runs out around the 17th of each month, and stops the database for your application too";
@@ -120,7 +123,8 @@ impl Config {
         let path = self.resolver.path(path);
         let sql = files::read_to_string(&path)
             .with_context(|| format!("store.setup: could not read {}", path.display()));
-        // Windows editors begin a file with a byte order mark, which databases would try to parse as SQL.
+        // Windows editors begin a file with a byte order mark, which databases would try to parse
+        // as SQL.
         Ok(Some(sql?.trim_start_matches('\u{feff}').to_owned()))
     }
 }

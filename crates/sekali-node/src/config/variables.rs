@@ -1,4 +1,5 @@
-//! The settings that are not secret but may be written as `env:NAME`: addresses, URLs and a source's `environment`.
+//! The settings that are not secret but may be written as `env:NAME`: addresses, URLs and a
+//! source's `environment`.
 //!
 //! An unset variable is an error only for a command that needs its value.
 
@@ -44,8 +45,8 @@ impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for OrVariable<T> {
 impl Config {
     /// Parses a config file.
     ///
-    /// Each `environment = "env:NAME"` is first moved to `environment_variables`. The type of that key is part of the released API,
-    /// and cannot hold a variable's name.
+    /// Each `environment = "env:NAME"` is first moved to `environment_variables`.
+    /// The type of that key is part of the released API, and cannot hold a variable's name.
     pub(super) fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
         let mut document = DeTable::parse(text)?;
         let mut environment_variables = BTreeMap::new();
@@ -116,7 +117,8 @@ impl Config {
             .map_err(|_| invalid(format!("the variable {name} must be live, test or any")))
     }
 
-    /// Returns an error for each source whose `environment` refers to a variable that is unset or invalid.
+    /// Returns an error for each source whose `environment` refers to a variable that is unset or
+    /// invalid.
     pub fn unknown_environments(&self) -> impl Iterator<Item = Error> {
         self.source
             .iter()
@@ -146,7 +148,8 @@ impl Config {
         Ok(copy)
     }
 
-    /// Like [`Self::with_variables`], but replaces each URL whose variable is unset with a host name that never resolves.
+    /// Like [`Self::with_variables`], but replaces each URL whose variable is unset with a host
+    /// name that never resolves.
     ///
     /// `environment` gets no placeholder, because it decides which events are applied.
     pub(super) fn with_placeholders(

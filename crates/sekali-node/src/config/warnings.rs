@@ -1,4 +1,5 @@
-//! Warnings about settings that are valid but probably unintended. They need only the config file, and no database.
+//! Warnings about settings that are valid but probably unintended.
+//! They need only the config file, and no database.
 
 use std::time::Duration;
 
@@ -148,7 +149,8 @@ impl Config {
         })
     }
 
-    /// Warns of forwards whose idempotency keys can collide. URLs with the same host and port count as one application.
+    /// Warns of forwards whose idempotency keys can collide.
+    /// URLs with the same host and port count as one application.
     fn shared_keys(&self) -> impl Iterator<Item = Warning> {
         let unscoped = self.source.iter().filter_map(|source| {
             let forward = source.forward.as_ref()?;
@@ -183,7 +185,8 @@ impl Config {
         })
     }
 
-    /// Warns of sources that seem to have a secret for each tenant, although nothing ties a secret to its tenant.
+    /// Warns of sources that seem to have a secret for each tenant, although nothing ties a secret
+    /// to its tenant.
     fn tenants_from_urls(&self) -> impl Iterator<Item = Warning> {
         let is_in_url =
             |place: &&ValueSource| matches!(place, ValueSource::Tail(_) | ValueSource::Query(_));
@@ -286,7 +289,8 @@ impl Config {
         warnings
     }
 
-    /// Warns of event types with stray characters from pasting. No event has such a type, so they would never match.
+    /// Warns of event types with stray characters from pasting.
+    /// No event has such a type, so they would never match.
     fn odd_event_types(&self) -> impl Iterator<Item = Warning> {
         let is_odd = |text: &&String| {
             text.trim() != *text || text.chars().any(|character| pasted(character).is_some())
@@ -362,7 +366,8 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
                 types.join(", ")
             );
 
-            // Files with an effect for only these types pass `check --strict`, which fails for the other code.
+            // Files with an effect for only these types pass `check --strict`, which fails for the
+            // other code.
             let is_in_tenant = |event_type: &&str| source.repeats_only_in_tenant(event_type);
             let code = if types.iter().all(is_in_tenant) {
                 WarningCode::RepeatingInTenant
@@ -394,7 +399,8 @@ fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
         })
 }
 
-/// Warns if handlers run on an old revision of a preset. A later revision renames the entities, which loses the handlers' order.
+/// Warns if handlers run on an old revision of a preset.
+/// A later revision renames the entities, which loses the handlers' order.
 fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
     let message = "this source uses an old revision of its preset, whose entity ids differ from \
         the newest revision's. If you switch later, handlers lose the order of earlier events, and \

@@ -1,5 +1,5 @@
-//! Publishes to NATS JetStream. A message is delivered once a stream has stored it. Within its duplicate window, the
-//! stream drops repeats by message id.
+//! Publishes to NATS JetStream. A message is delivered once a stream has stored it.
+//! Within its duplicate window, the stream drops repeats by message id.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use super::{CaFile, decoded, metadata, with_timeout};
 /// Publishes to streams.
 pub(crate) struct Nats {
     servers: Vec<ServerAddr>,
-    /// A user and a password, or only a token. The login is removed from `servers`, because the client logs those addresses.
+    /// A user and a password, or only a token.
+    /// The login is removed from `servers`, because the client logs those addresses.
     login: Option<(String, Option<String>)>,
     ca: Option<CaFile>,
     timeout: Duration,

@@ -1,12 +1,14 @@
-//! Publishes to RabbitMQ. A message is delivered once the broker has routed it to a queue and confirmed it.
+//! Publishes to RabbitMQ. A message is delivered once the broker has routed it to a queue and
+//! confirmed it.
 //!
-//! A confirmation carries the message's sequence number on the channel, and may cover all earlier messages too. If the
-//! broker rejects a message, it closes the channel. The messages in flight are then retried on a new channel.
+//! A confirmation carries the message's sequence number on the channel, and may cover all earlier
+//! messages too. If the broker rejects a message, it closes the channel. The messages in flight are
+//! then retried on a new channel.
 //!
-//! During a memory or disk alarm the broker stops reading. When the alarm ends, it queues everything that was sent. A
-//! retry therefore waits for the unconfirmed copy instead of sending another. Heartbeats distinguish a blocked broker
-//! from a dead connection. The broker sends `connection.blocked` only to clients that ask for it, which amqprs cannot
-//! do.
+//! During a memory or disk alarm the broker stops reading. When the alarm ends, it queues
+//! everything that was sent. A retry therefore waits for the unconfirmed copy instead of sending
+//! another. Heartbeats distinguish a blocked broker from a dead connection. The broker sends
+//! `connection.blocked` only to clients that ask for it, which amqprs cannot do.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +31,8 @@ use super::{CaFile, decoded, metadata};
 const MAX_KEY_BYTES: usize = 255;
 /// RabbitMQ advises against shorter heartbeats, which end healthy connections under load.
 const MIN_HEARTBEAT_SECONDS: u16 = 5;
-/// If a confirmation is outstanding for this long, the channel is replaced. Its messages may then be delivered twice.
+/// If a confirmation is outstanding for this long, the channel is replaced.
+/// Its messages may then be delivered twice.
 const MAX_SILENCE: Duration = Duration::from_secs(3600);
 /// Nothing more is published while this many confirmations are overdue.
 const MAX_OVERDUE: usize = 1024;
@@ -39,7 +42,8 @@ const MAX_OVERDUE_BYTES: usize = 16 << 20;
 /// Publishes to an exchange.
 pub(crate) struct RabbitMq {
     broker: OpenConnectionArguments,
-    /// The URL without percent-decoding, for a password or vhost that really contains something like `%41`.
+    /// The URL without percent-decoding, for a password or vhost that really contains something
+    /// like `%41`.
     literal: Option<OpenConnectionArguments>,
     exchange: String,
     timeout: Duration,
@@ -182,7 +186,8 @@ impl RabbitMq {
 
     /// Returns whether few enough confirmations are overdue to publish another message.
     ///
-    /// Confirmations that arrived late pile up if no retry collects them. Above a limit, this drops them.
+    /// Confirmations that arrived late pile up if no retry collects them.
+    /// Above a limit, this drops them.
     fn make_room(&self) -> bool {
         let mut all = self.overdue();
         let is_outstanding = |overdue: &OverdueConfirm| overdue.confirmation.is_empty();
@@ -231,13 +236,15 @@ impl RabbitMq {
             return Answer::refused("the topic is longer than the 255 bytes of a routing key");
         }
 
-        // If an earlier attempt timed out, its copy may still be confirmed. This attempt waits for that before it sends another.
+        // If an earlier attempt timed out, its copy may still be confirmed.
+        // This attempt waits for that before it sends another.
         let mut pending = self
             .overdue()
             .remove(&message.id)
             .map(|overdue| overdue.confirmation);
         let sent = async {
-            // Dropping an unusable channel fails its unconfirmed messages, which ends the wait below.
+            // Dropping an unusable channel fails its unconfirmed messages, which ends the wait
+            // below.
             self.open.lock().await.take_if(|open| !open.is_usable());
             if let Some(earlier) = &mut pending
                 && let Ok(answer) = earlier.await
@@ -263,7 +270,8 @@ impl RabbitMq {
             return answer;
         }
 
-        // The attempt has timed out. If the message was published, its confirmation is kept for the retry.
+        // The attempt has timed out. If the message was published, its confirmation is kept for the
+        // retry.
         let Some(confirmation) = pending else {
             return Answer::unavailable(format!(
                 "the broker was not reached within {:?}",
@@ -362,7 +370,8 @@ impl ChannelCallback for ChannelListener {
             detail.push_str("; the login works, but Sekali declares nothing: declare the exchange and bind a queue to it");
         }
 
-        // A message is itself at fault only if it is too large. The reply text then contains its length, which identifies it.
+        // A message is itself at fault only if it is too large.
+        // The reply text then contains its length, which identifies it.
         let mut words = close
             .reply_text()
             .split(|character: char| !character.is_ascii_digit());

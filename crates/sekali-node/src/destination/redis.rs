@@ -74,7 +74,8 @@ impl Redis {
         if self.replicas == 0 {
             return Ok(0);
         }
-        // Half of the timeout, so that the answer arrives before the attempt ends. At least 1, because 0 would wait forever.
+        // Half of the timeout, so that the answer arrives before the attempt ends.
+        // At least 1, because 0 would wait forever.
         let ms = (self.timeout / 2).as_millis().max(1);
         redis::cmd("WAIT")
             .arg(self.replicas)
@@ -104,7 +105,8 @@ impl Redis {
         match added.await {
             Ok(copies) if copies >= self.replicas => Answer::taken(None),
             Ok(copies) => {
-                // Drop the connection. The `WAIT` commands of other messages would block it, one after the other.
+                // Drop the connection. The `WAIT` commands of other messages would block it, one
+                // after the other.
                 *self.connection.lock().await = None;
                 Answer::unavailable(format!(
                     "only {copies} of {} replicas confirmed the entry",

@@ -1,7 +1,8 @@
-//! Publishes to Amazon SQS. A message is delivered once the queue has accepted it. A FIFO queue keeps each entity's
-//! messages in order, and drops repeats within five minutes.
+//! Publishes to Amazon SQS. A message is delivered once the queue has accepted it.
+//! A FIFO queue keeps each entity's messages in order, and drops repeats within five minutes.
 //!
-//! Credentials come from the standard AWS chain: environment variables, profiles or the machine's role.
+//! Credentials come from the standard AWS chain: environment variables, profiles or the machine's
+//! role.
 
 use std::time::Duration;
 
@@ -109,7 +110,8 @@ impl Sqs {
         }
         let client = self.client.get_or_init(|| self.connect()).await;
 
-        // SQS accepts only text with certain characters. Any other body is sent as base64, and an attribute says so.
+        // SQS accepts only text with certain characters.
+        // Any other body is sent as base64, and an attribute says so.
         let text = std::str::from_utf8(&message.body)
             .ok()
             .filter(|text| text.chars().all(is_allowed));
@@ -165,7 +167,8 @@ fn region(host: &str) -> Option<Region> {
     Some(Region::new(region.to_owned()))
 }
 
-/// Returns the message group id, which identifies the entity. A FIFO queue keeps each group in order.
+/// Returns the message group id, which identifies the entity.
+/// A FIFO queue keeps each group in order.
 fn group(message: &Message) -> String {
     if message.entity_id.is_empty() {
         return message.id.clone();

@@ -1,4 +1,5 @@
-//! Divides the process's file descriptors between listeners, so that idle connections cannot take them all.
+//! Divides the process's file descriptors between listeners, so that idle connections cannot take
+//! them all.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -14,7 +15,8 @@ pub(crate) struct ConnectionLimits {
 const RESERVE: usize = 1024;
 
 impl ConnectionLimits {
-    /// Raises the process's soft limit as far as `wanted` needs, and logs it if that is not possible.
+    /// Raises the process's soft limit as far as `wanted` needs, and logs it if that is not
+    /// possible.
     pub(crate) fn of_process(wanted: usize) -> Self {
         let limit = getrlimit(Resource::Nofile);
         let needed = wanted.saturating_mul(3).saturating_add(RESERVE) as u64;
@@ -44,10 +46,11 @@ impl ConnectionLimits {
         limits
     }
 
-    /// Divides the descriptors. A quarter of them, from 64 to [`RESERVE`], is kept back, and the three listeners share the rest.
+    /// Divides the descriptors. A quarter of them, from 64 to [`RESERVE`], is kept back, and the
+    /// three listeners share the rest.
     ///
-    /// Example: of 1024 descriptors, 256 are kept back. If `wanted` is 4096, the internal listener and the console get 96 each, and
-    /// webhooks get 576.
+    /// Example: of 1024 descriptors, 256 are kept back. If `wanted` is 4096, the internal listener
+    /// and the console get 96 each, and webhooks get 576.
     fn within(descriptors: usize, wanted: usize) -> Self {
         let spare = descriptors.saturating_sub((descriptors / 4).clamp(64, RESERVE));
         let internal = (spare / 8)

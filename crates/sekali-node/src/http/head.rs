@@ -1,7 +1,8 @@
 //! Counts request heads (the request line and headers) against the memory budget.
 //!
-//! The HTTP library does not report how much of a head it has buffered. However, all bytes that it reads between an
-//! answer and the next request belong to a head, and it reads more only while the head is incomplete.
+//! The HTTP library does not report how much of a head it has buffered. However, all bytes that it
+//! reads between an answer and the next request belong to a head, and it reads more only while the
+//! head is incomplete.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,11 +12,12 @@ use std::task::{Context, Poll};
 use sekali_http::receive::{MemoryBudget, MemoryShare};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How much of a head is not counted, because every connection has a buffer of this size anyway. Providers' heads are smaller, so
-/// they are read even if the budget is used up.
+/// How much of a head is not counted, because every connection has a buffer of this size anyway.
+/// Providers' heads are smaller, so they are read even if the budget is used up.
 const FREE_BYTES: usize = 8 << 10;
 
-/// Measures the heads of one connection. The connection holds its share of the budget until it ends, as it does its buffer.
+/// Measures the heads of one connection.
+/// The connection holds its share of the budget until it ends, as it does its buffer.
 #[derive(Clone)]
 pub(super) struct HeadMeter(Arc<Mutex<MeterState>>);
 

@@ -29,7 +29,8 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
-    // The queue depth is read separately, so that it is still reported if the health check cannot read one of its tables.
+    // The queue depth is read separately, so that it is still reported if the health check cannot
+    // read one of its tables.
     let (depth, health) = tokio::join!(
         app.store.read(ReadDepth),
         Health::read_all(&app.store, &app.health)
@@ -58,7 +59,8 @@ pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
     app.metrics
         .set_stalls(&app.sources, |source| match &stalls {
             Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
-            // If a table cannot be read, workers cannot read the queue either. An unavailable or slow database has other alerts.
+            // If a table cannot be read, workers cannot read the queue either.
+            // An unavailable or slow database has other alerts.
             Err(error) => is_unreadable(error),
         });
 

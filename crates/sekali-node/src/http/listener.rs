@@ -25,7 +25,8 @@ use crate::tls::Tls;
 /// Failures to accept that are closer together than this are one outage, and are logged once.
 const ONE_OUTAGE: Duration = Duration::from_secs(60);
 
-/// A router, and the memory budget for request heads. Both can be replaced while connections are open.
+/// A router, and the memory budget for request heads.
+/// Both can be replaced while connections are open.
 #[derive(Clone, Default)]
 pub(crate) struct Routes(Arc<RwLock<(Router, Option<MemoryBudget>)>>);
 
@@ -112,7 +113,8 @@ impl Listener {
 
     async fn open(&self, stream: TcpStream, remote: SocketAddr, watcher: Watcher) {
         let within = self.config.header_timeout.into();
-        // Without this, a small answer would wait until the previous one is acknowledged (Nagle's algorithm).
+        // Without this, a small answer would wait until the previous one is acknowledged (Nagle's
+        // algorithm).
         let _ = stream.set_nodelay(true);
         // A client that never reads its answers loses its connection.
         let mut stream = TimeoutStream::new(stream);
@@ -127,8 +129,8 @@ impl Listener {
         }
     }
 
-    /// Serves HTTP until the connection ends. Errors are ignored: the client causes them, and requests are recorded
-    /// elsewhere.
+    /// Serves HTTP until the connection ends.
+    /// Errors are ignored: the client causes them, and requests are recorded elsewhere.
     async fn serve_connection(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,

@@ -1,7 +1,8 @@
-//! The pull API, from which external workers fetch messages. A worker leases messages, extends the leases while it
-//! works, and then acknowledges or fails each message.
+//! The pull API, from which external workers fetch messages. A worker leases messages, extends the
+//! leases while it works, and then acknowledges or fails each message.
 //!
-//! Every request is a JSON POST with the destination's secret as its bearer token. Errors have a stable `code`.
+//! Every request is a JSON POST with the destination's secret as its bearer token.
+//! Errors have a stable `code`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;

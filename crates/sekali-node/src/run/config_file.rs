@@ -1,4 +1,5 @@
-//! Watches the config file of a running server for changes. It only computes the file's digest, and never reads a pipe.
+//! Watches the config file of a running server for changes.
+//! It only computes the file's digest, and never reads a pipe.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::config::digest_of;
 
-/// How long a deploy may take from writing the file to reloading it. After that, the node reports that the file has changed.
+/// How long a deploy may take from writing the file to reloading it.
+/// After that, the node reports that the file has changed.
 const RELOAD_WITHIN: Duration = Duration::from_secs(15);
 
 /// A file's inode, size and modification time. They show a change without reading the file.

@@ -15,10 +15,11 @@ use sekali_status::watch::traffic::TrafficRecorder;
 
 use crate::config::Config;
 
-/// The time between two rounds. It is half of the minute that a chart's bar covers, so that each bar has a sample of the backlog.
+/// The time between two rounds. It is half of the minute that a chart's bar covers, so that each
+/// bar has a sample of the backlog.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// If this many rows are left to record, the next round starts sooner. Until they are recorded, every page of the console has to
-/// count those rows itself.
+/// If this many rows are left to record, the next round starts sooner.
+/// Until they are recorded, every page of the console has to count those rows itself.
 const BUSY_ROWS: i64 = 1_000;
 
 /// What a round has left for later rounds.
@@ -26,13 +27,15 @@ const BUSY_ROWS: i64 = 1_000;
 struct Unrecorded {
     /// The rows of the audit trail that are not summed up yet.
     rows: i64,
-    /// Whether messages wait. The chart of the backlog needs a sample in every minute for as long as they do.
+    /// Whether messages wait. The chart of the backlog needs a sample in every minute for as long
+    /// as they do.
     has_backlog: bool,
     /// Whether two nodes differ, and that will become a problem if it lasts.
     has_young_difference: bool,
 }
 
-/// Records until the future is dropped. Returns if the database role has no privileges on the history's tables.
+/// Records until the future is dropped.
+/// Returns if the database role has no privileges on the history's tables.
 pub(super) async fn record(store: Store, sources: Sources, config: Config) {
     let interval = config
         .alerts

@@ -17,10 +17,12 @@ const INTERVAL: Duration = Duration::from_secs(600);
 pub(super) const FIRST_DELAY: Duration = Duration::from_secs(60);
 /// How often all rows are scanned. The other runs continue from the previous cursor.
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-/// The most rows per table that one transaction deletes. It is small so that deliveries barely wait.
+/// The most rows per table that one transaction deletes.
+/// It is small so that deliveries barely wait.
 const BATCH_LEN: i64 = 500;
 
-/// Prunes periodically, starting after `first_delay`. Returns if the database role may not delete rows.
+/// Prunes periodically, starting after `first_delay`.
+/// Returns if the database role may not delete rows.
 pub(super) async fn prune(store: Store, config: Config, first_delay: Duration) {
     let mut ticks = tokio::time::interval_at(Instant::now() + first_delay, INTERVAL);
     let mut from = Cursor::default();

@@ -1,12 +1,13 @@
 //! Reloads the configuration on SIGHUP or `sekali reload`.
 //!
-//! `sekali reload` reaches a node through its row in `webhook_nodes`, so it needs no process id and works across machines. The
-//! command writes a request number, which the node reads with its next heartbeat. The node then answers in its report: `answered`
-//! is the number of the request, and `lag` says why the file is not in effect, if it is not.
+//! `sekali reload` reaches a node through its row in `webhook_nodes`, so it needs no process id and
+//! works across machines. The command writes a request number, which the node reads with its next
+//! heartbeat. The node then answers in its report: `answered` is the number of the request, and
+//! `lag` says why the file is not in effect, if it is not.
 //!
-//! If the new file is invalid, the old configuration stays. If the file is valid but its effects do not match their tables yet, it
-//! waits, and is loaded as soon as they do. No request is lost: connections stay open, and each request uses the configuration that
-//! is active when it arrives.
+//! If the new file is invalid, the old configuration stays. If the file is valid but its effects do
+//! not match their tables yet, it waits, and is loaded as soon as they do. No request is lost:
+//! connections stay open, and each request uses the configuration that is active when it arrives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +27,16 @@ use super::config_file::ConfigFile;
 use super::serving::{ProcessState, RunningServices};
 use crate::config::Config;
 
-/// How often the file is compared with the running configuration, and a waiting configuration is checked against the database.
+/// How often the file is compared with the running configuration, and a waiting configuration is
+/// checked against the database.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The SIGHUP handler, and the function that reads the configuration.
 pub struct Reload {
     hangup: Signal,
     read: Arc<dyn Fn() -> anyhow::Result<Config> + Send + Sync>,
-    /// The read in progress. It has its own thread, because reading a pipe can block and must not delay a shutdown.
+    /// The read in progress. It has its own thread, because reading a pipe can block and must not
+    /// delay a shutdown.
     reading: Option<oneshot::Receiver<anyhow::Result<Config>>>,
 }
 
@@ -50,7 +53,8 @@ impl Reload {
         })
     }
 
-    /// Waits for SIGHUP or a request, and reads the configuration. Sets `request_number` to the last request that this read answers.
+    /// Waits for SIGHUP or a request, and reads the configuration.
+    /// Sets `request_number` to the last request that this read answers.
     ///
     /// The caller cancels this at every tick. The next call then goes on waiting for the same read.
     async fn next(
@@ -127,7 +131,8 @@ impl Reloader {
         reloader
     }
 
-    /// Waits until a new configuration has replaced the running one. Returns a future that shuts down the old engine.
+    /// Waits until a new configuration has replaced the running one.
+    /// Returns a future that shuts down the old engine.
     pub(super) async fn next_change(
         &mut self,
         process: &ProcessState,
@@ -154,7 +159,8 @@ impl Reloader {
         }
     }
 
-    /// Validates a configuration that was just read. If it is valid, it becomes the waiting configuration.
+    /// Validates a configuration that was just read.
+    /// If it is valid, it becomes the waiting configuration.
     async fn take(&mut self, process: &ProcessState, read: anyhow::Result<Config>) {
         self.file.look().await;
         self.report.answered = self.request_number;
@@ -176,7 +182,8 @@ impl Reloader {
         }
     }
 
-    /// Switches to the waiting configuration if its effects match their tables. Returns a future that shuts down the old engine.
+    /// Switches to the waiting configuration if its effects match their tables.
+    /// Returns a future that shuts down the old engine.
     async fn try_waiting(
         &mut self,
         process: &ProcessState,
@@ -211,7 +218,8 @@ impl Reloader {
         }
         tracing::info!(target: "sekali::run::reload", event = "config.reloaded", "configuration reloaded");
 
-        // The check for orphaned work runs after the old engine has ended, because that engine may add work until then.
+        // The check for orphaned work runs after the old engine has ended, because that engine may
+        // add work until then.
         let ended = std::mem::replace(serving, next).end();
         let orphans = serving.report_orphaned_work(process, &config);
         self.report.digest = config.shared_digest();
@@ -237,7 +245,8 @@ impl Reloader {
         ));
     }
 
-    /// Records why the waiting configuration cannot be loaded yet. This runs at every tick, but logs only the first time.
+    /// Records why the waiting configuration cannot be loaded yet.
+    /// This runs at every tick, but logs only the first time.
     fn wait(&mut self, error: Error) {
         let error = storable(&format!("{:#}", anyhow::Error::new(error)));
         if self.refused.is_none() {
@@ -259,7 +268,8 @@ impl Reloader {
     async fn report(&mut self, process: &ProcessState) {
         self.file.look().await;
         let on_disk = self.file.digest();
-        // If the file has changed since it was refused, as after a rollback, forget the failure and the waiting configuration.
+        // If the file has changed since it was refused, as after a rollback, forget the failure and
+        // the waiting configuration.
         if on_disk.is_some()
             && self
                 .refused

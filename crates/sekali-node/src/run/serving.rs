@@ -1,7 +1,7 @@
 //! The engine, receiver and background tasks that are built from one configuration.
 //!
-//! During a reload, a process briefly has two sets. The new one answers requests while the old one finishes its work.
-//! The listeners, the store and the metrics outlive both.
+//! During a reload, a process briefly has two sets. The new one answers requests while the old one
+//! finishes its work. The listeners, the store and the metrics outlive both.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -152,7 +152,8 @@ impl RunningServices {
             start_engine(process, config, sources, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver_options)?;
 
-        // Nothing below can fail. Shared state changes only from here on, so that a failed reload leaves it as it was.
+        // Nothing below can fail. Shared state changes only from here on, so that a failed reload
+        // leaves it as it was.
         process.register_metrics(config, &destinations);
         let at_risk = config.source.iter().filter(|source| source.loses_refused());
         process
@@ -208,8 +209,9 @@ impl RunningServices {
         })
     }
 
-    /// Fails if the new or changed effects of another configuration do not match their tables, or if a new or changed
-    /// `secrets_query` does not run. That configuration cannot replace this one yet.
+    /// Fails if the new or changed effects of another configuration do not match their tables, or
+    /// if a new or changed `secrets_query` does not run. That configuration cannot replace this one
+    /// yet.
     pub(super) async fn check_successor(
         &self,
         process: &ProcessState,
@@ -241,9 +243,11 @@ impl RunningServices {
         self.receiver.stop();
     }
 
-    /// Finishes the work in flight within `server.drain`. The routes must already be replaced or cleared.
+    /// Finishes the work in flight within `server.drain`.
+    /// The routes must already be replaced or cleared.
     pub(super) fn end(self) -> impl Future<Output = ()> + Send {
-        // Work that has not started is left to the next engine, which has the current configuration.
+        // Work that has not started is left to the next engine, which has the current
+        // configuration.
         self.engine.pause();
         self.background_tasks.iter().for_each(JoinHandle::abort);
         let answered = self.receiver.gone();
@@ -257,7 +261,8 @@ impl RunningServices {
         }
     }
 
-    /// Logs an error if a source or destination got work while a reload removed it. That work will stay pending.
+    /// Logs an error if a source or destination got work while a reload removed it.
+    /// That work will stay pending.
     pub(super) fn report_orphaned_work(
         &self,
         process: &ProcessState,

@@ -1,4 +1,5 @@
-//! Runs `store.setup` as `serve` starts. Neither a missing privilege nor a locked table keeps the server from starting.
+//! Runs `store.setup` as `serve` starts.
+//! Neither a missing privilege nor a locked table keeps the server from starting.
 //!
 //! In both cases, the schema check of the effects reports any table that is missing.
 
@@ -15,7 +16,8 @@ use crate::config::Config;
 /// How often postponed statements check whether the lock is released.
 const RECHECK: Duration = Duration::from_secs(2);
 
-/// Runs the statements. If an effect's table is locked and the statements would wait for a lock, it postpones them.
+/// Runs the statements. If an effect's table is locked and the statements would wait for a lock, it
+/// postpones them.
 pub(super) async fn run_before_serving(store: &Store, config: &Config, sql: String) -> Result<()> {
     // An error in the sources is ignored here, because the start of the engine reports it.
     if !store.is_alone()

@@ -1,4 +1,5 @@
-//! Rate-limits repeated log lines. The first few of each minute are written, followed by a count of the rest.
+//! Rate-limits repeated log lines.
+//! The first few of each minute are written, followed by a count of the rest.
 //!
 //! This keeps a flood of events from filling the disk. The metrics still count everything.
 
@@ -47,7 +48,8 @@ pub(super) fn should_log(about: &str, what: &str) -> bool {
     FLOODS.should_log(about, what)
 }
 
-/// Rate-limits warnings and errors that have the same `event` and `error` fields. During an outage, the same error repeats endlessly.
+/// Rate-limits warnings and errors that have the same `event` and `error` fields.
+/// During an outage, the same error repeats endlessly.
 pub(super) struct RepeatedErrors;
 
 impl<S: Subscriber> Layer<S> for RepeatedErrors {

@@ -1,7 +1,8 @@
-//! Sets up logging, and logs deliveries, events and messages. Normal outcomes are logged at `debug`.
+//! Sets up logging, and logs deliveries, events and messages.
+//! Normal outcomes are logged at `debug`.
 //!
-//! Every line has a stable `event` field, such as `delivery.accepted`. `tracing` formats it only if the level is
-//! enabled.
+//! Every line has a stable `event` field, such as `delivery.accepted`.
+//! `tracing` formats it only if the level is enabled.
 
 use std::backtrace::Backtrace;
 use std::io::IsTerminal as _;
@@ -24,7 +25,8 @@ pub fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
         .with_context(|| format!("log.level: {level} is not a valid level or filter"))
 }
 
-/// Starts writing log lines to standard error. Dropping the returned guard waits a moment for the last lines.
+/// Starts writing log lines to standard error.
+/// Dropping the returned guard waits a moment for the last lines.
 pub fn start_logs(config: &LogConfig) -> anyhow::Result<FlushGuard> {
     let queue = LogQueue::start(config.format).context("could not start the log")?;
     let lines = tracing_subscriber::fmt()
@@ -76,7 +78,8 @@ pub(super) fn log_delivery(received: &Received<'_>) {
     let outcome = received.outcome;
     match outcome {
         Outcome::Accepted | Outcome::Duplicate => line!(debug),
-        // Any client can cause these, and a flood must not fill the disk. Metrics and delivery rows record them.
+        // Any client can cause these, and a flood must not fill the disk.
+        // Metrics and delivery rows record them.
         Outcome::Signature | Outcome::Throttled | Outcome::TooLarge | Outcome::Timeout => {
             line!(debug);
         }

@@ -364,7 +364,8 @@ impl Metrics {
             claimed: self.due_to_claimed.get_or_create(&label).clone(),
         });
 
-        // If another thread has inserted an entry in the meantime, that entry stays, because it may already hold a counter.
+        // If another thread has inserted an entry in the meantime, that entry stays, because it may
+        // already hold a counter.
         self.hot
             .write()
             .unwrap_or_else(PoisonError::into_inner)

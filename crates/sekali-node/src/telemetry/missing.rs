@@ -1,4 +1,5 @@
-//! The gauges for reconciliation. Their values come from the database, so every node reports the same ones.
+//! The gauges for reconciliation.
+//! Their values come from the database, so every node reports the same ones.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,8 @@ impl MissingGauges {
         );
     }
 
-    /// Replaces all values. A source that was never compared has no count, since 0 would claim that nothing is missing.
+    /// Replaces all values. A source that was never compared has no count, since 0 would claim that
+    /// nothing is missing.
     pub(crate) fn set(&self, sources: &BTreeMap<String, Completeness>) {
         for family in [&self.missing, &self.compared_at, &self.failed] {
             family.clear();

@@ -18,7 +18,8 @@ pub(super) struct QueueGauges {
 }
 
 impl QueueGauges {
-    /// Registers the gauges under the prefix `queue`. `item` is "event" or "message", for the help texts.
+    /// Registers the gauges under the prefix `queue`.
+    /// `item` is "event" or "message", for the help texts.
     pub(super) fn register(&self, registry: &mut Registry, queue: &str, item: &str) {
         registry.register(
             format!("{queue}_pending"),

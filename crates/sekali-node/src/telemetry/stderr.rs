@@ -1,4 +1,5 @@
-//! Writes the log on its own thread. If standard error fails or blocks, lines are dropped and the server carries on.
+//! Writes the log on its own thread.
+//! If standard error fails or blocks, lines are dropped and the server carries on.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::atomic::AtomicUsize;
@@ -96,8 +97,8 @@ impl Write for TrackedStderr {
     }
 }
 
-/// Escapes characters that terminals and log collectors would interpret. JSON has them only inside strings, so it stays
-/// valid.
+/// Escapes characters that terminals and log collectors would interpret.
+/// JSON has them only inside strings, so it stays valid.
 fn escaped(line: &[u8], has_colours: bool) -> String {
     let text = String::from_utf8_lossy(line);
     if has_colours {

@@ -1,7 +1,8 @@
 //! Exports traces over OTLP. One trace follows an event from its delivery to each destination.
 //!
-//! The context of the delivery's span is stored with the event. Later work joins that trace, whether it happens in this
-//! process, another node or a destination. Spans are built afterwards, from the engine's reports.
+//! The context of the delivery's span is stored with the event. Later work joins that trace,
+//! whether it happens in this process, another node or a destination. Spans are built afterwards,
+//! from the engine's reports.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -33,7 +34,8 @@ use crate::config::{Config, TraceFormat};
 
 /// The time limit for one export.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit for the last export. It is shorter because the shutdown has already had its drain time.
+/// The time limit for the last export.
+/// It is shorter because the shutdown has already had its drain time.
 const SHUTDOWN_TIMEOUT: Timeout = Timeout::seconds(3);
 
 /// Builds spans, and exports them in batches.

@@ -1,7 +1,9 @@
-//! Turns each of an event's plans into writes, before any of them runs. So if a value is refused, nothing has to be rolled back.
+//! Turns each of an event's plans into writes, before any of them runs.
+//! So if a value is refused, nothing has to be rolled back.
 //!
-//! Unless the caller [checks rows first](crate::ApplyOptions::checks_rows_first), the decision assumes that the rows it needs exist:
-//! every row that is looked up, and every row that a partial event updates. If one does not, the caller decides again with checks.
+//! Unless the caller [checks rows first](crate::ApplyOptions::checks_rows_first), the decision
+//! assumes that the rows it needs exist: every row that is looked up, and every row that a partial
+//! event updates. If one does not, the caller decides again with checks.
 //!
 //! | module         | decides                                                             |
 //! | -------------- | ------------------------------------------------------------------- |
@@ -72,7 +74,8 @@ impl MayLackFacts for EarlyExit {
     }
 }
 
-/// Decides the effects of one event, one plan after the other. Each plan sees what the earlier ones have decided.
+/// Decides the effects of one event, one plan after the other.
+/// Each plan sees what the earlier ones have decided.
 pub(super) struct EffectDecider<'a, 's> {
     event: &'a OrderEvent<'s>,
     snapshot: &'a Snapshot<'s>,
@@ -85,8 +88,9 @@ pub(super) struct EffectDecider<'a, 's> {
     order: EventOrder<'a, 's>,
     /// The index of the present plan, which is the one that is being decided.
     plan_index: usize,
-    /// The rows that the event's earlier effects create (`true`) or delete (`false`). Those writes have not run yet, so the
-    /// database cannot show them. The map stays empty unless rows are checked first.
+    /// The rows that the event's earlier effects create (`true`) or delete (`false`). Those writes
+    /// have not run yet, so the database cannot show them. The map stays empty unless rows are
+    /// checked first.
     touched_rows: HashMap<RowId, bool>,
     /// For each looked-up row that has been checked, whether it is gone.
     lookup_is_gone: HashMap<RowId, bool>,
@@ -131,7 +135,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         for (index, plan) in self.event.plans.iter().enumerate() {
             self.plan_index = index;
 
-            // The decision starts as the gate's: a `latest_wins` effect of a stale event is skipped, and any other effect runs.
+            // The decision starts as the gate's: a `latest_wins` effect of a stale event is
+            // skipped, and any other effect runs.
             let mut decision = EffectDecision::new(plan, &self.comparison);
             if self.comparison.precedes_reset && plan.order == EffectOrder::LatestWins {
                 decision.note("the event is from before its entity was reset");
@@ -139,7 +144,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 self.decide_plan(plan, &mut decision)?;
             }
 
-            // The origins stay as the writes have left them, so later events are ordered exactly as if the writes had run.
+            // The origins stay as the writes have left them, so later events are ordered exactly as
+            // if the writes had run.
             if plan.is_found_right && self.snapshot.is_still_right(self.event, plan)? {
                 self.writes.retain(|(plan_index, _)| *plan_index != index);
                 decision.leave_right_rows();
@@ -156,16 +162,18 @@ impl<'a, 's> EffectDecider<'a, 's> {
         std::mem::take(&mut self.writes)
     }
 
-    /// Returns what the event changes in the stored order. If it is not applied and wrote nothing, its entity stays unchanged.
+    /// Returns what the event changes in the stored order.
+    /// If it is not applied and wrote nothing, its entity stays unchanged.
     pub(super) fn finish(self, is_applied: bool) -> OrderChanges {
         self.order.finish(is_applied)
     }
 
     fn decide_plan(&mut self, plan: &'a Plan<'s>, decision: &mut EffectDecision<'s>) -> Result<()> {
-        // A plan whose values cannot be read makes a dead letter of the event, unless it could not have written anything anyway.
+        // A plan whose values cannot be read makes a dead letter of the event, unless it could not
+        // have written anything anyway.
         //
-        // Example: `e2` has written all of its entity's own row. The older `e1` arrives and lacks a field. It is ignored as late, and
-        // does not fail.
+        // Example: `e2` has written all of its entity's own row.
+        // The older `e1` arrives and lacks a field. It is ignored as late, and does not fail.
         if let Some(failure) = &plan.failure {
             if decision.runs() || self.could_have_written(plan)? {
                 return Err(EarlyExit::NotApplied(Disposition::Refuse(failure.clone())));
@@ -185,7 +193,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             PlanAction::Transition(transition) => self.add_transition(transition, decision)?,
             PlanAction::Run { may_write: false } => self.push_write(PlannedWrite::Run),
             PlanAction::Run { may_write: true } => {
-                // A handler may write anything, so it counts as writing the entity's whole row in each ordered table.
+                // A handler may write anything, so it counts as writing the entity's whole row in
+                // each ordered table.
                 //
                 // Example: `e2` runs a handler. An upsert of the older `e1` then writes nothing.
                 for table in self.event.source.tables {
@@ -197,7 +206,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Returns whether a stale event's plan, whose values cannot be read, might have written something.
+    /// Returns whether a stale event's plan, whose values cannot be read, might have written
+    /// something.
     ///
     /// The plan's row is unknown, so only the entity's origins can rule that out.
     fn could_have_written(&mut self, plan: &Plan<'s>) -> Result<bool> {
@@ -225,7 +235,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             columns: &columns,
         };
 
-        // If all newer writes to the table are recorded with shared rows, they may have gone to other rows than this plan's.
+        // If all newer writes to the table are recorded with shared rows, they may have gone to
+        // other rows than this plan's.
         if self.order.is_newer_than_entity_only_writes(request.table) {
             return Ok(true);
         }
@@ -261,12 +272,14 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
     }
 
-    /// Returns whether the event's effects so far create a row. Always `false` unless rows are checked first.
+    /// Returns whether the event's effects so far create a row.
+    /// Always `false` unless rows are checked first.
     fn event_creates(&self, id: &RowId) -> bool {
         self.touched_rows.get(id) == Some(&true)
     }
 
-    /// Returns whether the event's effects so far delete a row. Always `false` unless rows are checked first.
+    /// Returns whether the event's effects so far delete a row.
+    /// Always `false` unless rows are checked first.
     fn event_deletes(&self, id: &RowId) -> bool {
         self.touched_rows.get(id) == Some(&false)
     }
@@ -276,7 +289,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         MissingFact::Table(self.plan_index, fact)
     }
 
-    /// Returns the exit that makes a dead letter of the event. Its message names the present plan's effect.
+    /// Returns the exit that makes a dead letter of the event.
+    /// Its message names the present plan's effect.
     fn refuse(&self, reason: Reason, problem: &str) -> EarlyExit {
         EarlyExit::NotApplied(Disposition::Refuse(Failure {
             reason,
@@ -286,7 +300,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }))
     }
 
-    /// Makes a dead letter of the event unless the database role may store the order of rows. `problem` says what needs that.
+    /// Makes a dead letter of the event unless the database role may store the order of rows.
+    /// `problem` says what needs that.
     fn require_grants(&self, problem: &str) -> Result<()> {
         if self.snapshot.stores_rows()? {
             return Ok(());

@@ -1,7 +1,9 @@
-//! The gate: compares an event with the last event of its entity, and decides whether it waits for earlier versions.
+//! The gate: compares an event with the last event of its entity, and decides whether it waits for
+//! earlier versions.
 //!
-//! The entity's "last" event is the newest one that was applied, which need not be the last one that arrived. Usually the two
-//! positions settle the comparison. The submodules handle the cases in which they do not:
+//! The entity's "last" event is the newest one that was applied, which need not be the last one
+//! that arrived. Usually the two positions settle the comparison. The submodules handle the cases
+//! in which they do not:
 //!
 //! | module    | case                                                                        |
 //! | --------- | --------------------------------------------------------------------------- |
@@ -32,14 +34,16 @@ pub(super) mod untimed;
 
 use tie::PositionedEvent;
 
-/// How often an event whose gap has timed out checks whether the waiting events with lower versions are done.
+/// How often an event whose gap has timed out checks whether the waiting events with lower versions
+/// are done.
 const RECHECK_MS: i64 = 1000;
 
 /// An event's entity, before the event is applied.
 pub(super) struct EntityBefore<'a, 's> {
     event: &'a OrderEvent<'s>,
     facts: &'a Facts<'s>,
-    /// Borrowed from the snapshot, or owned if [`inherit`] has upgraded it to the source's preset revision.
+    /// Borrowed from the snapshot, or owned if [`inherit`] has upgraded it to the source's preset
+    /// revision.
     pub(super) state: Cow<'a, EntityState>,
     /// The origins in `state`, decoded.
     pub(super) origins: EntityOrigins,
@@ -80,11 +84,13 @@ impl<'a, 's> EntityBefore<'a, 's> {
         }))
     }
 
-    /// Returns the position that the event is compared with, or `None` if there is no earlier event that counts.
+    /// Returns the position that the event is compared with, or `None` if there is no earlier event
+    /// that counts.
     ///
-    /// That is the entity's position, with one exception. An imported object only writes rows and runs an application's `latest`
-    /// handlers, so it must not make a webhook stale for the other effects. If the entity's last event is an import, a webhook is
-    /// compared with the newest webhook.
+    /// That is the entity's position, with one exception. An imported object only writes rows and
+    /// runs an application's `latest` handlers, so it must not make a webhook stale for the other
+    /// effects. If the entity's last event is an import, a webhook is compared with the newest
+    /// webhook.
     pub(super) fn last_position(&self) -> Option<&Position> {
         let last = self.state.position.as_ref()?;
         if last.is_import() && !self.event.position.is_import() {
@@ -94,10 +100,12 @@ impl<'a, 's> EntityBefore<'a, 's> {
         }
     }
 
-    /// Compares the event with the entity's last event: once for rows, where imports count, and once for everything else.
+    /// Compares the event with the entity's last event: once for rows, where imports count, and
+    /// once for everything else.
     ///
-    /// Example: a webhook of 10:00 is applied, and then an object of 10:05 is imported. Now a webhook of 10:03 arrives. Its
-    /// `freshness` is newer, so its messages are not marked as stale. Its `row_freshness` is stale, so the imported values stay.
+    /// Example: a webhook of 10:00 is applied, and then an object of 10:05 is imported. Now a
+    /// webhook of 10:03 arrives. Its `freshness` is newer, so its messages are not marked as stale.
+    /// Its `row_freshness` is stale, so the imported values stay.
     pub(super) fn compare(&self, mode: DecisionMode) -> Result<Comparison> {
         let last = self.last_position();
         let last_with_imports = self.state.position.as_ref();
@@ -111,7 +119,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
         Ok(comparison)
     }
 
-    /// Compares the event with one position, and then applies the exceptions for untimed events, repeats and resets.
+    /// Compares the event with one position, and then applies the exceptions for untimed events,
+    /// repeats and resets.
     fn compare_with(&self, last: Option<&Position>, mode: DecisionMode) -> Result<Comparison> {
         let event = self.event;
         let (by_position, tie) = PositionedEvent::of(event).compare(last, self.facts)?;
@@ -123,10 +132,12 @@ impl<'a, 's> EntityBefore<'a, 's> {
         };
 
         if freshness == Freshness::Stale(Reason::AlreadyApplied) {
-            // An event is applied only once. But if it changed no row, there is nothing that a second run could duplicate.
+            // An event is applied only once.
+            // But if it changed no row, there is nothing that a second run could duplicate.
             //
-            // Example: an update with `no_row = "skip"` finds no row. The application then creates the row, and an operator replays
-            // the event. The event counts as newer, and updates the row.
+            // Example: an update with `no_row = "skip"` finds no row. The application then creates
+            // the row, and an operator replays the event. The event counts as newer, and updates
+            // the row.
             if self.last_run_changed_nothing()? {
                 comparison.freshness = Freshness::Newer;
             }
@@ -141,8 +152,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
             DecisionMode::Apply(options) => {
                 comparison.has_version_conflict = options.has_version_conflict;
             }
-            // This mode only sends the event to a destination again. So the event still belongs to the time before the reset,
-            // unless it has been applied since.
+            // This mode only sends the event to a destination again. So the event still belongs to
+            // the time before the reset, unless it has been applied since.
             DecisionMode::Replay => {
                 if let Some(reset_ms) = self.reset_after_arrival_ms()
                     && !self.was_applied_after(reset_ms)?
@@ -155,7 +166,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
         Ok(comparison)
     }
 
-    /// Returns whether the event changed no row when it was last applied as its entity's newest event.
+    /// Returns whether the event changed no row when it was last applied as its entity's newest
+    /// event.
     fn last_run_changed_nothing(&self) -> Result<bool> {
         let attempts = self.facts.attempts(self.event.seq)?;
         let last_run = attempts.iter().rfind(|attempt| attempt.was_newest);
@@ -169,18 +181,21 @@ impl<'a, 's> EntityBefore<'a, 's> {
             .filter(|reset_ms| self.event.received_at_ms <= *reset_ms)
     }
 
-    /// Returns whether the event, which arrived before a reset, is one of those that the reset was meant to discard.
+    /// Returns whether the event, which arrived before a reset, is one of those that the reset was
+    /// meant to discard.
     ///
-    /// An operator resets an entity if the sender's versions have started over, and then replays the events that were ignored.
-    /// Both the old and the new versions arrived before the reset, so the arrival cannot tell them apart.
+    /// An operator resets an entity if the sender's versions have started over, and then replays
+    /// the events that were ignored. Both the old and the new versions arrived before the reset, so
+    /// the arrival cannot tell them apart.
     ///
-    /// Example: version 9 is applied. The sender is restored from a backup, and its new version 1 is ignored as late. After the
-    /// reset, a replay must apply version 1, and must not apply version 9.
+    /// Example: version 9 is applied. The sender is restored from a backup, and its new version 1
+    /// is ignored as late. After the reset, a replay must apply version 1, and must not apply
+    /// version 9.
     fn is_discarded_by_reset(&self, reset_ms: i64) -> Result<bool> {
         let key = &self.event.entity;
 
-        // If the events have times, those show the restore: version 1 is dated after version 9. Everything that is dated up to
-        // version 9 is discarded.
+        // If the events have times, those show the restore: version 1 is dated after version 9.
+        // Everything that is dated up to version 9 is discarded.
         let history = self.facts.history(key)?;
         if let Some(last_before_restore_ns) = last_time_before_restore_ns(history)
             && let Some(occurred_at_ns) = self.event.position.occurred_at
@@ -189,8 +204,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
             return Ok(true);
         }
 
-        // Otherwise version 9 is discarded only once version 1 has been applied. That is, this event was applied before the reset,
-        // and the entity's last event was not.
+        // Otherwise version 9 is discarded only once version 1 has been applied.
+        // That is, this event was applied before the reset, and the entity's last event was not.
         let Some(last) = &self.state.position else {
             return Ok(false);
         };
@@ -206,7 +221,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
 
     /// Returns whether the event `seq` had been applied as its entity's newest event by `time_ms`.
     ///
-    /// If the event's first record is a replay, its earlier attempts are pruned. It is then assumed to have been applied.
+    /// If the event's first record is a replay, its earlier attempts are pruned.
+    /// It is then assumed to have been applied.
     fn was_applied_by(&self, seq: i64, time_ms: i64) -> Result<bool> {
         let attempts = self.facts.attempts(seq)?;
         let earlier_attempts_are_pruned = attempts.first().is_some_and(|first| first.is_replay);
@@ -216,7 +232,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
                 .any(|attempt| attempt.was_newest && attempt.started_at_ms <= time_ms))
     }
 
-    /// Returns whether an attempt after `time_ms` has applied this event as its entity's newest event.
+    /// Returns whether an attempt after `time_ms` has applied this event as its entity's newest
+    /// event.
     fn was_applied_after(&self, time_ms: i64) -> Result<bool> {
         let attempts = self.facts.attempts(self.event.seq)?;
         Ok(attempts.iter().any(|attempt| {
@@ -224,10 +241,12 @@ impl<'a, 's> EntityBefore<'a, 's> {
         }))
     }
 
-    /// Decides whether the event waits for earlier versions. The event must be newer than the entity's last event.
+    /// Decides whether the event waits for earlier versions.
+    /// The event must be newer than the entity's last event.
     ///
-    /// Example: the entity is at version 2, and version 4 arrives. It waits. If version 3 arrives in time, 3 and then 4 are applied.
-    /// Otherwise version 4 is applied after the source's `gap_wait`, with the reason `gap_timed_out`.
+    /// Example: the entity is at version 2, and version 4 arrives. It waits. If version 3 arrives
+    /// in time, 3 and then 4 are applied. Otherwise version 4 is applied after the source's
+    /// `gap_wait`, with the reason `gap_timed_out`.
     pub(super) fn version_gap(&self, now_ms: i64) -> Result<VersionGap> {
         let event = self.event;
         let Some(rules) = event.source.gaps else {
@@ -240,11 +259,12 @@ impl<'a, 's> EntityBefore<'a, 's> {
             return Ok(VersionGap::Closed);
         }
 
-        // The versions in between may have finished without moving the entity, for example because they matched no effect. So the
-        // inbox is asked whether one is really missing.
+        // The versions in between may have finished without moving the entity, for example because
+        // they matched no effect. So the inbox is asked whether one is really missing.
         //
-        // If the first version is not configured, a new entity expects nothing in particular. Its events wait for the timeout, and
-        // the entity starts with the lowest version that has arrived by then.
+        // If the first version is not configured, a new entity expects nothing in particular. Its
+        // events wait for the timeout, and the entity starts with the lowest version that has
+        // arrived by then.
         let last_version = self.state.position.as_ref().and_then(|last| last.version);
         let expected_version = match last_version {
             Some(last_version) => Some(last_version.saturating_add(1)),
@@ -256,7 +276,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
             return Ok(VersionGap::Closed);
         }
 
-        // The timeout starts when the first version after the gap arrives, so that it ends for all of them together.
+        // The timeout starts when the first version after the gap arrives, so that it ends for all
+        // of them together.
         let waiting_since_ms = self.facts.waiting_since(&event.entity, version)?;
         let until_ms = waiting_since_ms
             .unwrap_or(event.received_at_ms)
@@ -267,7 +288,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
 
         // The events after a gap are still applied in order.
         //
-        // Example: versions 4 and 5 have waited for version 3, which never came. Version 5 goes on waiting until 4 wakes it.
+        // Example: versions 4 and 5 have waited for version 3, which never came.
+        // Version 5 goes on waiting until 4 wakes it.
         let lower_versions = expected_version.unwrap_or(0)..version;
         if self.facts.is_any_waiting(&event.entity, lower_versions)? {
             return Ok(VersionGap::WaitsUntil {
@@ -278,9 +300,11 @@ impl<'a, 's> EntityBefore<'a, 's> {
     }
 }
 
-/// Returns the time of the highest version before the sender first started over, or `None` if it never did.
+/// Returns the time of the highest version before the sender first started over, or `None` if it
+/// never did.
 ///
-/// A lower version with a later time shows that the sender has started over. `history` is in the order of arrival.
+/// A lower version with a later time shows that the sender has started over.
+/// `history` is in the order of arrival.
 fn last_time_before_restore_ns(history: &[EventSummary]) -> Option<i64> {
     let mut highest = &history.first()?.position;
     for event in history {

@@ -1,14 +1,17 @@
 //! Gives an event the sort key by which an application's `latest` handlers order it.
 //!
-//! The application stores the highest key that it has handled for an entity, and skips `latest` for events with a lower key. So
-//! the keys must agree with the gate, and a key that was sent can never be lowered.
+//! The application stores the highest key that it has handled for an entity, and skips `latest` for
+//! events with a lower key. So the keys must agree with the gate, and a key that was sent can never
+//! be lowered.
 //!
 //! Usually the key is just the event's position. There are three exceptions:
 //!
-//! - The event is untimed, or follows an untimed event. Its key then starts with a *floor*, which has that event's arrival.
-//! - The gate has decided against the positions. The key is then placed directly above or below the entity's last event.
-//! - Payloads show the order of tied events. A new event can then reveal that others were ordered wrongly. Those get higher keys,
-//!   and are sent again.
+//! - The event is untimed, or follows an untimed event.
+//!   Its key then starts with a *floor*, which has that event's arrival.
+//! - The gate has decided against the positions.
+//!   The key is then placed directly above or below the entity's last event.
+//! - Payloads show the order of tied events. A new event can then reveal that others were ordered
+//!   wrongly. Those get higher keys, and are sent again.
 
 use sekali_model::order::{Position, Tie};
 use sekali_model::placed::HandlerPosition;
@@ -29,7 +32,8 @@ use crate::snapshot::missing::Result;
 
 /// Returns an event's sort key, and the other events that need new keys because of it.
 ///
-/// If the source's events report the values that they replace, the caller must hold the entity's lock.
+/// If the source's events report the values that they replace, the caller must hold the entity's
+/// lock.
 pub(super) fn place(
     event: &OrderEvent<'_>,
     entity: Option<&EntityBefore<'_, '_>>,
@@ -37,7 +41,8 @@ pub(super) fn place(
     mode: DecisionMode,
     snapshot: &Snapshot<'_>,
 ) -> Result<Placement> {
-    // An event that a reset has discarded is compared with nothing. Its key has no epoch, and so is below all keys since the reset.
+    // An event that a reset has discarded is compared with nothing.
+    // Its key has no epoch, and so is below all keys since the reset.
     let entity = if comparison.precedes_reset {
         None
     } else {
@@ -75,8 +80,8 @@ pub(super) fn place(
         }
     }
 
-    // Forwards run concurrently. Example: a restore arrives after a deletion, but is forwarded first. Its key would stay below the
-    // deletion's, so it needs a new one.
+    // Forwards run concurrently. Example: a restore arrives after a deletion, but is forwarded
+    // first. Its key would stay below the deletion's, so it needs a new one.
     if matches!(mode, DecisionMode::Forward) && event.remapped.is_untimed {
         placement.forwarded_earlier = later_arrivals(event, &snapshot.facts)?
             .into_iter()
@@ -109,14 +114,16 @@ struct UntimedArrival<'e> {
 impl<'a> SortKeyBuilder<'a> {
     /// Lists the entity's other recent events that the application may have keys for, newest first.
     ///
-    /// The entity's stored position is not enough. Events that matched no effect did not move it, but a replay can send them.
+    /// The entity's stored position is not enough.
+    /// Events that matched no effect did not move it, but a replay can send them.
     fn other_events_with_keys(&self) -> Result<Vec<&'a EventSummary>> {
         let event = self.event;
         let facts = &self.snapshot.facts;
         let mut others: Vec<_> = facts.recent(&event.entity, None)?.iter().collect();
 
-        // The key of a newer, timed event must be above every untimed event that arrived after its date. If the list of recent
-        // events is full and does not reach back to that date, the whole history is read.
+        // The key of a newer, timed event must be above every untimed event that arrived after its
+        // date. If the list of recent events is full and does not reach back to that date, the
+        // whole history is read.
         let arrived_after_event_time = |other: &EventSummary| {
             let received_at_ns = other.received_at_ms.saturating_mul(NS_PER_MS);
             let occurred_at_ns = event.position.occurred_at;
@@ -142,9 +149,11 @@ impl<'a> SortKeyBuilder<'a> {
             || status_in_transaction.is_some_and(Status::is_applied)
     }
 
-    /// Returns whether the application may have a key for another event, and no reset has made that key obsolete.
+    /// Returns whether the application may have a key for another event, and no reset has made that
+    /// key obsolete.
     ///
-    /// Imported objects are left out. A message is sent only once its event has finished, but a forward is sent before that.
+    /// Imported objects are left out.
+    /// A message is sent only once its event has finished, but a forward is sent before that.
     fn may_have_key(&self, other: &EventSummary) -> bool {
         let arrived_after_reset = self
             .last_reset_ms
@@ -155,21 +164,25 @@ impl<'a> SortKeyBuilder<'a> {
             && (is_forward || self.has_finished(other))
     }
 
-    /// Returns the event's floor: the key of the last untimed event that it follows. An untimed event may be its own floor.
+    /// Returns the event's floor: the key of the last untimed event that it follows.
+    /// An untimed event may be its own floor.
     ///
-    /// A floor is built from the untimed event's arrival. So it depends on nothing that a restored database or a request in flight
-    /// could hide. A late event has no floor, because its key must stay low.
+    /// A floor is built from the untimed event's arrival. So it depends on nothing that a restored
+    /// database or a request in flight could hide. A late event has no floor, because its key must
+    /// stay low.
     ///
-    /// Example: a deletion arrives at 12:00, and its key has that time. Then a restore arrives that is dated 11:59. By its own time
-    /// it would be skipped, so its key starts with the deletion's key.
+    /// Example: a deletion arrives at 12:00, and its key has that time. Then a restore arrives that
+    /// is dated 11:59. By its own time it would be skipped, so its key starts with the deletion's
+    /// key.
     fn floor(&self, mut predecessors: Vec<&EventSummary>) -> Result<Option<SortKey>> {
         let event = self.event;
         if self.comparison.is_late() {
             return Ok(None);
         }
 
-        // An event that arrived later comes first only if it has already finished. Forwards that are still on their way count in
-        // the order of arrival. So do all events in a replay to a destination, which sends them again in that order.
+        // An event that arrived later comes first only if it has already finished. Forwards that
+        // are still on their way count in the order of arrival. So do all events in a replay to a
+        // destination, which sends them again in that order.
         let is_replay = matches!(self.mode, DecisionMode::Replay);
         predecessors
             .retain(|other| other.seq < event.seq || (!is_replay && self.has_finished(other)));
@@ -177,8 +190,8 @@ impl<'a> SortKeyBuilder<'a> {
             return Ok(None);
         };
 
-        // The sender's clock may be ahead of ours. The floor must still be above the events that came before the untimed one, so
-        // it gets the latest of their times and the arrival.
+        // The sender's clock may be ahead of ours. The floor must still be above the events that
+        // came before the untimed one, so it gets the latest of their times and the arrival.
         let last = self.last_with_version_or_time();
         let mut time_ns = untimed.received_at_ms.saturating_mul(NS_PER_MS);
         for other in &predecessors {
@@ -208,7 +221,8 @@ impl<'a> SortKeyBuilder<'a> {
         Ok(Some(self.key(position, None, tie)))
     }
 
-    /// Finds the last untimed event to arrive, among this event and those of `predecessors` that it follows.
+    /// Finds the last untimed event to arrive, among this event and those of `predecessors` that it
+    /// follows.
     fn last_untimed_followed<'e>(
         &'e self,
         predecessors: &[&'e EventSummary],
@@ -245,16 +259,18 @@ impl<'a> SortKeyBuilder<'a> {
     ) -> Result<bool> {
         let facts = &self.snapshot.facts;
 
-        // The gate's answer covers the untimed event only if that was applied. The entity's position says nothing about an event
-        // that is still on its way, or that matched no effect. A restore follows the untimed event in any case.
+        // The gate's answer covers the untimed event only if that was applied. The entity's
+        // position says nothing about an event that is still on its way, or that matched no effect.
+        // A restore follows the untimed event in any case.
         let is_known_to_gate =
             self.has_finished(untimed) && untimed.status != Some(Status::IgnoredUnmatched);
         if is_known_to_gate || self.event.remapped.restores {
             return Ok(true);
         }
 
-        // Otherwise the event comes before the untimed one in two cases: a newer event than this one had arrived before the
-        // untimed one, or the untimed one is a deletion. A restore since then lifts both.
+        // Otherwise the event comes before the untimed one in two cases: a newer event than this
+        // one had arrived before the untimed one, or the untimed one is a deletion. A restore since
+        // then lifts both.
         let is_older_than_earlier_arrival = predecessors.iter().any(|other| {
             other.seq < untimed.seq && moment(&other.position) > moment(&self.event.position)
         });
@@ -297,15 +313,17 @@ impl<'a> SortKeyBuilder<'a> {
         };
         let is_late = self.comparison.is_late();
 
-        // The gate found the event newer although its position is lower. Its key goes directly above the last event.
+        // The gate found the event newer although its position is lower.
+        // Its key goes directly above the last event.
         if !is_late && moment(position) < moment(last) {
             return self.key(position.behind(last), None, self.place_by_arrival());
         }
 
-        // The gate found the event stale although its position may be higher. Its key goes directly below the last event.
+        // The gate found the event stale although its position may be higher.
+        // Its key goes directly below the last event.
         //
-        // Example: two events have version 7, and the source ignores an equal version. The second one is ignored, and its later
-        // time must not make it win in the application.
+        // Example: two events have version 7, and the source ignores an equal version.
+        // The second one is ignored, and its later time must not make it win in the application.
         let has_ignored_version =
             self.comparison.freshness == Freshness::Stale(Reason::EqualVersion);
         if (is_late && moment(position) > moment(last)) || has_ignored_version {
@@ -324,7 +342,8 @@ impl<'a> SortKeyBuilder<'a> {
     fn usual_key(&self) -> SortKey {
         let event = self.event;
 
-        // The gate orders events with neither a version nor a time by their arrival alone, so the rank must not decide here either.
+        // The gate orders events with neither a version nor a time by their arrival alone, so the
+        // rank must not decide here either.
         if !event.position.is_placed() {
             let without_rank = Position {
                 rank: 0,
@@ -359,7 +378,8 @@ impl<'a> SortKeyBuilder<'a> {
         }
     }
 
-    /// Returns the positions at which the event may change the order of tied events: its own, and the entity's newest.
+    /// Returns the positions at which the event may change the order of tied events: its own, and
+    /// the entity's newest.
     fn ties_to_revise(&self, others: &[&'a EventSummary]) -> Vec<&'a Position> {
         let position = &self.event.position;
         let newest = others
@@ -369,23 +389,27 @@ impl<'a> SortKeyBuilder<'a> {
             .max_by_key(|other| moment(other));
 
         match newest {
-            // A late event may be the one that the newest events follow, and so show where their chain starts.
+            // A late event may be the one that the newest events follow, and so show where their
+            // chain starts.
             Some(newest) if moment(newest) > moment(position) => vec![position, newest],
             Some(newest) if moment(newest) == moment(position) => vec![position],
             _ => Vec::new(),
         }
     }
 
-    /// Orders the events that are tied with `position`, now that this event is known. Those whose places change get new keys.
+    /// Orders the events that are tied with `position`, now that this event is known.
+    /// Those whose places change get new keys.
     ///
-    /// Example: within one second, `a` changes a new entity's value from 1 to 2, `b` from 2 to 3, and `c` from 3 to 4. `c` and `a`
-    /// arrive first. Nothing links them, so with `tie = "arrival"`, `a` gets the higher key. Then `b` shows the order `a, b, c`. All
-    /// three get keys in that order, above the old ones, and `a` and `c` are sent again.
+    /// Example: within one second, `a` changes a new entity's value from 1 to 2, `b` from 2 to 3,
+    /// and `c` from 3 to 4. `c` and `a` arrive first. Nothing links them, so with
+    /// `tie = "arrival"`, `a` gets the higher key. Then `b` shows the order `a, b, c`. All three
+    /// get keys in that order, above the old ones, and `a` and `c` are sent again.
     fn revise_tie(&self, position: &Position, placement: &mut Placement) -> Result<()> {
         let event = self.event;
         let facts = &self.snapshot.facts;
 
-        // As in the gate, all stored events count. An event that waits or has failed still shows the order of the others.
+        // As in the gate, all stored events count.
+        // An event that waits or has failed still shows the order of the others.
         let recent = facts.recent(&event.entity, Some(position))?;
         let generation = generation_of(recent, position);
         if generation.tied < 2 {
@@ -435,8 +459,8 @@ impl<'a> SortKeyBuilder<'a> {
             return Ok(revise(&old_seqs, &new_seqs, generation));
         }
 
-        // Without a chain, the other events keep their order. If the gate has broken a tie between this event and the last of them,
-        // this event goes below or above them all.
+        // Without a chain, the other events keep their order. If the gate has broken a tie between
+        // this event and the last of them, this event goes below or above them all.
         if self.comparison.tie.is_none() {
             return Ok(Vec::new());
         }
@@ -448,7 +472,8 @@ impl<'a> SortKeyBuilder<'a> {
         Ok(vec![(self.event.seq, place)])
     }
 
-    /// Returns the numbers of the other tied events, in the order of the keys that they already have.
+    /// Returns the numbers of the other tied events, in the order of the keys that they already
+    /// have.
     ///
     /// The list is empty if that order is not certain, so that all of them get new keys.
     fn order_of_existing_keys(
@@ -462,7 +487,8 @@ impl<'a> SortKeyBuilder<'a> {
             .filter(|other| other.seq != event.seq)
             .collect();
 
-        // An earlier attempt of this event may have sent only some of the keys that later events have relied on.
+        // An earlier attempt of this event may have sent only some of the keys that later events
+        // have relied on.
         let is_first_try = !matches!(self.mode, DecisionMode::Replay) && event.is_first_attempt;
         if !is_first_try || !others.iter().all(|other| self.may_have_key(other)) {
             return Ok(Vec::new());
@@ -478,7 +504,8 @@ impl<'a> SortKeyBuilder<'a> {
     }
 }
 
-/// Sums up what is known about the tie at `position`. Each new event raises the result, so revised keys are above earlier ones.
+/// Sums up what is known about the tie at `position`.
+/// Each new event raises the result, so revised keys are above earlier ones.
 fn generation_of(recent: &[EventSummary], position: &Position) -> TieGeneration {
     let last_arrival_ms = recent.iter().map(|event| event.received_at_ms).max();
     let tied = recent

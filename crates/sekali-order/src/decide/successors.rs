@@ -1,8 +1,11 @@
-//! Finds the events whose rows must be written again, because a new event shows that a tie was broken the wrong way.
+//! Finds the events whose rows must be written again, because a new event shows that a tie was
+//! broken the wrong way.
 //!
-//! This only happens with senders whose events report the values that they replace. See [`chain`](super::entity::chain).
+//! This only happens with senders whose events report the values that they replace.
+//! See [`chain`](super::entity::chain).
 //!
-//! Example: a new entity's value changes three times within one second, and the source has `tie = "arrival"`:
+//! Example: a new entity's value changes three times within one second, and the source has
+//! `tie = "arrival"`:
 //!
 //! | arrival | event | changes | result                                                               |
 //! | ------- | ----- | ------- | -------------------------------------------------------------------- |
@@ -27,7 +30,8 @@ use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::entity::EntityState;
 use crate::stored::origins::EntityOrigins;
 
-/// Lists the finished events that turn out to be newer than one of the entity's origins, oldest first.
+/// Lists the finished events that turn out to be newer than one of the entity's origins, oldest
+/// first.
 ///
 /// `state` is the state of the entity after `event`.
 pub(super) fn find(
@@ -36,8 +40,8 @@ pub(super) fn find(
     comparison: &Comparison,
     snapshot: &Snapshot<'_>,
 ) -> Result<Vec<Successor>> {
-    // An event can change a chain in two ways. It may be a link of the chain. Or it is older, and may be the event that the tied
-    // events follow, which shows where their chain starts.
+    // An event can change a chain in two ways. It may be a link of the chain. Or it is older, and
+    // may be the event that the tied events follow, which shows where their chain starts.
     let is_in_chain = comparison.tie == Some(TieRule::Sequence);
     let is_older =
         comparison.freshness == Freshness::Stale(Reason::OlderTime) && !comparison.precedes_reset;
@@ -51,8 +55,8 @@ pub(super) fn find(
         return Ok(Vec::new());
     };
 
-    // The entity's last event need not have written every row, so each origin may be in a tie of its own. The event cannot change
-    // a tie that is older than itself.
+    // The entity's last event need not have written every row, so each origin may be in a tie of
+    // its own. The event cannot change a tie that is older than itself.
     let origin_by_moment: BTreeMap<_, _> = origins
         .events()
         .iter()
@@ -70,7 +74,8 @@ pub(super) fn find(
     Ok(successors)
 }
 
-/// Adds the finished events of one chain that come after an origin. `last` is the entity's last event, which is never added.
+/// Adds the finished events of one chain that come after an origin.
+/// `last` is the entity's last event, which is never added.
 fn add_successors(
     chain: &[&EventSummary],
     last: &Position,

@@ -1,4 +1,5 @@
-//! The decision about one effect, and the status that an event gets from the decisions about all of its effects.
+//! The decision about one effect, and the status that an event gets from the decisions about all of
+//! its effects.
 
 use sekali_model::order::{EffectOrder, TieRule};
 use sekali_model::reason::{Reason, Status};
@@ -51,19 +52,22 @@ pub struct EffectDecision<'s> {
     /// Whether the effect only became the origin of its rows, because an import found them right.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     found_right: bool,
-    /// An explanation for operators. It must quote no value, because an event's decisions remain after the event is erased.
+    /// An explanation for operators. It must quote no value, because an event's decisions remain
+    /// after the event is erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
     /// Whether the effect was left out because it needs a row that Sekali deleted.
     #[serde(skip)]
     lacks_row: bool,
-    /// Whether the effect's row stays as it is, because it shows a payment that no event has reported.
+    /// Whether the effect's row stays as it is, because it shows a payment that no event has
+    /// reported.
     #[serde(skip)]
     pub is_paid_elsewhere: bool,
 }
 
 impl<'s> EffectDecision<'s> {
-    /// Decides an effect by the entity's last event alone. The origins of its rows may then overrule that.
+    /// Decides an effect by the entity's last event alone.
+    /// The origins of its rows may then overrule that.
     pub(crate) fn new(plan: &Plan<'s>, comparison: &Comparison) -> Self {
         let reason = match comparison.freshness {
             Freshness::Stale(reason) => Some(reason),
@@ -92,10 +96,11 @@ impl<'s> EffectDecision<'s> {
         }
     }
 
-    /// Records how much of its row the effect may write. `newer` is a newer event that wrote the row, if one is known.
+    /// Records how much of its row the effect may write.
+    /// `newer` is a newer event that wrote the row, if one is known.
     ///
-    /// Example: a late upsert has `name` and `email`, and a newer event has written `name`. The effect counts as applied, and the
-    /// decision lists only `email`.
+    /// Example: a late upsert has `name` and `email`, and a newer event has written `name`.
+    /// The effect counts as applied, and the decision lists only `email`.
     pub(crate) fn limit(
         &mut self,
         allowed: &AllowedChanges<'s>,
@@ -134,7 +139,8 @@ impl<'s> EffectDecision<'s> {
         self.reason.get_or_insert(Reason::OlderTime);
     }
 
-    /// Names the newer event that limited the effect, unless the comparison with the entity already gave a reason.
+    /// Names the newer event that limited the effect, unless the comparison with the entity already
+    /// gave a reason.
     pub(crate) fn blame(&mut self, newer: Option<&Origin>, order: EffectOrder) {
         let Some(newer) = newer else { return };
         if order == EffectOrder::LatestWins && self.reason.is_some() {
@@ -152,7 +158,8 @@ impl<'s> EffectDecision<'s> {
         ));
     }
 
-    /// Records that the event `later` wins by its state, because times could not order the two events.
+    /// Records that the event `later` wins by its state, because times could not order the two
+    /// events.
     pub(crate) fn precedes_by_state(&mut self, later: &Origin) {
         self.reason = Some(Reason::EarlierInSequence);
         self.note(format!(
@@ -182,7 +189,8 @@ impl<'s> EffectDecision<'s> {
 
     /// Records that the effect's writes are left out, because an import found their rows right.
     ///
-    /// The effect still counts as applied. A replay would run an unchanged one again, and a late event would disregard it.
+    /// The effect still counts as applied.
+    /// A replay would run an unchanged one again, and a late event would disregard it.
     pub(crate) fn leave_right_rows(&mut self) {
         if self.decision == DecisionKind::Applied {
             self.found_right = true;
@@ -199,7 +207,8 @@ impl<'s> EffectDecision<'s> {
 
     /// Records how many rows each statement changed.
     pub fn count_statements(&mut self, rows: Vec<u64>) {
-        // A transition has changed a state, so it counts as applied even if its statements change no row.
+        // A transition has changed a state, so it counts as applied even if its statements change
+        // no row.
         let is_transition = self.step.is_some();
         if !is_transition {
             self.count_rows(rows.iter().sum());
@@ -218,7 +227,8 @@ impl<'s> EffectDecision<'s> {
         self.note = Some(note.into());
     }
 
-    /// Appends to the note, unless it already has this text. Several rows of one list may each add a note.
+    /// Appends to the note, unless it already has this text.
+    /// Several rows of one list may each add a note.
     pub(crate) fn add_note(&mut self, note: impl Into<String>) {
         let note = note.into();
         match &mut self.note {
@@ -280,10 +290,12 @@ pub struct AppliedStatus<'d> {
 }
 
 impl<'d> AppliedStatus<'d> {
-    /// Derives an event's status from the decisions about its effects. The cases are in order of precedence.
+    /// Derives an event's status from the decisions about its effects.
+    /// The cases are in order of precedence.
     ///
-    /// Example: an event with a name and an email address arrives late. If no newer event has an email address, the event writes it
-    /// and is `processed`, with the reason `older_time`. If newer events have both, it is `ignored_out_of_order`.
+    /// Example: an event with a name and an email address arrives late. If no newer event has an
+    /// email address, the event writes it and is `processed`, with the reason `older_time`. If
+    /// newer events have both, it is `ignored_out_of_order`.
     pub fn of(
         effects: &'d [EffectDecision<'_>],
         comparison: &Comparison,
@@ -318,12 +330,14 @@ impl<'d> AppliedStatus<'d> {
             };
         }
 
-        // All effects were skipped. If the entity's last event is this very event, it is a repeat and not out of order.
+        // All effects were skipped. If the entity's last event is this very event, it is a repeat
+        // and not out of order.
         if comparison.freshness == Freshness::Stale(Reason::AlreadyApplied) {
             return Self::new(Status::Processed, Some(Reason::AlreadyApplied));
         }
 
-        // The event may be the newest of its entity, and have lost to another entity's event. Then only the effect knows the reason.
+        // The event may be the newest of its entity, and have lost to another entity's event.
+        // Then only the effect knows the reason.
         let reason = comparison.reason().or(effects[0].reason);
         Self::new(Status::IgnoredOutOfOrder, reason)
     }

@@ -1,7 +1,9 @@
-//! Folds all writes of one row into its origins, so that a rebuild knows which write gives each column its value.
+//! Folds all writes of one row into its origins, so that a rebuild knows which write gives each
+//! column its value.
 //!
-//! The values of some writes cannot be computed again: those of statements, state machines and handlers, and those of events that
-//! are erased or pruned. Such a write takes part in the order like any other. The columns that it wins keep what the table has.
+//! The values of some writes cannot be computed again: those of statements, state machines and
+//! handlers, and those of events that are erased or pruned. Such a write takes part in the order
+//! like any other. The columns that it wins keep what the table has.
 //!
 //! # Example
 //!
@@ -67,7 +69,8 @@ pub struct WriteWithValues<'w> {
     pub list: Option<&'w Arc<str>>,
     /// The digests of the values in columns that name a parent.
     pub parents: &'w Parents,
-    /// If the effect has `states`: the event's payment update, those states, and the tie-breakers of the event's source.
+    /// If the effect has `states`: the event's payment update, those states, and the tie-breakers
+    /// of the event's source.
     pub payment_update: Option<(&'w PaymentUpdate, &'w States, ConfiguredTieBreakers)>,
 }
 
@@ -76,7 +79,8 @@ pub struct WriteWithValues<'w> {
 pub struct WriteWithoutValues {
     /// What the write does to the row.
     pub write: TableWrite,
-    /// Whether its effect has `order = "none"`. It then also replaced the values of newer events that were admitted before it.
+    /// Whether its effect has `order = "none"`.
+    /// It then also replaced the values of newer events that were admitted before it.
     pub is_unordered: bool,
     /// Whether it is known to have written this row. Otherwise the rebuild only assumes so.
     pub is_certain: bool,
@@ -89,7 +93,8 @@ pub struct FoldedRow<'w, V> {
     origins: RowOrigins<usize>,
     /// The index of the newest write that may have set a version column.
     version: Option<usize>,
-    /// The row's list and parents. Whether it has left that list is not decided yet: see [`Self::has_left`].
+    /// The row's list and parents. Whether it has left that list is not decided yet: see
+    /// [`Self::has_left`].
     pub list_position: ListPosition,
     /// The row's payment history, if its effects have `states`.
     pub payments: PaymentHistory,
@@ -104,15 +109,15 @@ pub enum ProtectedColumns {
     Nothing,
     /// The guard's column has one of the application's own values, and keeps it.
     Column,
-    /// The application has marked the order as paid. These are the columns for which payment attempts have values. They keep their
-    /// values and their origins.
+    /// The application has marked the order as paid. These are the columns for which payment
+    /// attempts have values. They keep their values and their origins.
     PaymentColumns(Vec<String>),
 }
 
 /// Folds the writes of a row, whose table has these ordered `columns`.
 ///
-/// `unreadable_payments` has the row's stored payment updates of events that are pruned or erased. `stored_position` is the row's
-/// list and parents before the rebuild.
+/// `unreadable_payments` has the row's stored payment updates of events that are pruned or erased.
+/// `stored_position` is the row's list and parents before the rebuild.
 pub fn fold<'w, V: Copy>(
     writes: Vec<RowEvent<'w, V>>,
     columns: &[String],
@@ -132,8 +137,8 @@ pub fn fold<'w, V: Copy>(
     let all_updates = folded.complete_payment_history(ranks);
     folded.drop_losing_attempts(all_updates);
 
-    // Unordered writes are recorded last. Otherwise a newer event that such a write has overwritten could be recorded after it, and
-    // would win its columns back.
+    // Unordered writes are recorded last. Otherwise a newer event that such a write has overwritten
+    // could be recorded after it, and would win its columns back.
     folded
         .writes
         .sort_by_key(|write| write.values.is_unordered());
@@ -166,11 +171,12 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
         all_updates
     }
 
-    /// Removes the writes of losing payment attempts, so that the row never mixes two attempts. The writes of obsolete updates go
-    /// too.
+    /// Removes the writes of losing payment attempts, so that the row never mixes two attempts.
+    /// The writes of obsolete updates go too.
     ///
-    /// Example: `a` is paid, and later `b` fails with a `failure_reason`. The write of `b` is removed although it is newer, and
-    /// `failure_reason` becomes one of the [`hidden_columns`](Self::hidden_columns).
+    /// Example: `a` is paid, and later `b` fails with a `failure_reason`. The write of `b` is
+    /// removed although it is newer, and `failure_reason` becomes one of the
+    /// [`hidden_columns`](Self::hidden_columns).
     fn drop_losing_attempts(&mut self, mut all_updates: Vec<PaymentUpdate>) {
         let winning_attempt = self
             .payments
@@ -178,7 +184,8 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             .map_or("", |update| &update.attempt);
 
         self.writes.retain(|write| {
-            // An effect without `states` belongs to no attempt, even if another effect of the same event does.
+            // An effect without `states` belongs to no attempt, even if another effect of the same
+            // event does.
             if let WriteValues::Computed(computed, _) = &write.values
                 && computed.payment_update.is_none()
             {
@@ -216,8 +223,8 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             WriteValues::Kept(kept) => kept.write.among(table_columns),
         };
 
-        // The effects of one event run in sequence, so a later one overwrites an earlier one. An unordered write has overwritten
-        // every event that arrived before it, even a newer one.
+        // The effects of one event run in sequence, so a later one overwrites an earlier one.
+        // An unordered write has overwritten every event that arrived before it, even a newer one.
         let overwrites = |other_index: &usize| {
             let other = &self.writes[*other_index].origin;
             let wins_by_order = is_newer(origin, other, &self.payments, ranks);
@@ -246,7 +253,8 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
         }
     }
 
-    /// Keeps the row's stored list and parents, as far as the writes that decided them cannot be computed again.
+    /// Keeps the row's stored list and parents, as far as the writes that decided them cannot be
+    /// computed again.
     fn keep_stored_list_position(&mut self, stored: &ListPosition) {
         let lacks_values = |write: Option<&RowEvent<'_, V>>| {
             write.is_some_and(|write| write.values.computed().is_none())
@@ -281,15 +289,17 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             .filter_map(|write| write.values.computed())
     }
 
-    /// Returns the values of the newest write that has a version column. Returns `None` if the table's own version stays.
+    /// Returns the values of the newest write that has a version column.
+    /// Returns `None` if the table's own version stays.
     pub fn version(&self) -> Option<V> {
         self.writes[self.version?].values.computed()
     }
 
-    /// Decides which columns a rebuild must leave alone, because the application has written the guard's column.
+    /// Decides which columns a rebuild must leave alone, because the application has written the
+    /// guard's column.
     ///
-    /// `value` is what the user's row has in that column, and `computed` is what the events would give it. `stored` is the row's
-    /// order before the rebuild.
+    /// `value` is what the user's row has in that column, and `computed` is what the events would
+    /// give it. `stored` is the row's order before the rebuild.
     pub fn protected_columns(
         &self,
         guard: &Guard,
@@ -314,11 +324,13 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             return ProtectedColumns::Nothing;
         }
 
-        // Only a full refund, a chargeback or a void replaces one of the application's own values. If a worker has already written
-        // that reversal, the application's value came after it, and stays.
+        // Only a full refund, a chargeback or a void replaces one of the application's own values.
+        // If a worker has already written that reversal, the application's value came after it, and
+        // stays.
         //
-        // Example: a worker writes a refund, and the shop then writes RETURNED. The rebuild keeps RETURNED. But if no worker has
-        // written the refund and the row still says SHIPPED, the rebuild writes the refund.
+        // Example: a worker writes a refund, and the shop then writes RETURNED. The rebuild keeps
+        // RETURNED. But if no worker has written the refund and the row still says SHIPPED, the
+        // rebuild writes the refund.
         let was_written_by_worker = stored
             .origins
             .of_column(&guard.column)
@@ -338,7 +350,8 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
 
         // If no attempt was ever paid, any sign of money in the row is the application's.
         //
-        // Example: the only event says that an attempt has expired, and a clerk has marked the order as PAID. The row stays PAID.
+        // Example: the only event says that an attempt has expired, and a clerk has marked the
+        // order as PAID. The row stays PAID.
         let was_ever_paid = history
             .0
             .iter()
@@ -347,11 +360,12 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             return !history.0.is_empty() && guard.stops_unpaid(value);
         }
 
-        // Otherwise a paid value may be Sekali's own, and out of date. It is the application's only if the last state that a worker
-        // wrote was not paid, because the value must then have come after that.
+        // Otherwise a paid value may be Sekali's own, and out of date. It is the application's only
+        // if the last state that a worker wrote was not paid, because the value must then have come
+        // after that.
         //
-        // Example: a worker writes a payment and then its refund. Later the shop takes a new payment, and writes PAID. The row
-        // stays PAID.
+        // Example: a worker writes a payment and then its refund.
+        // Later the shop takes a new payment, and writes PAID. The row stays PAID.
         let last_written = stored
             .origins
             .of_column(&guard.column)
@@ -361,7 +375,8 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
         guard.is_paid(value) && !history.is_winner_paid() && worker_left_it_unpaid
     }
 
-    /// Returns whether an update, or a write whose values are unknown, may have given the row another parent than its upserts did.
+    /// Returns whether an update, or a write whose values are unknown, may have given the row
+    /// another parent than its upserts did.
     pub fn may_have_moved(&self) -> bool {
         self.list_position
             .parents
@@ -373,11 +388,14 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
             })
     }
 
-    /// Returns whether the row has left its list. `list_events` are the events that had the whole list.
+    /// Returns whether the row has left its list.
+    /// `list_events` are the events that had the whole list.
     ///
-    /// A list that has the row also upserts it. So a list that is newer than the row's newest upsert lacks the row.
+    /// A list that has the row also upserts it.
+    /// So a list that is newer than the row's newest upsert lacks the row.
     ///
-    /// Example: `e1` lists the items `a` and `b`, and `e2` lists only `a`. The newest upsert of `b` is `e1`, so `b` has left.
+    /// Example: `e1` lists the items `a` and `b`, and `e2` lists only `a`.
+    /// The newest upsert of `b` is `e1`, so `b` has left.
     pub fn has_left(&self, list_events: &[Arc<Origin>], ranks: &EventRanks) -> bool {
         let Some(presence) = self.presence() else {
             return false;
@@ -404,7 +422,8 @@ impl<'w, V: Copy> FoldedRow<'w, V> {
 
 /// Returns whether one event is newer than another.
 ///
-/// If both are in the payment history, its order decides, because it also takes their states into account.
+/// If both are in the payment history, its order decides, because it also takes their states into
+/// account.
 fn is_newer(one: &Origin, other: &Origin, history: &PaymentHistory, ranks: &EventRanks) -> bool {
     match (history.index_of(one), history.index_of(other)) {
         (Some(index), Some(other_index)) => index > other_index,

@@ -1,7 +1,9 @@
-//! Sorts the stored events of an entity, so that a rebuild can compare any two of them without reading their payloads again.
+//! Sorts the stored events of an entity, so that a rebuild can compare any two of them without
+//! reading their payloads again.
 //!
-//! The order must agree with what the workers decided. So it takes their tie-breakers into account, and also resets: every event
-//! that a reset has discarded is older than all events after the reset.
+//! The order must agree with what the workers decided. So it takes their tie-breakers into account,
+//! and also resets: every event that a reset has discarded is older than all events after the
+//! reset.
 
 use foldhash::{HashMap, HashSet};
 use sekali_model::event::EntityKey;
@@ -22,11 +24,13 @@ use crate::stored::origins::EntityOrigins;
 pub struct RankedEvent {
     /// The event, with the position that its entity had or would have had after it.
     pub event: EventSummary,
-    /// When the entity was last reset, in milliseconds UTC. `None` if it never was, or if the reset discarded this event.
+    /// When the entity was last reset, in milliseconds UTC.
+    /// `None` if it never was, or if the reset discarded this event.
     pub epoch_ms: Option<i64>,
     /// Whether the event is newer than the entity's stored position.
     pub follows_position: bool,
-    /// If a reset discarded this event: the inbox number of the last event that arrived before the reset.
+    /// If a reset discarded this event: the inbox number of the last event that arrived before the
+    /// reset.
     discarded_until: Option<i64>,
 }
 
@@ -79,10 +83,12 @@ impl EventRanks {
             return rank.index > other_rank.index;
         }
 
-        // A reset also gives up what its entity wrote to shared rows. So a discarded event loses to any event that arrived later.
+        // A reset also gives up what its entity wrote to shared rows.
+        // So a discarded event loses to any event that arrived later.
         //
-        // Example: a customer's event is dated a year ahead by mistake, and an operator resets the customer. A subscription's event
-        // that arrives afterwards is newer, although its time is earlier.
+        // Example: a customer's event is dated a year ahead by mistake, and an operator resets the
+        // customer. A subscription's event that arrives afterwards is newer, although its time is
+        // earlier.
         if other_rank.is_some_and(|other_rank| other_rank.was_discarded_before(one.seq)) {
             return true;
         }
@@ -94,7 +100,8 @@ impl EventRanks {
     }
 }
 
-/// Returns whether an event with this status has had its turn, and was applied or ignored. A dead letter has not.
+/// Returns whether an event with this status has had its turn, and was applied or ignored.
+/// A dead letter has not.
 pub fn has_had_its_turn(status: Option<Status>) -> bool {
     matches!(
         status,
@@ -117,7 +124,8 @@ pub fn rank(
     let history = snapshot.facts.history(key)?;
     let origins = origins_of(key, state)?;
 
-    // If the entity was reset, split its events into those that the reset discarded and those that still count.
+    // If the entity was reset, split its events into those that the reset discarded and those that
+    // still count.
     let last_seq_before_reset = history
         .iter()
         .rfind(|event| event.precedes_reset)
@@ -140,7 +148,8 @@ pub fn rank(
     };
     let sorted = sorter.sort(events)?;
 
-    // Every event after the entity's last one is newer than the entity's position. Without a position, all events are.
+    // Every event after the entity's last one is newer than the entity's position.
+    // Without a position, all events are.
     let mut follows_position = state.position.is_none();
     let mut ranked = Vec::new();
     for event in sorted {
@@ -161,10 +170,12 @@ pub fn rank(
     Ok(ranked)
 }
 
-/// Moves the events that arrived before the entity's last reset, but were applied after it, behind the events that it discarded.
+/// Moves the events that arrived before the entity's last reset, but were applied after it, behind
+/// the events that it discarded.
 ///
-/// Example: a sender is restored from a backup after version 9, so its new version 1 is ignored. An operator resets the entity and
-/// replays version 1. Both events arrived before the reset, but only version 9 is discarded, and version 1 is the newer one.
+/// Example: a sender is restored from a backup after version 9, so its new version 1 is ignored. An
+/// operator resets the entity and replays version 1. Both events arrived before the reset, but only
+/// version 9 is discarded, and version 1 is the newer one.
 fn move_replayed_after_reset(
     history: &[EventSummary],
     origins: &EntityOrigins,
@@ -182,8 +193,8 @@ fn move_replayed_after_reset(
     let mut discarded = Vec::new();
     let mut replayed = Vec::new();
     for (event, attempts) in before_reset.iter().zip(attempts_of_each) {
-        // A reset clears the origins, so an event that is an origin was applied since. That still shows after its attempts are
-        // pruned.
+        // A reset clears the origins, so an event that is an origin was applied since.
+        // That still shows after its attempts are pruned.
         let is_origin = origins
             .events()
             .iter()
@@ -223,10 +234,11 @@ struct RankSorter<'a> {
 }
 
 impl RankSorter<'_> {
-    /// Sorts events from oldest to newest. They come in arrival order, apart from what [`move_replayed_after_reset`] has moved.
+    /// Sorts events from oldest to newest.
+    /// They come in arrival order, apart from what [`move_replayed_after_reset`] has moved.
     ///
-    /// This is an insertion sort, because the workers' comparison is not symmetric: of two events with the same version, it prefers
-    /// the one that came first.
+    /// This is an insertion sort, because the workers' comparison is not symmetric: of two events
+    /// with the same version, it prefers the one that came first.
     fn sort(&self, events: Vec<EventSummary>) -> Result<Vec<EventSummary>> {
         let mut sorted = Vec::with_capacity(events.len());
         // The events before this index came before a reset, and are older than all others.
@@ -252,8 +264,9 @@ impl RankSorter<'_> {
 
     /// Inserts an event into `sorted`, at `min_index` or later.
     ///
-    /// If a comparison lacks a fact, the event is still inserted where the search stopped, and the error is returned afterwards.
-    /// Later events are then compared with it too, so that the facts which they lack can be loaded in the same round.
+    /// If a comparison lacks a fact, the event is still inserted where the search stopped, and the
+    /// error is returned afterwards. Later events are then compared with it too, so that the facts
+    /// which they lack can be loaded in the same round.
     fn insert(
         &self,
         mut event: EventSummary,
@@ -275,7 +288,8 @@ impl RankSorter<'_> {
             }
         }
 
-        // An event without a time takes its position from the event before it. For the entity's last event, that is already stored.
+        // An event without a time takes its position from the event before it.
+        // For the entity's last event, that is already stored.
         event.position = match self.entity_position {
             Some(stored) if self.is_last(&event) => stored.clone(),
             _ => {
@@ -287,15 +301,17 @@ impl RankSorter<'_> {
         result
     }
 
-    /// Returns whether `event` is newer than `other`. `positioned` is `event`, prepared for comparisons.
+    /// Returns whether `event` is newer than `other`.
+    /// `positioned` is `event`, prepared for comparisons.
     fn is_newer(
         &self,
         positioned: &PositionedEvent<'_>,
         event: &EventSummary,
         other: &EventSummary,
     ) -> Result<bool> {
-        // Workers do not apply events strictly in arrival order, so they may have broken a tie differently than a comparison would
-        // now. Their decision takes precedence: the entity's last event is newer than every other event that they have compared.
+        // Workers do not apply events strictly in arrival order, so they may have broken a tie
+        // differently than a comparison would now. Their decision takes precedence: the entity's
+        // last event is newer than every other event that they have compared.
         let was_compared = |event: &EventSummary| {
             matches!(
                 event.status,
@@ -311,10 +327,11 @@ impl RankSorter<'_> {
             }
         }
 
-        // Of two events with the same version, the one that was applied first wins. Only their statuses show which that was.
+        // Of two events with the same version, the one that was applied first wins.
+        // Only their statuses show which that was.
         //
-        // Example: `a` and `b` both have version 3. `a` arrives first but is retried, so `b` is processed and `a` is ignored. `b`
-        // wins.
+        // Example: `a` and `b` both have version 3.
+        // `a` arrives first but is retried, so `b` is processed and `a` is ignored. `b` wins.
         let (freshness, _) = positioned.compare(Some(&other.position), self.facts)?;
         if freshness == Freshness::Stale(Reason::EqualVersion) {
             return Ok(event.status == Some(Status::Processed)

@@ -1,7 +1,7 @@
 //! Compares two events of one entity by their positions.
 //!
-//! Each event has a [`Position`] in a total order, so every arrival order of the same events ends in the same state.
-//! The newer of two events is the one with:
+//! Each event has a [`Position`] in a total order, so every arrival order of the same events ends
+//! in the same state. The newer of two events is the one with:
 //!
 //! 1. a version, if the other has none;
 //! 2. the higher version;
@@ -9,14 +9,14 @@
 //! 4. the event type that the source ranks higher;
 //! 5. the later place in the sender's own sequence, if it has one.
 //!
-//! After that, the source's [`Tie`](sekali_model::order::Tie) picks the bytewise higher event id or the later arrival. Only the id is
-//! independent of the arrival order.
+//! After that, the source's [`Tie`](sekali_model::order::Tie) picks the bytewise higher event id or
+//! the later arrival. Only the id is independent of the arrival order.
 //!
-//! Example: version 2 is dated 10:01, version 1 is dated 10:02, and an event without a version is dated 10:03. In any arrival order,
-//! the entity ends at version 2.
+//! Example: version 2 is dated 10:01, version 1 is dated 10:02, and an event without a version is
+//! dated 10:03. In any arrival order, the entity ends at version 2.
 //!
-//! This module looks only at positions. The sender's sequence and the arrival need more facts, so `decide::entity::tie` compares
-//! those if [`is_tied`] says that it has to.
+//! This module looks only at positions. The sender's sequence and the arrival need more facts, so
+//! `decide::entity::tie` compares those if [`is_tied`] says that it has to.
 
 use std::cmp::Ordering;
 
@@ -60,7 +60,8 @@ pub const RULES: &[Rule] = &[
 ];
 
 impl Rule {
-    /// Applies this rule alone. Returns `None` if it finds no difference, so that the next rule decides.
+    /// Applies this rule alone. Returns `None` if it finds no difference, so that the next rule
+    /// decides.
     fn decide(self, event: &Position, entity: &Position, equal: EqualVersion) -> Option<Freshness> {
         let (ordering, reason) = match self {
             Self::Versioned => (
@@ -94,7 +95,8 @@ impl Rule {
     }
 }
 
-/// Compares an event with the position of its entity. This is the only implementation of that comparison.
+/// Compares an event with the position of its entity.
+/// This is the only implementation of that comparison.
 pub fn compare(
     rules: &[Rule],
     event: &Position,
@@ -105,14 +107,15 @@ pub fn compare(
         return Freshness::Newer;
     };
 
-    // Two events without a version or time are ordered by arrival, so the one that is applied now wins.
+    // Two events without a version or time are ordered by arrival, so the one that is applied now
+    // wins.
     let is_other_event = event.event_id != entity.event_id;
     if !event.is_placed() && !entity.is_placed() && is_other_event {
         return Freshness::Newer;
     }
 
-    // A repeat of the entity's last event is recognized before the rules run, because `Rule::EqualVersion` would take it for another
-    // event with the same version.
+    // A repeat of the entity's last event is recognized before the rules run, because
+    // `Rule::EqualVersion` would take it for another event with the same version.
     let already_applied = Freshness::Stale(Reason::AlreadyApplied);
     if event == entity {
         return already_applied;
@@ -139,13 +142,14 @@ pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: Equal
         .all(|rule| rule.decide(event, entity, equal).is_none())
 }
 
-/// Returns whether an imported object is tied with another event. Unless the sender's sequence orders them, the later arrival wins.
+/// Returns whether an imported object is tied with another event.
+/// Unless the sender's sequence orders them, the later arrival wins.
 ///
-/// So a webhook overwrites an imported object. An object also overwrites a webhook, which is safe because an import stores an object
-/// only if the row differs from it, or has no origin.
+/// So a webhook overwrites an imported object. An object also overwrites a webhook, which is safe
+/// because an import stores an object only if the row differs from it, or has no origin.
 ///
-/// Example: the webhook of version 3 was applied, and the row was later changed by hand. An import of version 3 repairs the row,
-/// although its version is not higher.
+/// Example: the webhook of version 3 was applied, and the row was later changed by hand.
+/// An import of version 3 repairs the row, although its version is not higher.
 pub(crate) fn is_tied_import(one: &Position, other: &Position) -> bool {
     if !one.is_import() && !other.is_import() {
         return false;
@@ -155,15 +159,16 @@ pub(crate) fn is_tied_import(one: &Position, other: &Position) -> bool {
     has_same_version || moment(one) == moment(other)
 }
 
-/// Returns the version, time and rank of a position. Tied events have these in common, and differ only in their ids.
+/// Returns the version, time and rank of a position.
+/// Tied events have these in common, and differ only in their ids.
 pub(crate) fn moment(position: &Position) -> (Option<i64>, Option<i64>, i64) {
     (position.version, position.occurred_at, position.rank)
 }
 
 /// Returns whether the event has a lower version but a later time than its entity.
 ///
-/// Example: the entity has version 9 from Monday, and version 1 arrives, dated Tuesday. The event is stale, but operators need to
-/// know, because the sender may have been restored from a backup.
+/// Example: the entity has version 9 from Monday, and version 1 arrives, dated Tuesday. The event
+/// is stale, but operators need to know, because the sender may have been restored from a backup.
 pub fn is_regressed(event: &Position, entity: &Position) -> bool {
     if event.is_import() || entity.is_import() {
         return false;

@@ -1,22 +1,28 @@
 //! Recognizes the values in a state's column that Sekali did not write, and must not overwrite.
 //!
-//! An earlier handler, a return page or a clerk may have marked an order as paid. No origin and no payment attempt shows that, so
-//! this rule does not trust the stored order. It looks at the value that the user's row has:
+//! An earlier handler, a return page or a clerk may have marked an order as paid. No origin and no
+//! payment attempt shows that, so this rule does not trust the stored order. It looks at the value
+//! that the user's row has:
 //!
 //! | if the column has                              | and the event                             | the event may write |
 //! | ---------------------------------------------- | ----------------------------------------- | ------------------- |
 //! | a paid or refunded state, or a value of `keep` | is of an attempt that was never seen paid | nothing             |
 //! | a value of `keep`                              | is not a full refund, chargeback or void  | all but that column |
 //!
-//! With `keep_after_payment`, any value that is none of the provider's states also stays against all but a reversal, from
-//! the time that a payment was applied to the column. Before that, such a value is the shop's word for an open order, and the payment replaces it.
+//! With `keep_after_payment`, any value that is none of the provider's states also stays against
+//! all but a reversal, from the time that a payment was applied to the column. Before that, such a
+//! value is the shop's word for an open order, and the payment replaces it.
 //!
-//! Example: a clerk marks an order as PAID, and then its abandoned bank transfer expires. The row stays PAID.
+//! Example: a clerk marks an order as PAID, and then its abandoned bank transfer expires.
+//! The row stays PAID.
 //!
-//! The row is read under its lock. An absent row cannot be locked, so the write that was decided for it only inserts. If the row
-//! exists by then, [`RowPlan::may_be_stopped_by`](crate::RowPlan::may_be_stopped_by) says whether the event has to be decided again.
+//! The row is read under its lock. An absent row cannot be locked, so the write that was decided
+//! for it only inserts. If the row exists by then,
+//! [`RowPlan::may_be_stopped_by`](crate::RowPlan::may_be_stopped_by) says whether the event has to
+//! be decided again.
 //!
-//! This module only classifies values. [`payment_case`](super::payment_case) decides what that means for an event.
+//! This module only classifies values.
+//! [`payment_case`](super::payment_case) decides what that means for an event.
 
 use sekali_model::pattern::matches_pattern;
 
@@ -31,7 +37,8 @@ pub struct Guard {
     pub refunded: Vec<String>,
     /// The application's own values, such as SHIPPED.
     pub keep: Vec<String>,
-    /// All of the provider's states, which tell the application's values apart. `None` unless an effect has `keep_after_payment`.
+    /// All of the provider's states, which tell the application's values apart.
+    /// `None` unless an effect has `keep_after_payment`.
     pub provider_states: Option<Vec<String>>,
 }
 
@@ -42,8 +49,8 @@ fn matches_ignoring_case(pattern: &str, value: &str) -> bool {
 
 /// Returns whether a column's value is one of these states.
 ///
-/// A state may be made of several fields, while the column has only one of them. So `complete` and `paid` both count as the state
-/// `complete:paid`.
+/// A state may be made of several fields, while the column has only one of them.
+/// So `complete` and `paid` both count as the state `complete:paid`.
 fn is_among(states: &[String], value: &str) -> bool {
     let has_value_as_field = |state: &str| {
         state
@@ -58,10 +65,11 @@ fn is_among(states: &[String], value: &str) -> bool {
 impl Guard {
     /// Returns whether a value in the user's row means that the order is paid.
     ///
-    /// Example: the provider's paid state is `capture`. Then `CAPTURE` and `Paid` both mean paid, and so does `1` in a column named
-    /// `is_paid`.
+    /// Example: the provider's paid state is `capture`.
+    /// Then `CAPTURE` and `Paid` both mean paid, and so does `1` in a column named `is_paid`.
     pub(crate) fn is_paid(&self, value: &str) -> bool {
-        // A filter may translate the provider's state into the application's word, so "paid" counts even if it is not listed.
+        // A filter may translate the provider's state into the application's word, so "paid" counts
+        // even if it is not listed.
         if is_among(&self.paid, value) || value.eq_ignore_ascii_case("paid") {
             return true;
         }
@@ -77,9 +85,11 @@ impl Guard {
         name_means_paid || is_among(&self.paid, "true")
     }
 
-    /// Returns whether a value in the user's row stops the events of payment attempts that were never seen paid.
+    /// Returns whether a value in the user's row stops the events of payment attempts that were
+    /// never seen paid.
     pub(crate) fn stops_unpaid(&self, value: &str) -> bool {
-        // Without paid states, the column is not about a payment. A value of `keep` then protects only its own column.
+        // Without paid states, the column is not about a payment.
+        // A value of `keep` then protects only its own column.
         if self.paid.is_empty() {
             return false;
         }
@@ -99,8 +109,9 @@ impl Guard {
             return false;
         };
 
-        // `refund*` is there for `refund:accept`, and must not claim the shop's `refund_requested`. A longer state that a pattern
-        // does mean was written by an event, and the caller recognizes it by that.
+        // `refund*` is there for `refund:accept`, and must not claim the shop's `refund_requested`.
+        // A longer state that a pattern does mean was written by an event, and the caller
+        // recognizes it by that.
         let mut fields = states.iter().flat_map(|state| state.split(':'));
         let is_state = fields.any(|field| field.trim_end_matches('*').eq_ignore_ascii_case(value))
             || (value.contains(':') && is_among(states, value));

@@ -1,9 +1,11 @@
-//! The sort keys that make `latest` handlers follow [payment states](super::states), if an effect has `follow_states`.
+//! The sort keys that make `latest` handlers follow [payment states](super::states), if an effect
+//! has `follow_states`.
 //!
-//! A `latest` handler should end at the event that a row with `states` would show: the *winning* event. But a library only compares
-//! keys, and a key that it has stored cannot be lowered. So whenever another event wins, that event gets a new [`HighestKey`], above
-//! all earlier keys of its order. If the winner is an older event, it is sent again with that key. Every other event gets a key
-//! below.
+//! A `latest` handler should end at the event that a row with `states` would show: the *winning*
+//! event. But a library only compares keys, and a key that it has stored cannot be lowered. So
+//! whenever another event wins, that event gets a new [`HighestKey`], above all earlier keys of its
+//! order. If the winner is an older event, it is sent again with that key. Every other event gets a
+//! key below.
 //!
 //! # Example
 //!
@@ -18,11 +20,12 @@
 //!
 //! # What is stored
 //!
-//! The payment history and the highest key of an order are an entry of `webhook_origins`, under a reserved table name. The entry is
-//! locked with the batch, like that of a shared row.
+//! The payment history and the highest key of an order are an entry of `webhook_origins`, under a
+//! reserved table name. The entry is locked with the batch, like that of a shared row.
 //!
-//! An order may have several entities, such as one for each payment attempt. The key that a message stores then also names the
-//! order, and `sekali_sources::app` gives the library that order in place of the entity.
+//! An order may have several entities, such as one for each payment attempt. The key that a message
+//! stores then also names the order, and `sekali_sources::app` gives the library that order in
+//! place of the entity.
 
 use std::sync::{Arc, LazyLock};
 
@@ -38,8 +41,9 @@ use crate::ids::{KeyShape, RowId};
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
-/// The key of an order's entry. Its payment history is stored like that of a row, under a name that no user's table may have. That
-/// name never gets an owner, so the search for renamed tables does not see it.
+/// The key of an order's entry. Its payment history is stored like that of a row, under a name that
+/// no user's table may have. That name never gets an owner, so the search for renamed tables does
+/// not see it.
 static SHAPE: LazyLock<Arc<KeyShape>> = LazyLock::new(|| {
     Arc::new(KeyShape {
         table: "webhook_handlers".to_owned(),
@@ -47,7 +51,8 @@ static SHAPE: LazyLock<Arc<KeyShape>> = LazyLock::new(|| {
     })
 });
 
-/// A prefix that puts a key below all usual keys, because every [`SortKey`] starts with a higher digit.
+/// A prefix that puts a key below all usual keys, because every [`SortKey`] starts with a higher
+/// digit.
 const LOW: &str = "0";
 
 /// What an event says about its order's payment, for one destination whose handlers follow states.
@@ -57,14 +62,16 @@ pub struct HandlerStateUpdate {
     pub destination: Arc<str>,
     /// The entry that has the payment history of the event's order.
     pub(crate) entry: RowId,
-    /// Whether the order has an id of its own, and so may have several entities. Otherwise the event's entity is the order.
+    /// Whether the order has an id of its own, and so may have several entities.
+    /// Otherwise the event's entity is the order.
     pub(crate) spans_entities: bool,
     pub(crate) states: Arc<States>,
     state: PlannedState,
 }
 
 impl HandlerStateUpdate {
-    /// Creates the update. `order` has the kind of object and the id of the event's order. Without it, the entity is the order.
+    /// Creates the update. `order` has the kind of object and the id of the event's order.
+    /// Without it, the entity is the order.
     ///
     /// Returns `None` if the event has neither an order nor an entity.
     pub fn new(
@@ -105,12 +112,14 @@ impl HandlerStateUpdate {
         &self.entry
     }
 
-    /// Creates the payment update of the event `origin`. It has no columns, because no row is written.
+    /// Creates the payment update of the event `origin`.
+    /// It has no columns, because no row is written.
     pub(crate) fn payment_update(&self, origin: Arc<Origin>, is_timed: bool) -> PaymentUpdate {
         self.state.payment_update(origin, is_timed, &[])
     }
 
-    /// Returns the key that `event` has, given its order's `entry`. `usual_key` is the key that it would have without states.
+    /// Returns the key that `event` has, given its order's `entry`.
+    /// `usual_key` is the key that it would have without states.
     ///
     /// Returns `None` if no event of the order has followed states yet.
     pub fn key(&self, entry: &SharedRow, event: &Origin, usual_key: &SortKey) -> Option<String> {
@@ -120,11 +129,12 @@ impl HandlerStateUpdate {
             return Some(self.highest(highest_key));
         }
 
-        // The other events of the winning attempt keep their usual keys, so they still sort above the events of losing attempts. A
-        // handler for only some event types then ends at the newest of its events in the winning attempt.
+        // The other events of the winning attempt keep their usual keys, so they still sort above
+        // the events of losing attempts. A handler for only some event types then ends at the
+        // newest of its events in the winning attempt.
         //
-        // Example: `a` is paid, `b` is pending, and then the older "pending" of `a` arrives. A handler for "pending" ends at that
-        // of `a`.
+        // Example: `a` is paid, `b` is pending, and then the older "pending" of `a` arrives.
+        // A handler for "pending" ends at that of `a`.
         let usual_key = usual_key.to_string();
         let is_of_winning_attempt = winner.attempt == self.state.attempt;
         let position = if is_of_winning_attempt && usual_key < highest_key.text() {
@@ -137,13 +147,14 @@ impl HandlerStateUpdate {
 
     /// Returns the key of the winning event, as its message stores it.
     pub(crate) fn highest(&self, key: HighestKey) -> String {
-        // A handler with `by` may have stored this same time for a single attempt, followed by that attempt's entity in hex. "z"
-        // sorts above every hex digit.
+        // A handler with `by` may have stored this same time for a single attempt, followed by that
+        // attempt's entity in hex. "z" sorts above every hex digit.
         let time = time_key(key.moment.time, key.issued_at) + "z";
         self.stored_key(key.text(), &time)
     }
 
-    /// Returns a key as a message stores it. If the order may have several entities, the key also names the order.
+    /// Returns a key as a message stores it.
+    /// If the order may have several entities, the key also names the order.
     fn stored_key(&self, position: String, time: &str) -> String {
         if !self.spans_entities {
             return position;
@@ -158,15 +169,17 @@ impl HandlerStateUpdate {
     }
 }
 
-/// The highest key that the events of an order have had. It names no event, so an erasure does not have to change it.
+/// The highest key that the events of an order have had.
+/// It names no event, so an erasure does not have to change it.
 ///
-/// It sorts directly after the usual keys of those events, and no higher. That lets users turn `follow_states` on and off: the key
-/// is above whatever an application stored before, and the usual key of a later event is above it.
+/// It sorts directly after the usual keys of those events, and no higher. That lets users turn
+/// `follow_states` on and off: the key is above whatever an application stored before, and the
+/// usual key of a later event is above it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HighestKey {
     moment: KeyPrefix,
-    /// Orders the keys that have the same `moment`. It is a time in milliseconds UTC and not a counter, because restoring the
-    /// database from a backup would turn a counter back.
+    /// Orders the keys that have the same `moment`. It is a time in milliseconds UTC and not a
+    /// counter, because restoring the database from a backup would turn a counter back.
     issued_at: i64,
     /// Whether the winning event was sent again with this key, to the `latest` handlers only.
     pub(crate) is_resent: bool,
@@ -197,7 +210,8 @@ impl KeyPrefix {
         }
     }
 
-    /// Returns the highest prefix among the events of an order that is one entity. See [`HighestKey::next`] for the arguments.
+    /// Returns the highest prefix among the events of an order that is one entity.
+    /// See [`HighestKey::next`] for the arguments.
     fn highest_in_entity(
         entry: &SharedRow,
         event: &OrderEvent<'_>,
@@ -207,9 +221,10 @@ impl KeyPrefix {
         // A key that directly follows another key starts with that key's fields.
         let leading = usual_key.after.as_deref().unwrap_or(usual_key);
 
-        // In a key, the sender's sequence comes after the rank and before the arrival. A highest key has no sequence, so it needs a
-        // higher rank to pass a key that has one. Without a sequence the rank stays as it is, because a refund with the same time as
-        // its payment must still be able to pass this key.
+        // In a key, the sender's sequence comes after the rank and before the arrival. A highest
+        // key has no sequence, so it needs a higher rank to pass a key that has one. Without a
+        // sequence the rank stays as it is, because a refund with the same time as its payment must
+        // still be able to pass this key.
         let prefix_of = |epoch, position: &Position| {
             let rank = if event.source.sequence.is_some() {
                 i64::MAX
@@ -241,9 +256,10 @@ impl KeyPrefix {
 impl HighestKey {
     /// Returns the next highest key of an order, for the event that wins it now.
     ///
-    /// The key is above every key that the application may have stored: the entry's previous highest key, and the usual keys of the
-    /// events in its payment history, of the entity's last event (at `entity_position`) and of `event` (`usual_key`). All of those
-    /// events had arrived by `arrived_by_ms`.
+    /// The key is above every key that the application may have stored: the entry's previous
+    /// highest key, and the usual keys of the events in its payment history, of the entity's last
+    /// event (at `entity_position`) and of `event` (`usual_key`). All of those events had arrived
+    /// by `arrived_by_ms`.
     pub(crate) fn next(
         update: &HandlerStateUpdate,
         entry: &SharedRow,

@@ -1,7 +1,8 @@
 //! The rule of a row: each column has the newest value that any event gave it.
 //!
-//! The *origin* of a column is the event that gave it its value. An event may write the columns whose origins are older than the
-//! event. Only upserts and deletes decide whether the row exists. Workers, replays and `rebuild` all use this one implementation.
+//! The *origin* of a column is the event that gave it its value. An event may write the columns
+//! whose origins are older than the event. Only upserts and deletes decide whether the row exists.
+//! Workers, replays and `rebuild` all use this one implementation.
 //!
 //! # Example
 //!
@@ -14,11 +15,12 @@
 //! | `e3`  | a delete                 | reset `email`        | `e4`             | `e3`              |
 //! | `e2`  | an upsert of both        | do nothing           | `e4`             | `e3`              |
 //!
-//! The late delete `e3` does not remove the row, because the newer `e4` would have created it again. But that new row would have no
-//! email address, so `e3` resets it. The result is the same as if the events had arrived in order.
+//! The late delete `e3` does not remove the row, because the newer `e4` would have created it
+//! again. But that new row would have no email address, so `e3` resets it. The result is the same
+//! as if the events had arrived in order.
 //!
-//! The caller says how two events compare. [`EntityOrigins`](crate::EntityOrigins) stores the origins of an entity's own rows, and
-//! [`SharedRow`](crate::SharedRow) those of all other rows.
+//! The caller says how two events compare. [`EntityOrigins`](crate::EntityOrigins) stores the
+//! origins of an entity's own rows, and [`SharedRow`](crate::SharedRow) those of all other rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +75,8 @@ impl<O> Default for RowOrigins<O> {
 pub struct AllowedChanges<'c> {
     /// What the write does.
     pub change: RowChange,
-    /// Whether the write may create or delete the row. It may not if it is an update, or if a newer event has decided that.
+    /// Whether the write may create or delete the row.
+    /// It may not if it is an update, or if a newer event has decided that.
     pub decides_presence: bool,
     /// Whether no newer event wrote any part of the row.
     pub is_newest: bool,
@@ -81,7 +84,8 @@ pub struct AllowedChanges<'c> {
     pub columns: Vec<&'c str>,
     /// Whether `columns` has all of the write's columns.
     pub is_whole: bool,
-    /// Whether the write becomes the origin of all older columns, even of those that it does not name. A delete or a replace does.
+    /// Whether the write becomes the origin of all older columns, even of those that it does not
+    /// name. A delete or a replace does.
     pub(crate) takes_rest: bool,
 }
 
@@ -93,10 +97,11 @@ impl AllowedChanges<'_> {
 
     /// Keeps only the changes that `other` allows too.
     ///
-    /// `other` was decided by origins that cover only `known_columns`, so it has no say about any other column.
+    /// `other` was decided by origins that cover only `known_columns`, so it has no say about any
+    /// other column.
     ///
-    /// Example: a row's origins allow `name` and `plan`. The entity's origins allow no column, but know only `name`, because another
-    /// source maps `plan`. The write keeps `plan`.
+    /// Example: a row's origins allow `name` and `plan`. The entity's origins allow no column, but
+    /// know only `name`, because another source maps `plan`. The write keeps `plan`.
     pub fn limit_to(&mut self, other: &Self, known_columns: &[String]) {
         let len_before = self.columns.len();
         self.columns.retain(|column| {
@@ -125,7 +130,8 @@ impl<O: Clone> RowOrigins<O> {
         self.columns.insert(Arc::from(column), origin);
     }
 
-    /// Returns the newest event that removed or replaced the whole row, even if a later one has created it again.
+    /// Returns the newest event that removed or replaced the whole row, even if a later one has
+    /// created it again.
     pub fn wiped_by(&self) -> Option<&O> {
         self.rest.as_ref()
     }
@@ -140,8 +146,9 @@ impl<O: Clone> RowOrigins<O> {
 
     /// Decides how much of the row an event may write.
     ///
-    /// `overwrites` returns whether the event may replace what another event wrote. `columns` are the columns that the write sets.
-    /// For a delete, they are the columns that it would reset if the row stays.
+    /// `overwrites` returns whether the event may replace what another event wrote. `columns` are
+    /// the columns that the write sets. For a delete, they are the columns that it would reset if
+    /// the row stays.
     pub fn allowed_changes<'c>(
         &self,
         overwrites: impl Fn(&O) -> bool,
@@ -157,8 +164,9 @@ impl<O: Clone> RowOrigins<O> {
 
         // The row's existence has an origin of its own, which updates never become.
         //
-        // Example: `e1` creates a row, `e2` deletes it and `e3` updates it. In that order, the update finds no row. So if `e2`
-        // arrives last, it must still delete the row, although `e3` is newer.
+        // Example: `e1` creates a row, `e2` deletes it and `e3` updates it. In that order, the
+        // update finds no row. So if `e2` arrives last, it must still delete the row, although `e3`
+        // is newer.
         let decides_presence = change != RowChange::Update && may_replace(self.presence.as_ref());
         let is_newest = may_replace(self.newest.as_ref());
         let affects_all_columns = matches!(change, RowChange::Delete | RowChange::Replace);
@@ -173,8 +181,8 @@ impl<O: Clone> RowOrigins<O> {
         }
     }
 
-    /// Records an event as the origin of what it wrote. `allowed` is what [`Self::allowed_changes`] returned for the same
-    /// `overwrites`.
+    /// Records an event as the origin of what it wrote.
+    /// `allowed` is what [`Self::allowed_changes`] returned for the same `overwrites`.
     pub fn record(
         &mut self,
         event: &O,
@@ -189,7 +197,8 @@ impl<O: Clone> RowOrigins<O> {
             self.is_deleted = allowed.change == RowChange::Delete;
         }
 
-        // The event becomes the origin of every column, except those that a newer event wrote. Only those stay listed.
+        // The event becomes the origin of every column, except those that a newer event wrote.
+        // Only those stay listed.
         if allowed.takes_rest {
             self.rest = Some(event.clone());
             self.columns
@@ -207,10 +216,11 @@ impl<O: Clone> RowOrigins<O> {
         }
     }
 
-    /// Merges another record of the same row, and keeps the newer origin of each part. `is_newer(a, b)` returns whether `a` is newer.
+    /// Merges another record of the same row, and keeps the newer origin of each part.
+    /// `is_newer(a, b)` returns whether `a` is newer.
     ///
-    /// Example: this record has `name` from `e1` and `email` from `e3`, and `other` has both from `e2`. The result has `name` from
-    /// `e2` and `email` from `e3`.
+    /// Example: this record has `name` from `e1` and `email` from `e3`, and `other` has both from
+    /// `e2`. The result has `name` from `e2` and `email` from `e3`.
     pub fn merge(&mut self, other: &Self, is_newer: impl Fn(&O, &O) -> bool) {
         let replaces = |incoming: Option<&O>, present: Option<&O>| match (incoming, present) {
             (Some(incoming), Some(present)) => is_newer(incoming, present),
@@ -225,7 +235,8 @@ impl<O: Clone> RowOrigins<O> {
             }
         };
 
-        // The columns come first, because a column that only one side lists is compared with the other side's unmerged `rest`.
+        // The columns come first, because a column that only one side lists is compared with the
+        // other side's unmerged `rest`.
         let names = self.columns.keys().chain(other.columns.keys());
         self.columns = names
             .map(|name| {
@@ -242,7 +253,8 @@ impl<O: Clone> RowOrigins<O> {
         }
     }
 
-    /// Returns a copy that identifies the events in another way. If `identify` returns `None` for an event, the copy forgets it.
+    /// Returns a copy that identifies the events in another way.
+    /// If `identify` returns `None` for an event, the copy forgets it.
     pub fn map<P>(&self, mut identify: impl FnMut(&O) -> Option<P>) -> RowOrigins<P> {
         let mut convert = |origin: &Option<O>| origin.as_ref().and_then(&mut identify);
         let newest = convert(&self.newest);

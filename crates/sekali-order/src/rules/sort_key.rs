@@ -1,20 +1,23 @@
 //! Formats an event's place in the order of its entity as text that can be compared as bytes.
 //!
-//! Events reach an application's handlers concurrently, and the libraries that run those handlers know nothing of providers. So each
-//! event is sent with a [`SortKey`]. In the user's transaction, the library compares it with the key of the last event that it
-//! handled, and skips the `latest` handlers if the new key is lower.
+//! Events reach an application's handlers concurrently, and the libraries that run those handlers
+//! know nothing of providers. So each event is sent with a [`SortKey`]. In the user's transaction,
+//! the library compares it with the key of the last event that it handled, and skips the `latest`
+//! handlers if the new key is lower.
 //!
-//! [`decide`](crate::decide()) makes the key when the event is applied, or before it is forwarded. Three rules follow from the fact
-//! that applications store keys:
+//! [`decide`](crate::decide()) makes the key when the event is applied, or before it is forwarded.
+//! Three rules follow from the fact that applications store keys:
 //!
 //! - They keep them for ever, so the format must never change.
-//! - A key never depends on a counter alone, because restoring Sekali's database from a backup turns counters back.
-//! - A stored key cannot be lowered. If a new event shows that a tie was ordered wrongly, the events that move up get higher keys and
-//!   are sent again. See [`revise`].
+//! - A key never depends on a counter alone, because restoring Sekali's database from a backup
+//!   turns counters back.
+//! - A stored key cannot be lowered. If a new event shows that a tie was ordered wrongly, the
+//!   events that move up get higher keys and are sent again. See [`revise`].
 //!
 //! # Example
 //!
-//! The event `evt_1` has a time and no version, and its source breaks ties by arrival. Its key is these parts, joined:
+//! The event `evt_1` has a time and no version, and its source breaks ties by arrival.
+//! Its key is these parts, joined:
 //!
 //! | part                 | is                                                    |
 //! | -------------------- | ----------------------------------------------------- |
@@ -37,15 +40,19 @@ use super::tick::SequenceValue;
 /// An event's place among the events of its entity. Earlier fields take precedence.
 #[derive(Clone, Debug)]
 pub struct SortKey {
-    /// A key that this one directly follows, and starts with. The other fields then only order the keys that follow that same key.
+    /// A key that this one directly follows, and starts with.
+    /// The other fields then only order the keys that follow that same key.
     ///
-    /// Example: a deletion without a time arrives at 12:00, and then a restore that is dated 11:59. The restore follows the deletion.
+    /// Example: a deletion without a time arrives at 12:00, and then a restore that is dated 11:59.
+    /// The restore follows the deletion.
     pub after: Option<Box<SortKey>>,
     /// When an operator last reset the entity before this event, in milliseconds UTC.
     pub epoch_ms: Option<i64>,
-    /// Whether earlier events of the entity have versions that no longer count. The key then sorts above every version.
+    /// Whether earlier events of the entity have versions that no longer count.
+    /// The key then sorts above every version.
     pub outranks_versions: bool,
-    /// The event's version, time and rank. It also has the event's id, which is compared last, after `tie`.
+    /// The event's version, time and rank.
+    /// It also has the event's id, which is compared last, after `tie`.
     pub position: Position,
     /// The event's place in the sender's own sequence.
     pub sequence: Option<SequenceValue>,
@@ -55,29 +62,34 @@ pub struct SortKey {
 
 /// An event's place among those with the same version, time and rank.
 ///
-/// The variants are listed from lowest to highest, except that `Arrival` and `Revised` are compared by their times of arrival first.
+/// The variants are listed from lowest to highest, except that `Arrival` and `Revised` are compared
+/// by their times of arrival first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TiePlace {
-    /// The event lost to another event, although its own position may be higher. So its key has the winner's position, and sorts
-    /// below the winner's key. The value is the event's own time, in nanoseconds UTC.
+    /// The event lost to another event, although its own position may be higher. So its key has the
+    /// winner's position, and sorts below the winner's key. The value is the event's own time, in
+    /// nanoseconds UTC.
     Overruled(Option<i64>),
-    /// The event arrived late, and is the oldest of this many tied events. A greater number sorts lower, so an even older event can
-    /// still go below it.
+    /// The event arrived late, and is the oldest of this many tied events.
+    /// A greater number sorts lower, so an even older event can still go below it.
     First(usize),
     /// The event id decides.
     Id,
-    /// The arrival decides. Restoring the database from a backup turns `seq` back, so `seq` only counts within one millisecond.
+    /// The arrival decides. Restoring the database from a backup turns `seq` back, so `seq` only
+    /// counts within one millisecond.
     Arrival {
         /// When the event was received, in milliseconds UTC.
         received_at_ms: i64,
         /// The event's number in the inbox.
         seq: i64,
     },
-    /// The event has this index in a revised order of the tied events, which replaces all earlier orders.
+    /// The event has this index in a revised order of the tied events, which replaces all earlier
+    /// orders.
     Revised(TieGeneration, usize),
 }
 
-/// What was known when tied events were put in order. It rises with every new event, so a later revision sorts above an earlier one.
+/// What was known when tied events were put in order.
+/// It rises with every new event, so a later revision sorts above an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TieGeneration {
     /// The latest arrival among the known events, in milliseconds UTC.
@@ -88,9 +100,11 @@ pub struct TieGeneration {
     pub known: usize,
 }
 
-/// Returns the new places that turn the order `before` into `after`. Both list inbox numbers, and `after` may have one more event.
+/// Returns the new places that turn the order `before` into `after`.
+/// Both list inbox numbers, and `after` may have one more event.
 ///
-/// A key that an application has stored cannot be lowered. So all events from the first difference on get higher keys:
+/// A key that an application has stored cannot be lowered.
+/// So all events from the first difference on get higher keys:
 ///
 /// | before | after | new places                     |
 /// | ------ | ----- | ------------------------------ |
@@ -107,7 +121,8 @@ pub(crate) fn revise(
         return Vec::new();
     }
 
-    // The new event has no stored key yet. If it is the oldest, it can go below the others, and none of them has to be sent again.
+    // The new event has no stored key yet.
+    // If it is the oldest, it can go below the others, and none of them has to be sent again.
     let new_event_is_oldest = after[1..] == *before;
     if new_event_is_oldest {
         return vec![(after[0], TiePlace::First(after.len()))];
@@ -126,13 +141,15 @@ pub(crate) fn revise(
         .collect()
 }
 
-/// Formats the time by which events of different entities are compared: when the event happened, or else when it arrived.
+/// Formats the time by which events of different entities are compared: when the event happened, or
+/// else when it arrived.
 pub fn time_key(occurred_at_ns: Option<i64>, received_at_ms: i64) -> String {
     let time_ns = occurred_at_ns.unwrap_or(received_at_ms.saturating_mul(1_000_000));
     format!("{:016x}", to_unsigned(time_ns))
 }
 
-/// Maps a signed number to an unsigned one, and keeps the order. Flipping the sign bit turns `i64::MIN` into 0.
+/// Maps a signed number to an unsigned one, and keeps the order.
+/// Flipping the sign bit turns `i64::MIN` into 0.
 fn to_unsigned(number: i64) -> u64 {
     number.cast_unsigned() ^ (1 << 63)
 }
@@ -142,15 +159,16 @@ fn non_negative(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-/// Writes the count of a number's hex digits, those digits and a dot. The count makes a shorter number sort lower: 15 is `1f.`, and
-/// 16 is `210.`.
+/// Writes the count of a number's hex digits, those digits and a dot.
+/// The count makes a shorter number sort lower: 15 is `1f.`, and 16 is `210.`.
 fn write_number(f: &mut fmt::Formatter<'_>, number: impl Into<u128>) -> fmt::Result {
     let digits = format!("{:x}", number.into());
     let count = char::from_digit(digits.len() as u32, 36).ok_or(fmt::Error)?;
     write!(f, "{count}{digits}.")
 }
 
-/// Writes a signed number that may be missing. A missing number is written as 0, and sorts below all others.
+/// Writes a signed number that may be missing.
+/// A missing number is written as 0, and sorts below all others.
 fn write_optional(f: &mut fmt::Formatter<'_>, number: Option<i64>) -> fmt::Result {
     match number {
         Some(number) => write_number(f, u128::from(to_unsigned(number)) + 1),
@@ -171,7 +189,8 @@ impl fmt::Display for SortKey {
         write_number(f, self.sequence_number())?;
         self.tie.write(f)?;
 
-        // The id is written in hex, so that no character set or collation of a database changes its order.
+        // The id is written in hex, so that no character set or collation of a database changes its
+        // order.
         for byte in self.position.event_id.bytes() {
             write!(f, "{byte:02x}")?;
         }
@@ -207,8 +226,9 @@ impl SortKey {
 impl TiePlace {
     /// Writes its part of a sort key. The first number orders the variants.
     fn write(self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `Arrival` and `Revised` share their first number, so that an event which arrives after a revision sorts above it. Within
-        // one millisecond the revision wins, because it has the number of tied events where `Arrival` has 0.
+        // `Arrival` and `Revised` share their first number, so that an event which arrives after a
+        // revision sorts above it. Within one millisecond the revision wins, because it has the
+        // number of tied events where `Arrival` has 0.
         let numbers: &[u64] = match self {
             Self::Overruled(time_ns) => &[0, time_ns.map_or(0, to_unsigned)],
             Self::First(tied) => &[1, u64::from(u8::MAX).saturating_sub(tied as u64)],

@@ -1,13 +1,15 @@
 //! The rules for a row that shows the state of a payment, an invoice or a message.
 //!
-//! A buyer may try several times to pay one order, and the provider reports on each *payment attempt* separately. The order's row
-//! can show only one of them. Two rules choose it:
+//! A buyer may try several times to pay one order, and the provider reports on each *payment
+//! attempt* separately. The order's row can show only one of them. Two rules choose it:
 //!
-//! 1. Within one attempt, the newest event gives the state. If times cannot order two events, their states do.
-//! 2. Among the attempts, the one with the best current state *wins*: paid, then refunded, then pending, then failed.
+//! 1. Within one attempt, the newest event gives the state.
+//!    If times cannot order two events, their states do.
+//! 2. Among the attempts, the one with the best current state *wins*: paid, then refunded, then
+//!    pending, then failed.
 //!
-//! The newest event alone would not do. A buyer who abandons a bank transfer and pays by card gets the transfer's "expired" a day
-//! after the card's "paid".
+//! The newest event alone would not do. A buyer who abandons a bank transfer and pays by card gets
+//! the transfer's "expired" a day after the card's "paid".
 //!
 //! # Example
 //!
@@ -20,10 +22,11 @@
 //! | `e3`  | `b` is paid     | `e3`          | both attempts are paid, and `b` is newer          |
 //! | `e4`  | `b` is refunded | `e1`          | `a` is still paid                                 |
 //!
-//! As the last line shows, an older event may have to be written again. The history stores only which event that is. Its values
-//! are read from its payload.
+//! As the last line shows, an older event may have to be written again.
+//! The history stores only which event that is. Its values are read from its payload.
 //!
-//! This module keeps the history and finds the winner. [`payment_case`](super::payment_case) decides what that means for the row.
+//! This module keeps the history and finds the winner.
+//! [`payment_case`](super::payment_case) decides what that means for the row.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -36,7 +39,8 @@ use crate::stored::origin::Origin;
 /// The states that a sender reports. In each list, `*` matches any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct States {
-    /// The states in the order in which they can follow each other. Any other state comes before them all.
+    /// The states in the order in which they can follow each other.
+    /// Any other state comes before them all.
     pub order: Vec<String>,
     /// The states in which the money has arrived, best first.
     pub paid: Vec<String>,
@@ -46,7 +50,8 @@ pub struct States {
     pub failed: Vec<String>,
 }
 
-/// How good the state of a payment attempt is. The variants are sorted from worst to best, and the best attempt wins the row.
+/// How good the state of a payment attempt is.
+/// The variants are sorted from worst to best, and the best attempt wins the row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PaymentRank {
@@ -54,9 +59,11 @@ pub enum PaymentRank {
     Failed,
     /// The money may still arrive.
     Pending,
-    /// The money was returned. The number is the state's index in [`States::refunded`], where the first is the best.
+    /// The money was returned. The number is the state's index in [`States::refunded`], where the
+    /// first is the best.
     Refunded(Reverse<usize>),
-    /// The money has arrived. The number is the state's index in [`States::paid`], where the first is the best.
+    /// The money has arrived. The number is the state's index in [`States::paid`], where the first
+    /// is the best.
     Paid(Reverse<usize>),
 }
 
@@ -81,12 +88,14 @@ impl States {
         }
     }
 
-    /// Returns whether the update `one` comes after `other` in their payment attempt, if it is up to their states to say.
+    /// Returns whether the update `one` comes after `other` in their payment attempt, if it is up
+    /// to their states to say.
     ///
     /// Returns `None` if the usual order of events decides, by time, version or tie-breaker.
     ///
-    /// Example: a provider stamps "pending" and "capture" with the same second, and "pending" arrives last. By arrival, the row
-    /// would go back to pending. [`States::order`] lists "capture" after "pending", so the row stays paid.
+    /// Example: a provider stamps "pending" and "capture" with the same second, and "pending"
+    /// arrives last. By arrival, the row would go back to pending. [`States::order`] lists
+    /// "capture" after "pending", so the row stays paid.
     pub fn follows(
         &self,
         one: &PaymentUpdate,
@@ -96,8 +105,8 @@ impl States {
         let position = &one.origin.position;
         let other_position = &other.origin.position;
 
-        // What the sender says about the order is better evidence than our list of states. Versions and resets belong to one
-        // entity, so they cannot be compared across entities.
+        // What the sender says about the order is better evidence than our list of states.
+        // Versions and resets belong to one entity, so they cannot be compared across entities.
         let is_same_entity = one.origin.has_entity_of(&other.origin);
         let times_differ = position.occurred_at != other_position.occurred_at;
         let versions_differ = is_same_entity && position.version != other_position.version;
@@ -155,11 +164,12 @@ pub struct PaymentUpdate<O = Arc<Origin>> {
     pub state: Option<(String, PaymentRank)>,
     /// Whether the event has a time or version of its own.
     pub is_timed: bool,
-    /// Whether its attempt was paid before, although no remaining update shows that. A void is recognised by it.
+    /// Whether its attempt was paid before, although no remaining update shows that.
+    /// A void is recognised by it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_payment: bool,
-    /// Whether it is from an import that found the row right. The history then lacks the row's earlier attempts. No rule of the
-    /// order depends on it.
+    /// Whether it is from an import that found the row right.
+    /// The history then lacks the row's earlier attempts. No rule of the order depends on it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_found_right: bool,
     /// The columns to which the event gives a value.
@@ -204,7 +214,8 @@ impl<O> PaymentUpdate<O> {
     }
 }
 
-/// The updates of one row that still matter. Those of each payment attempt are in order, oldest first.
+/// The updates of one row that still matter.
+/// Those of each payment attempt are in order, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PaymentHistory(pub Vec<PaymentUpdate>);
 
@@ -229,7 +240,8 @@ impl PaymentHistory {
         self.0.iter().find(|update| update.origin.is(origin))
     }
 
-    /// Adds an update, or replaces that of the same event. `follows` returns whether it is newer than another update of its attempt.
+    /// Adds an update, or replaces that of the same event.
+    /// `follows` returns whether it is newer than another update of its attempt.
     pub fn insert(&mut self, update: PaymentUpdate, follows: impl Fn(&PaymentUpdate) -> bool) {
         let attempt = update.attempt.clone();
         let was_paid = update.has_money() || self.was_paid(&attempt);
@@ -251,8 +263,9 @@ impl PaymentHistory {
 
         // That may have removed the only sign that the attempt was ever paid.
         //
-        // Example: an attempt is captured and then cancelled. "cancel" replaces "capture", and now looks like an attempt that the
-        // buyer abandoned. But this one is a void, which takes money back, so it has to remember the payment.
+        // Example: an attempt is captured and then cancelled. "cancel" replaces "capture", and now
+        // looks like an attempt that the buyer abandoned. But this one is a void, which takes money
+        // back, so it has to remember the payment.
         let payment_is_forgotten = was_paid && !self.was_paid(&attempt);
         if payment_is_forgotten
             && let Some(newest) = self.0.iter_mut().rfind(|update| update.attempt == attempt)
@@ -261,7 +274,8 @@ impl PaymentHistory {
         }
     }
 
-    /// Returns whether later updates of the same attempt replace both the state and every value of the update at `index`.
+    /// Returns whether later updates of the same attempt replace both the state and every value of
+    /// the update at `index`.
     fn is_obsolete(&self, index: usize) -> bool {
         let update = &self.0[index];
         let later_updates = || {
@@ -278,7 +292,8 @@ impl PaymentHistory {
         state_is_replaced && update.columns.iter().all(value_is_replaced)
     }
 
-    /// Adds the update of a stored event. If states do not order it and another update, `is_newer` compares their events.
+    /// Adds the update of a stored event.
+    /// If states do not order it and another update, `is_newer` compares their events.
     pub fn add(
         &mut self,
         update: &PaymentUpdate,
@@ -294,8 +309,9 @@ impl PaymentHistory {
 
     /// Returns the newest update of the payment attempt that wins the row.
     ///
-    /// The attempt with the best current state wins. Among equally good attempts, the one with the latest event wins. If that is a
-    /// tie too, the attempts' digests decide, so that the order of arrival never does.
+    /// The attempt with the best current state wins. Among equally good attempts, the one with the
+    /// latest event wins. If that is a tie too, the attempts' digests decide, so that the order of
+    /// arrival never does.
     pub fn winning_update(&self) -> Option<&PaymentUpdate> {
         let newest_of_each_attempt = self
             .0
@@ -323,7 +339,8 @@ impl PaymentHistory {
         Some(&update.origin)
     }
 
-    /// Returns the current state of a payment attempt, which is that of its newest update with a state.
+    /// Returns the current state of a payment attempt, which is that of its newest update with a
+    /// state.
     fn state_of<'r>(&'r self, attempt: &'r str) -> Option<&'r (String, PaymentRank)> {
         self.of_attempt(attempt)
             .rev()
@@ -355,21 +372,25 @@ impl PaymentHistory {
             .any(|update| update.has_money() || update.follows_payment)
     }
 
-    /// Returns whether a payment attempt has another state than in the history `before`, or is seen paid for the first time.
+    /// Returns whether a payment attempt has another state than in the history `before`, or is seen
+    /// paid for the first time.
     ///
-    /// Example: "cancel" arrives before the older "capture". The late capture does not change the state. But it reveals that the
-    /// cancellation was a void of a real payment, so it counts as a change.
+    /// Example: "cancel" arrives before the older "capture". The late capture does not change the
+    /// state. But it reveals that the cancellation was a void of a real payment, so it counts as a
+    /// change.
     pub(crate) fn has_changed(&self, attempt: &str, before: &Self) -> bool {
         self.state_of(attempt) != before.state_of(attempt)
             || self.was_paid(attempt) != before.was_paid(attempt)
     }
 
-    /// Returns whether a payment attempt has ended in a full refund, a chargeback or a void, and no other attempt still has money.
+    /// Returns whether a payment attempt has ended in a full refund, a chargeback or a void, and no
+    /// other attempt still has money.
     ///
     /// A void is a failed state of an attempt that was paid.
     ///
-    /// Example: a buyer pays twice, with `a` and `b`, and the shop refunds `b`. That reverses nothing, because the order is still
-    /// paid. If the shop then refunds `a` too, the order is reversed.
+    /// Example: a buyer pays twice, with `a` and `b`, and the shop refunds `b`. That reverses
+    /// nothing, because the order is still paid. If the shop then refunds `a` too, the order is
+    /// reversed.
     pub(crate) fn is_reversed(&self, attempt: &str) -> bool {
         let has_ended = matches!(
             self.rank_of(attempt),
@@ -383,14 +404,14 @@ impl PaymentHistory {
         has_ended && self.was_paid(attempt) && !shop_has_money
     }
 
-    /// Returns whether a payment has already written a column, and the newest event does not pay the order again. In that case,
-    /// the application's own value in the column must stay.
+    /// Returns whether a payment has already written a column, and the newest event does not pay
+    /// the order again. In that case, the application's own value in the column must stay.
     ///
-    /// `before` is this history without the newest event. `origin` is the event that last wrote the column. A pending event does
-    /// not count as a payment.
+    /// `before` is this history without the newest event. `origin` is the event that last wrote the
+    /// column. A pending event does not count as a payment.
     ///
-    /// Example: an order is refunded, and the shop sets it back to `unpaid`. The buyer pays again. This returns false for that
-    /// payment, so it replaces `unpaid`.
+    /// Example: an order is refunded, and the shop sets it back to `unpaid`. The buyer pays again.
+    /// This returns false for that payment, so it replaces `unpaid`.
     pub(crate) fn continues_payment(&self, before: &Self, origin: Option<&Origin>) -> bool {
         let last_write = origin.and_then(|origin| before.find(origin));
         let was_applied = last_write.is_some_and(|update| {
@@ -406,7 +427,8 @@ impl PaymentHistory {
         was_applied && !is_paid_again
     }
 
-    /// Returns whether the shop still has money from a payment attempt. A refund is partial if its state's name has `part` in it.
+    /// Returns whether the shop still has money from a payment attempt.
+    /// A refund is partial if its state's name has `part` in it.
     fn keeps_money(&self, attempt: &str) -> bool {
         match self.state_of(attempt) {
             Some((_, PaymentRank::Paid(_))) => true,

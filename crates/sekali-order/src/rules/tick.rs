@@ -1,10 +1,12 @@
 //! Orders events that have the same timestamp, using the sequence information in their payloads.
 //!
-//! Most providers stamp events with whole seconds, so several events of one entity can share a tick of that clock. Two kinds of clue
-//! can still order them:
+//! Most providers stamp events with whole seconds, so several events of one entity can share a tick
+//! of that clock. Two kinds of clue can still order them:
 //!
-//! - A value that rises with each event, such as a counter or the time inside an id. See [`SequenceValue`].
-//! - The previous values that an event reports, such as Stripe's `previous_attributes`. See [`link`].
+//! - A value that rises with each event, such as a counter or the time inside an id.
+//!   See [`SequenceValue`].
+//! - The previous values that an event reports, such as Stripe's `previous_attributes`.
+//!   See [`link`].
 
 use std::cmp::{Ordering, Reverse};
 
@@ -66,7 +68,8 @@ fn ulid(text: &str) -> Option<SequenceValue> {
     Some(SequenceValue::Unix(time_ms))
 }
 
-/// Reads the time from a UUID, if its version has one. The time is in the first three of the five groups.
+/// Reads the time from a UUID, if its version has one.
+/// The time is in the first three of the five groups.
 fn uuid(text: &str) -> Option<SequenceValue> {
     let groups: Vec<&str> = text.split('-').collect();
     let [first, second, third, _, _] = groups[..] else {
@@ -77,8 +80,8 @@ fn uuid(text: &str) -> Option<SequenceValue> {
     let second = hex(second)?;
     let third = hex(third)?;
 
-    // The third group starts with the version. Version 1 has the lowest bits of its time first, and the others have the highest
-    // first.
+    // The third group starts with the version.
+    // Version 1 has the lowest bits of its time first, and the others have the highest first.
     let version = third >> 12;
     let rest = third & 0xfff;
     match version {
@@ -96,15 +99,17 @@ pub(crate) struct ChangedFields<'j> {
     pub previous: Option<&'j Json<'j>>,
     /// The current values of all fields.
     pub current: Option<&'j Json<'j>>,
-    /// How far the entity has come among states that it passes in one direction only, as an invoice is open before it is paid. It is
-    /// `None` if that is unknown.
+    /// How far the entity has come among states that it passes in one direction only, as an invoice
+    /// is open before it is paid. It is `None` if that is unknown.
     pub stage: Option<usize>,
 }
 
 impl ChangedFields<'_> {
-    /// Returns whether this event can directly follow `other`, because its previous values match the other's current ones.
+    /// Returns whether this event can directly follow `other`, because its previous values match
+    /// the other's current ones.
     ///
-    /// Example: an update whose previous values have the name Ada can follow an event whose object has that name.
+    /// Example: an update whose previous values have the name Ada can follow an event whose object
+    /// has that name.
     fn follows(self, other: ChangedFields<'_>) -> bool {
         // An event without previous values would match every other event, which shows nothing.
         let has_previous_values =
@@ -120,15 +125,19 @@ pub(crate) const MAX_CHAIN: usize = 10;
 
 /// The score of an event that follows another of the tied events.
 const LINK_SCORE: u8 = 2;
-/// The score of the first event if it follows the base. It is lower, because an event between the two may be missing.
+/// The score of the first event if it follows the base.
+/// It is lower, because an event between the two may be missing.
 const BASE_SCORE: u8 = 1;
 
-/// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
+/// Finds the order in which most events follow the one before them.
+/// `base` is the event before all of them, if that is known.
 ///
-/// Returns indexes into `events`, oldest first, or `None` if the events imply no order. No event comes before an event of a lower
-/// stage. Among equally good orders, the one closest to the input wins.
+/// Returns indexes into `events`, oldest first, or `None` if the events imply no order. No event
+/// comes before an event of a lower stage. Among equally good orders, the one closest to the input
+/// wins.
 ///
-/// Example: a status goes from `trial` to `active`, to `past_due` and back to `active` within one second.
+/// Example: a status goes from `trial` to `active`, to `past_due` and back to `active` within one
+/// second.
 ///
 /// | event | previous   | current    | can follow |
 /// | ----- | ---------- | ---------- | ---------- |
@@ -144,10 +153,12 @@ pub(crate) fn link(
     let scores = Scores::new(events, base);
     let (order, total) = scores.best_order();
 
-    // With symmetric scores, every order is as good as its reverse. For two events, that says nothing. For more, the links still show
-    // which events are neighbours, and the input decides the direction.
+    // With symmetric scores, every order is as good as its reverse. For two events, that says
+    // nothing. For more, the links still show which events are neighbours, and the input decides
+    // the direction.
     //
-    // Example: two events switch a flag on, and one switches it off. The one that switches it off must be in the middle.
+    // Example: two events switch a flag on, and one switches it off.
+    // The one that switches it off must be in the middle.
     let shows_direction = !scores.are_symmetric();
     let shows_neighbours = events.len() > 2 && total >= LINK_SCORE;
 
@@ -161,7 +172,8 @@ pub(crate) fn link(
     }
 }
 
-/// The score of each event after each possible predecessor. It is 0 if the event cannot follow that predecessor.
+/// The score of each event after each possible predecessor.
+/// It is 0 if the event cannot follow that predecessor.
 struct Scores {
     /// Indexed by the predecessor, then by the event. The base is the last predecessor.
     after: Vec<Vec<u8>>,
@@ -171,7 +183,8 @@ struct Scores {
     len: usize,
 }
 
-/// The best way to order a set of events after a given predecessor. The greater of two is the better.
+/// The best way to order a set of events after a given predecessor.
+/// The greater of two is the better.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Continuation {
     /// The sum of the scores of all events in the set.
@@ -236,16 +249,19 @@ impl Scores {
         (order, best[all_events][base].total)
     }
 
-    /// Finds the best continuation for each set of remaining events and each predecessor. The result is indexed in that order.
+    /// Finds the best continuation for each set of remaining events and each predecessor.
+    /// The result is indexed in that order.
     ///
-    /// This is the Held–Karp search for a best path. Removing an event from a set lowers the set's number. So if the sets are solved
-    /// in ascending order, whatever remains after a set's first event is already solved.
+    /// This is the Held–Karp search for a best path. Removing an event from a set lowers the set's
+    /// number. So if the sets are solved in ascending order, whatever remains after a set's first
+    /// event is already solved.
     fn best_continuations(&self, all_events: EventSet) -> Vec<Vec<Continuation>> {
         let mut best = vec![vec![Continuation::default(); self.len + 1]; all_events + 1];
         for remaining in 1..=all_events {
             let events = || (0..self.len).filter(|event| contains(remaining, *event));
 
-            // Only an event of the lowest stage may come next. An unknown stage is `None`, which passes that test too.
+            // Only an event of the lowest stage may come next.
+            // An unknown stage is `None`, which passes that test too.
             let lowest_stage = events().filter_map(|event| self.stages[event]).min();
             for (predecessor, scores) in self.after.iter().enumerate() {
                 best[remaining][predecessor] = events()
@@ -276,7 +292,8 @@ impl Scores {
     }
 }
 
-/// Returns whether `previous` matches `current`. In objects, only the members of `previous` count. Null equals a missing value.
+/// Returns whether `previous` matches `current`. In objects, only the members of `previous` count.
+/// Null equals a missing value.
 fn matches_previous(previous: Option<&Json<'_>>, current: Option<&Json<'_>>) -> bool {
     match (previous, current) {
         (Some(Json::Object(previous)), Some(Json::Object(current))) => {

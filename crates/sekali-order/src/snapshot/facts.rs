@@ -1,4 +1,5 @@
-//! The facts that were read for one decision. Each map holds the answers to one kind of [`MissingFact`].
+//! The facts that were read for one decision.
+//! Each map holds the answers to one kind of [`MissingFact`].
 
 use std::hash::Hash;
 use std::ops::Range;
@@ -17,14 +18,15 @@ use crate::stored::entity::EntityState;
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
-/// How many of an entity's events count as recent. It bounds what is read to break a tie, or to check a late event against newer
-/// ones.
+/// How many of an entity's events count as recent.
+/// It bounds what is read to break a tie, or to check a late event against newer ones.
 pub const RECENT_EVENTS: usize = 32;
 
 /// The value that a row has for each guard of a plan. `None` is null.
 pub type GuardedValues = Vec<Option<String>>;
 
-/// The facts that the caller has loaded on request. They may go out of date, so the caller drops them after each event.
+/// The facts that the caller has loaded on request.
+/// They may go out of date, so the caller drops them after each event.
 #[derive(Default)]
 pub struct Facts<'s> {
     /// See [`MissingFact::Row`].
@@ -35,7 +37,8 @@ pub struct Facts<'s> {
     pub histories: HashMap<EntityKey, Vec<EventSummary>>,
     /// See [`MissingFact::Recent`].
     pub recent: HashMap<(EntityKey, [Option<i64>; 2]), Vec<EventSummary>>,
-    /// See [`MissingFact::WaitingSince`]. The time is in milliseconds UTC, or `None` if no such event waits.
+    /// See [`MissingFact::WaitingSince`].
+    /// The time is in milliseconds UTC, or `None` if no such event waits.
     pub waiting_since: HashMap<(EntityKey, i64), Option<i64>>,
     /// See [`MissingFact::Admission`]. `None` if the event is pruned.
     pub admissions: HashMap<EventRef, Option<AdmissionTime>>,
@@ -45,13 +48,16 @@ pub struct Facts<'s> {
     pub payloads: HashMap<i64, Option<PayloadFacts>>,
     /// See [`MissingFact::Past`]. `None` if the event's body is pruned or erased.
     pub past: HashMap<i64, Option<PastEvent<'s>>>,
-    /// See [`MissingFact::Ran`]. `None` if it is unknown, because the attempts are pruned or one of the effects has been renamed.
+    /// See [`MissingFact::Ran`]. `None` if it is unknown, because the attempts are pruned or one of
+    /// the effects has been renamed.
     pub ran: HashMap<i64, Option<Vec<String>>>,
     /// See [`MissingFact::Answer`].
     pub answers: HashMap<InboxQuery, bool>,
-    /// Whether a lookup finds each row. The error names a value that the searched column cannot hold.
+    /// Whether a lookup finds each row.
+    /// The error names a value that the searched column cannot hold.
     pub found: HashMap<RowId, Result<bool, String>>,
-    /// Whether a second lookup finds a row that the first one missed. A value that the column cannot hold counts as found.
+    /// Whether a second lookup finds a row that the first one missed.
+    /// A value that the column cannot hold counts as found.
     pub found_later: HashMap<RowId, bool>,
     /// Whether a row exists, by the indexes of its plan and its list element.
     pub exists: HashMap<(usize, usize), bool>,
@@ -59,16 +65,18 @@ pub struct Facts<'s> {
     pub parent_exists: HashMap<usize, bool>,
     /// The columns that a new row needs a value for, by the index of the plan.
     pub required: HashMap<usize, Vec<&'s str>>,
-    /// The state in a transition's row, by the index of the plan. `None` if the row is absent. The error names a value that its
-    /// column cannot hold.
+    /// The state in a transition's row, by the index of the plan. `None` if the row is absent.
+    /// The error names a value that its column cannot hold.
     pub states: HashMap<usize, Result<Option<String>, String>>,
-    /// The values in a row's guarded columns, by the index of the plan. `None` if the row is absent.
+    /// The values in a row's guarded columns, by the index of the plan.
+    /// `None` if the row is absent.
     pub guarded: HashMap<usize, Option<GuardedValues>>,
     /// See [`MissingTableFact::Children`](crate::MissingTableFact::Children).
     pub children: HashMap<ListId, Vec<RowId>>,
 }
 
-/// Returns a fact if it is loaded. Otherwise returns an error that asks the caller to load the `missing` fact.
+/// Returns a fact if it is loaded.
+/// Otherwise returns an error that asks the caller to load the `missing` fact.
 pub(crate) fn known<'f, K: Hash + Eq, V>(
     facts: &'f HashMap<K, V>,
     key: &K,
@@ -98,7 +106,8 @@ impl<'s> Facts<'s> {
         Ok(known(&self.recent, &(key.clone(), bounds), missing)?)
     }
 
-    /// Returns when the entity's first waiting event at or above a version arrived, in milliseconds UTC.
+    /// Returns when the entity's first waiting event at or above a version arrived, in milliseconds
+    /// UTC.
     pub(crate) fn waiting_since(&self, key: &EntityKey, version: i64) -> Result<Option<i64>> {
         let missing = || MissingFact::WaitingSince(key.clone(), version);
         known(&self.waiting_since, &(key.clone(), version), missing).copied()
@@ -116,7 +125,8 @@ impl<'s> Facts<'s> {
         Ok(admission.map(|admission| admission.seq))
     }
 
-    /// Returns an entity's event at a position as an origin. `epoch_ms` is when the entity was last reset.
+    /// Returns an entity's event at a position as an origin.
+    /// `epoch_ms` is when the entity was last reset.
     pub fn origin_at(
         &self,
         key: &EntityKey,
@@ -155,7 +165,8 @@ impl<'s> Facts<'s> {
         }
     }
 
-    /// Returns what a stored event writes under the current configuration, unless its body is pruned or erased.
+    /// Returns what a stored event writes under the current configuration, unless its body is
+    /// pruned or erased.
     pub(crate) fn past(&self, seq: i64) -> Result<Option<&PastEvent<'s>>> {
         known(&self.past, &seq, || MissingFact::Past(seq)).map(Option::as_ref)
     }
@@ -238,8 +249,8 @@ pub struct PastAttempt {
 }
 
 impl PastAttempt {
-    /// Returns whether it is a replay that queued the event to be applied again. A replay to one destination does not: it leaves the
-    /// event's status as it is.
+    /// Returns whether it is a replay that queued the event to be applied again.
+    /// A replay to one destination does not: it leaves the event's status as it is.
     pub fn is_forced_replay(&self) -> bool {
         self.is_replay && self.status == Some(Status::Received)
     }

@@ -1,7 +1,9 @@
-//! Names what a batch has to lock before its events are decided, and so decides which rows are shared.
+//! Names what a batch has to lock before its events are decided, and so decides which rows are
+//! shared.
 //!
-//! An own row needs no lock besides its entity's. Every other row is shared, and its entry in `webhook_origins` is locked. Whatever
-//! this module does not foresee is locked when a decision first needs it, at the price of one more statement each time.
+//! An own row needs no lock besides its entity's. Every other row is shared, and its entry in
+//! `webhook_origins` is locked. Whatever this module does not foresee is locked when a decision
+//! first needs it, at the price of one more statement each time.
 
 use sekali_model::event::EntityKey;
 
@@ -19,7 +21,8 @@ pub struct Locks<'e> {
     pub rows: Vec<RowId>,
     /// The lists that the events have, or whose parents they delete.
     pub lists: Vec<ListId>,
-    /// The rows that are their entities' own, unless another entity has written them. That shows only once the entities are locked.
+    /// The rows that are their entities' own, unless another entity has written them.
+    /// That shows only once the entities are locked.
     own_rows: Vec<(&'e EntityKey, &'e RowId)>,
 }
 
@@ -37,8 +40,8 @@ impl Locks<'_> {
 impl Snapshot<'_> {
     /// Infers the owner of a table's rows from one row, for a table that has no owner yet.
     ///
-    /// If the row's key names the entity that [writes it](OrderEvent::possible_owner), entities of that kind own the rows.
-    /// Otherwise a list does, if the key includes the list's parent.
+    /// If the row's key names the entity that [writes it](OrderEvent::possible_owner), entities of
+    /// that kind own the rows. Otherwise a list does, if the key includes the list's parent.
     pub fn infer_owner(
         &self,
         id: &RowId,
@@ -55,7 +58,8 @@ impl Snapshot<'_> {
         ListOwner::infer(table, &id.shape).map(Owner::List)
     }
 
-    /// Returns what a batch has to lock, with its rows split into own and shared ones. The owners of their tables must be loaded.
+    /// Returns what a batch has to lock, with its rows split into own and shared ones.
+    /// The owners of their tables must be loaded.
     pub fn locks<'e>(&self, events: &[&'e OrderEvent<'_>]) -> Result<Locks<'e>> {
         let mut locks = Locks::default();
         for &event in events {
@@ -114,11 +118,12 @@ impl Snapshot<'_> {
                 continue;
             }
 
-            // An entity has one set of origins for each table. If it writes another row of the table, they stop describing its own
-            // row. So that row becomes shared too.
+            // An entity has one set of origins for each table. If it writes another row of the
+            // table, they stop describing its own row. So that row becomes shared too.
             //
-            // Example: an event of the customer `a` writes `name` in the row of the customer `b`. The origins of `a` then have that
-            // event for `name`, although it never wrote the row of `a`.
+            // Example: an event of the customer `a` writes `name` in the row of the customer `b`.
+            // The origins of `a` then have that event for `name`, although it never wrote the row
+            // of `a`.
             if let Some(values) = own_key {
                 locks.rows.push(RowId {
                     shape: id.shape.clone(),
@@ -131,7 +136,8 @@ impl Snapshot<'_> {
 
     /// Returns whether a plan's row needs an entry, even if only its own entity writes it.
     ///
-    /// A row with `states` stores its payment history there. And a list with `delete_unknown` may delete any row of its table.
+    /// A row with `states` stores its payment history there.
+    /// And a list with `delete_unknown` may delete any row of its table.
     fn is_always_shared(&self, plan: &Plan<'_>) -> bool {
         let PlanAction::Row(row) = &plan.action else {
             return false;
@@ -140,14 +146,15 @@ impl Snapshot<'_> {
         row.states.is_some() || table.is_some_and(|table| table.has_clearing_list())
     }
 
-    /// Returns the key of the row that the event's entity owns in the table of `id`, if it owns one.
+    /// Returns the key of the row that the event's entity owns in the table of `id`, if it owns
+    /// one.
     fn key_of_own_row(&self, event: &OrderEvent<'_>, id: &RowId) -> Option<KeyValues> {
         let owner = self.owners.as_ref()?.entities(&id.shape)?;
         owner.row_of(event.key()?)
     }
 
-    /// Returns what else has to be locked, now that the first entries are read: the rows that the locked lists may delete, and the
-    /// lists that the locked rows belong to.
+    /// Returns what else has to be locked, now that the first entries are read: the rows that the
+    /// locked lists may delete, and the lists that the locked rows belong to.
     pub fn related_rows_and_lists(&self) -> (Vec<RowId>, Vec<ListId>) {
         let rows = self
             .entries
@@ -173,8 +180,8 @@ impl Snapshot<'_> {
         let mut changes = OrderChanges::default();
         changes.rows.insert(id.clone(), self.row(id)?);
 
-        // The owner notes that the row's entry has all of its writes. That is not so if the table has several keys, because the
-        // owner may have written the same row under another key.
+        // The owner notes that the row's entry has all of its writes. That is not so if the table
+        // has several keys, because the owner may have written the same row under another key.
         if !of_owner.table.has_several_keys {
             let mut state = self.entity(&of_owner.owner)?.clone();
             let mut origins = origins_of(&of_owner.owner, &state)?;

@@ -18,25 +18,28 @@ pub enum NoDecision {
 
 pub(crate) type Result<T, E = NoDecision> = std::result::Result<T, E>;
 
-/// A fact that the caller has to load. Unless its variant says otherwise, it takes no lock, and goes into [`Facts`](crate::Facts).
+/// A fact that the caller has to load.
+/// Unless its variant says otherwise, it takes no lock, and goes into [`Facts`](crate::Facts).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MissingFact {
     /// The entry of a shared row. It is locked, and goes into the snapshot's `entries`.
     LockRow(RowId),
     /// The entry of a list. It is locked, and goes into the snapshot's `entries`.
     LockList(ListId),
-    /// Whether Sekali's database role may store the order of rows. It goes into the snapshot's `owners`.
+    /// Whether Sekali's database role may store the order of rows.
+    /// It goes into the snapshot's `owners`.
     Grants,
     /// The parents of all lists. They go into the snapshot's `list_parents`.
     ListParents,
-    /// The entry of any row. If the row's table has an owner, that goes into the snapshot's `owners`.
+    /// The entry of any row. If the row's table has an owner, that goes into the snapshot's
+    /// `owners`.
     Row(RowId),
     /// The state of an entity.
     Entity(EntityKey),
     /// All events of an entity, in the order of arrival.
     History(EntityKey),
-    /// An entity's [most recent](crate::RECENT_EVENTS) events up to a version and a time in nanoseconds. The highest version and the
-    /// latest arrival come first.
+    /// An entity's [most recent](crate::RECENT_EVENTS) events up to a version and a time in
+    /// nanoseconds. The highest version and the latest arrival come first.
     Recent(EntityKey, [Option<i64>; 2]),
     /// When an entity's first waiting event at or above this version arrived.
     WaitingSince(EntityKey, i64),
@@ -74,7 +77,8 @@ pub enum InboxQuery {
 pub enum MissingTableFact {
     /// Whether lookups find these rows.
     Found(Vec<RowId>),
-    /// Whether a lookup that has missed this row finds it now. Another worker may have created it since.
+    /// Whether a lookup that has missed this row finds it now.
+    /// Another worker may have created it since.
     FoundLater(RowId),
     /// Whether the row of the list element with this index exists. The index is 0 for a single row.
     Exists(usize),
@@ -86,7 +90,8 @@ pub enum MissingTableFact {
     State,
     /// The values in the plan's guarded columns. That row is locked.
     Guarded,
-    /// The rows that the table has for a list. If a row is given, the list is one under that parent. Otherwise it is the plan's own.
+    /// The rows that the table has for a list.
+    /// If a row is given, the list is one under that parent. Otherwise it is the plan's own.
     Children(ListId, Option<RowId>),
 }
 
@@ -111,7 +116,8 @@ impl MayLackFacts for NoDecision {
     }
 }
 
-/// Maps items like `map` and `collect`, but continues if an item lacks facts, so that the caller can load those of all items at once.
+/// Maps items like `map` and `collect`, but continues if an item lacks facts, so that the caller
+/// can load those of all items at once.
 ///
 /// Otherwise a list of 200 rows that each lack a fact would be decided 200 times.
 pub(crate) fn for_all<I, T, E: MayLackFacts>(
@@ -133,8 +139,8 @@ pub(crate) fn for_all<I, T, E: MayLackFacts>(
         match error.into_missing_facts() {
             Ok(facts) => missing.extend(facts),
             Err(failure) if missing.is_empty() => return Err(failure),
-            // An earlier item is not decided yet, so this failure may not be the one that counts. If it is, the next call finds it
-            // again.
+            // An earlier item is not decided yet, so this failure may not be the one that counts.
+            // If it is, the next call finds it again.
             Err(_) => break,
         }
     }

@@ -1,10 +1,12 @@
 //! What a stored event writes under the current configuration.
 //!
-//! Origins say only which event gave a column its value. A decision reads that event again if it needs more, for example to go back
-//! to an older payment attempt, or to create a row with the values of other events.
+//! Origins say only which event gave a column its value. A decision reads that event again if it
+//! needs more, for example to go back to an older payment attempt, or to create a row with the
+//! values of other events.
 //!
-//! A late event is also compared with the newer events of its entity in this form. The stored origins are not enough for that,
-//! because the configuration may have changed since they were stored.
+//! A late event is also compared with the newer events of its entity in this form. The stored
+//! origins are not enough for that, because the configuration may have changed since they were
+//! stored.
 
 use std::sync::Arc;
 
@@ -24,7 +26,8 @@ pub struct PastEvent<'s> {
     pub(crate) origin: Arc<Origin>,
     /// The event's writes to each row, in the order of its effects.
     rows: HashMap<RowId, Vec<PastWrite<'s>>>,
-    /// The event's payment update for each row whose effect has `states`, and for each order whose states handlers follow.
+    /// The event's payment update for each row whose effect has `states`, and for each order whose
+    /// states handlers follow.
     payment_updates: HashMap<RowId, PaymentUpdate>,
     /// What the event says to each destination with `follow_states`.
     pub(crate) handler_states: Vec<HandlerStateUpdate>,
@@ -141,7 +144,8 @@ impl<'s> PastEvent<'s> {
         self.rows.get(id).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the event's last write that sets a column. A delete counts for every column, because it resets them all.
+    /// Returns the event's last write that sets a column.
+    /// A delete counts for every column, because it resets them all.
     pub(crate) fn write_of(&self, id: &RowId, column: &str) -> Option<&PastWrite<'s>> {
         self.writes(id)
             .iter()
@@ -154,7 +158,8 @@ impl<'s> PastEvent<'s> {
         Some(effect)
     }
 
-    /// Lists what the event's effects do to a row. Without an `id`, it lists what they do to any row of the table.
+    /// Lists what the event's effects do to a row.
+    /// Without an `id`, it lists what they do to any row of the table.
     pub(crate) fn writes_to<'t>(
         &'t self,
         table: &'t OrderedTable,
@@ -203,7 +208,8 @@ impl<'s> PastEvent<'s> {
             .filter(move |id| id.shape.table == identity)
     }
 
-    /// Returns what one effect's statements do to the row `id`, or without an `id` to any row of the table.
+    /// Returns what one effect's statements do to the row `id`, or without an `id` to any row of
+    /// the table.
     fn write_of_statements(
         &self,
         plan: &StatementsPlan<'_>,
@@ -211,7 +217,8 @@ impl<'s> PastEvent<'s> {
         identity: &str,
         id: Option<&RowId>,
     ) -> Option<TableWrite> {
-        // If the configuration names the statements' row in this table, they write no other row there.
+        // If the configuration names the statements' row in this table, they write no other row
+        // there.
         if let Some(row) = &plan.row
             && row.key.shape.table == identity
         {
@@ -223,7 +230,8 @@ impl<'s> PastEvent<'s> {
             };
         }
 
-        // Otherwise they count for every row. An `update` counts as writing the columns that it sets.
+        // Otherwise they count for every row.
+        // An `update` counts as writing the columns that it sets.
         let (_, write) = plan
             .writes
             .iter()
@@ -232,8 +240,8 @@ impl<'s> PastEvent<'s> {
             return Some(write.clone());
         }
 
-        // Any other statement counts as writing the whole row, unless the event also has an upsert or delete for the table. That
-        // effect then says which columns the event writes.
+        // Any other statement counts as writing the whole row, unless the event also has an upsert
+        // or delete for the table. That effect then says which columns the event writes.
         let has_row_effect = self.rows_in(identity).next().is_some();
         if has_row_effect {
             None

@@ -1,7 +1,9 @@
-//! Says which parts of a plan's row have a recorded origin. A part without one may be overwritten by any event, however old.
+//! Says which parts of a plan's row have a recorded origin.
+//! A part without one may be overwritten by any event, however old.
 //!
-//! An import asks that for the rows that it finds right, and stores an event that only becomes their origin. The answers come from
-//! the entities and entries that a batch locks anyway, so they cost no query for each row.
+//! An import asks that for the rows that it finds right, and stores an event that only becomes
+//! their origin. The answers come from the entities and entries that a batch locks anyway, so they
+//! cost no query for each row.
 
 use sekali_model::order::Position;
 
@@ -36,14 +38,15 @@ impl UnrecordedPart {
 
 /// An event that is an origin of something that a plan writes.
 struct RecordedWrite<'s> {
-    /// `None` if the event concerns the whole plan: it wrote the list, decided whether the row exists, or is of another payment
-    /// attempt.
+    /// `None` if the event concerns the whole plan: it wrote the list, decided whether the row
+    /// exists, or is of another payment attempt.
     column: Option<&'s str>,
     position: Position,
 }
 
 impl<'s> Snapshot<'s> {
-    /// Returns the part of a plan's rows that has no recorded origin. The snapshot must have the plan's [locks](Self::locks).
+    /// Returns the part of a plan's rows that has no recorded origin.
+    /// The snapshot must have the plan's [locks](Self::locks).
     pub fn unrecorded(&self, plan: &Plan<'s>) -> Result<UnrecordedPart> {
         let writes = self.recorded_writes(plan)?;
         if !self.stores_rows()? || writes.iter().any(|write| write.column.is_none()) {
@@ -61,7 +64,8 @@ impl<'s> Snapshot<'s> {
                     UnrecordedPart::all(&columns)
                 }
             }
-            // A list that is cut short never becomes the newest, so each import would record it again.
+            // A list that is cut short never becomes the newest, so each import would record it
+            // again.
             PlanAction::List(list) => match &list.values {
                 Some(values) if !values.is_cut_short => UnrecordedPart::all(&list.columns),
                 _ => UnrecordedPart::Nothing,
@@ -72,13 +76,15 @@ impl<'s> Snapshot<'s> {
         })
     }
 
-    /// Returns whether the rows that an import [found right](Plan::is_found_right) may be left as they are.
+    /// Returns whether the rows that an import [found right](Plan::is_found_right) may be left as
+    /// they are.
     ///
-    /// The plan has only parts that had no origin at the comparison. If a webhook is the origin of one now, it came in between, and
-    /// the row may no longer be right. The event then writes like any imported object.
+    /// The plan has only parts that had no origin at the comparison. If a webhook is the origin of
+    /// one now, it came in between, and the row may no longer be right. The event then writes like
+    /// any imported object.
     ///
-    /// Example: an import finds a cancelled subscription right. Before it records that, an old update makes the row active. The
-    /// import's event is newer, and cancels the row again.
+    /// Example: an import finds a cancelled subscription right. Before it records that, an old
+    /// update makes the row active. The import's event is newer, and cancels the row again.
     pub(crate) fn is_still_right(&self, event: &OrderEvent<'s>, plan: &Plan<'s>) -> Result<bool> {
         let writes = self.recorded_writes(plan)?;
         let is_replayed = writes
@@ -132,8 +138,8 @@ impl<'s> Snapshot<'s> {
             }
         }
 
-        // A payment update counts even if it has not become an origin. Among several attempts, only `states` can say which one the
-        // row should show, and that may take a write.
+        // A payment update counts even if it has not become an origin. Among several attempts, only
+        // `states` can say which one the row should show, and that may take a write.
         if let Some((_, own)) = &plan.states
             && let Some(row) = self.entries.row(id)
         {
@@ -152,7 +158,8 @@ impl<'s> Snapshot<'s> {
         Ok(writes)
     }
 
-    /// Returns a row's origins as its entry and its owner store them. Merging the two would take the events' numbers from the inbox.
+    /// Returns a row's origins as its entry and its owner store them.
+    /// Merging the two would take the events' numbers from the inbox.
     fn stored_positions(&self, id: &RowId) -> Result<Vec<RowOrigins<Position>>> {
         let mut all = Vec::new();
         if let Some(row) = self.entries.row(id) {

@@ -13,9 +13,11 @@ pub struct EntityState {
     pub position: Option<Position>,
     /// Whether the entity is a tombstone: its last effect was a delete.
     pub is_deleted: bool,
-    /// When an operator reset the entity, in milliseconds UTC. It is cleared when the next event moves the position.
+    /// When an operator reset the entity, in milliseconds UTC.
+    /// It is cleared when the next event moves the position.
     pub reset_at_ms: Option<i64>,
-    /// Whether the rows that the entity owns have entries in `webhook_origins`, because another entity wrote one of them.
+    /// Whether the rows that the entity owns have entries in `webhook_origins`, because another
+    /// entity wrote one of them.
     pub is_shared: bool,
     /// The current state of the entity's state machine, if that is not stored in a user's row.
     pub machine_state: Option<String>,

@@ -1,12 +1,14 @@
 //! Decodes and encodes the entries of `webhook_origins` that one transaction uses.
 //!
-//! An entry holds the order of one shared row or of one list. With an entry for each row, an order with five items would need six
-//! locks and six writes. Two rules bring that down to one, for rows whose key includes their parent, such as `(order_id, sku)`:
+//! An entry holds the order of one shared row or of one list. With an entry for each row, an order
+//! with five items would need six locks and six writes. Two rules bring that down to one, for rows
+//! whose key includes their parent, such as `(order_id, sku)`:
 //!
-//! 1. Such a key names the *parent's list*. Locking that list's entry also locks the row, and the list's entry is saved whenever the
-//!    row changes.
-//! 2. The rows that a list's newest event wrote usually all have the same origins. The list's entry stores that state once for all of
-//!    these *alike* rows. Only the other rows need entries of their own.
+//! 1. Such a key names the *parent's list*. Locking that list's entry also locks the row, and the
+//!    list's entry is saved whenever the row changes.
+//! 2. The rows that a list's newest event wrote usually all have the same origins. The list's entry
+//!    stores that state once for all of these *alike* rows. Only the other rows need entries of
+//!    their own.
 //!
 //! # Example
 //!
@@ -16,8 +18,8 @@
 //! | an update of `b`       | `a, c`                     | `b`                       |
 //! | a newer list of `a, b` | `a, b`                     | `c`, which has left       |
 //!
-//! After the last event, `b` still has its own entry from the update. While a row is alike, that entry is out of date and is not
-//! read.
+//! After the last event, `b` still has its own entry from the update.
+//! While a row is alike, that entry is out of date and is not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -59,7 +61,8 @@ struct ListEntry {
     list: LockedEntry<SharedList>,
     /// The alike rows, as they were stored when the transaction began.
     alike: Option<AlikeRows>,
-    /// Whether the list was never saved. It is saved whenever one of its rows is, so none of its rows has an entry either.
+    /// Whether the list was never saved.
+    /// It is saved whenever one of its rows is, so none of its rows has an entry either.
     is_new: bool,
 }
 
@@ -109,14 +112,16 @@ impl ListEntry {
         })
     }
 
-    /// Returns the stored state of a row, if it was one of the alike rows when the transaction began.
+    /// Returns the stored state of a row, if it was one of the alike rows when the transaction
+    /// began.
     fn state_if_alike(&self, id: &RowId) -> Option<&SharedRow> {
         let alike = self.alike.as_ref()?;
         let is_alike = alike.key == id.shape.columns && alike.rows.contains(&id.values);
         if is_alike { Some(&alike.state) } else { None }
     }
 
-    /// Returns the state of one of the list's rows. Returns `None` if the row's own entry has to be read for that.
+    /// Returns the state of one of the list's rows.
+    /// Returns `None` if the row's own entry has to be read for that.
     fn state_of(&self, id: &RowId) -> Option<SharedRow> {
         if let Some(state) = self.state_if_alike(id) {
             return Some(state.clone());
@@ -130,7 +135,8 @@ impl ListEntry {
 }
 
 impl LockedEntries {
-    /// Returns a locked row as its entry has it, without the writes that are recorded only with its owner.
+    /// Returns a locked row as its entry has it, without the writes that are recorded only with its
+    /// owner.
     pub fn row(&self, id: &RowId) -> Option<&SharedRow> {
         Some(&self.rows.get(id)?.row.state)
     }
@@ -147,7 +153,8 @@ impl LockedEntries {
 
     /// Lists the locked rows whose list may still have to be locked.
     ///
-    /// A row is left out if the list that wrote it is the one that its key names, because that list was locked with the row.
+    /// A row is left out if the list that wrote it is the one that its key names, because that list
+    /// was locked with the row.
     pub(crate) fn rows_not_locked_with_their_list(
         &self,
     ) -> impl Iterator<Item = (&RowId, &SharedRow)> {
@@ -171,16 +178,19 @@ impl LockedEntries {
         }
     }
 
-    /// Returns a locked list for changing it. It will be saved, whether or not the caller changes it.
+    /// Returns a locked list for changing it.
+    /// It will be saved, whether or not the caller changes it.
     pub fn list_mut(&mut self, id: &ListId) -> Option<&mut SharedList> {
         let entry = &mut self.lists.get_mut(id)?.list;
         entry.has_changed = true;
         Some(&mut entry.state)
     }
 
-    /// Returns the entries to lock for these rows and lists. The rows must not be locked yet, and lists that already are get skipped.
+    /// Returns the entries to lock for these rows and lists.
+    /// The rows must not be locked yet, and lists that already are get skipped.
     ///
-    /// A row whose key names its parent's list is locked through that list alone. Pass it to [`Self::add_rows_of_lists`] afterwards.
+    /// A row whose key names its parent's list is locked through that list alone.
+    /// Pass it to [`Self::add_rows_of_lists`] afterwards.
     pub fn to_lock<'r>(
         &self,
         rows: &[RowWithList<'r>],
@@ -205,9 +215,11 @@ impl LockedEntries {
         entries
     }
 
-    /// Adds the rows that are locked through their parents' lists. Those lists must have been [added](Self::add).
+    /// Adds the rows that are locked through their parents' lists.
+    /// Those lists must have been [added](Self::add).
     ///
-    /// If a list's entry does not have a row's state, the row's own entry has to be read. Returns those entries.
+    /// If a list's entry does not have a row's state, the row's own entry has to be read.
+    /// Returns those entries.
     pub fn add_rows_of_lists<'r>(
         &mut self,
         rows: Vec<RowWithList<'r>>,
@@ -228,7 +240,8 @@ impl LockedEntries {
         unread
     }
 
-    /// Adds an entry that the caller has locked and read. `json` is `None` if the entry was never written.
+    /// Adds an entry that the caller has locked and read.
+    /// `json` is `None` if the entry was never written.
     pub fn add(&mut self, entry: UnreadEntry<'_>, json: Option<&str>) -> Result<(), DecodeError> {
         match entry {
             UnreadEntry::Row(row) => {
@@ -284,7 +297,8 @@ impl LockedEntries {
     pub fn changed(&self) -> Vec<(EntryKey, String)> {
         let mut changed = Vec::new();
 
-        // A row that is locked through a list is encoded with that list, which decides whether the row needs an entry of its own.
+        // A row that is locked through a list is encoded with that list, which decides whether the
+        // row needs an entry of its own.
         let mut rows_by_list = HashMap::<&ListId, RowsOfList<'_>>::default();
         for (id, RowEntry { row, parent_list }) in &self.rows {
             if let Some(list_id) = parent_list.as_deref() {
@@ -308,7 +322,8 @@ impl LockedEntries {
 type RowsOfList<'e> = BTreeMap<&'e RowId, &'e LockedEntry<SharedRow>>;
 
 impl ListEntry {
-    /// Adds the list's entry to `changed`, and also the entry of each row that needs a new one of its own.
+    /// Adds the list's entry to `changed`, and also the entry of each row that needs a new one of
+    /// its own.
     fn encode(
         &self,
         id: &ListId,
@@ -322,7 +337,8 @@ impl ListEntry {
         };
         let mut alike_rows = BTreeSet::<&KeyValues>::new();
 
-        // A row that stops being alike needs its own entry even if it has not changed, because only the list's entry had its state.
+        // A row that stops being alike needs its own entry even if it has not changed, because only
+        // the list's entry had its state.
         for (row, entry) in read_rows {
             if is_alike(row, &entry.state) {
                 alike_rows.insert(&row.values);
@@ -331,7 +347,8 @@ impl ListEntry {
             }
         }
 
-        // The same goes for the alike rows that the transaction has not read. They keep the state that was stored for them.
+        // The same goes for the alike rows that the transaction has not read.
+        // They keep the state that was stored for them.
         if let Some(stored) = &self.alike {
             let shape = Arc::new(KeyShape {
                 table: id.table.to_string(),
@@ -360,7 +377,8 @@ impl ListEntry {
 
     /// Chooses the state to store with the list, which as many rows as possible should have.
     ///
-    /// The best guess is a state that the list's newest event wrote last. If there is none, the stored state stays.
+    /// The best guess is a state that the list's newest event wrote last.
+    /// If there is none, the stored state stays.
     fn common_state<'e>(&'e self, read_rows: &RowsOfList<'e>) -> Option<&'e SharedRow> {
         let stored_state = self.alike.as_ref().map(|alike| &alike.state);
         let Some(newest_of_list) = &self.list.state.newest else {

@@ -3,7 +3,8 @@
 /// A stored order is damaged, or has the format of a later version.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The text is not JSON, or has an unexpected shape. The parser's message is left out, because it may quote an id.
+    /// The text is not JSON, or has an unexpected shape.
+    /// The parser's message is left out, because it may quote an id.
     #[error("unexpected JSON at byte {0}")]
     Json(usize),
     /// An origin is an index beyond the stored list of events.

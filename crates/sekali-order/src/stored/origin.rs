@@ -1,7 +1,8 @@
 //! An event as the origin of a shared row's values, and the order among such events.
 //!
-//! Events of any entity and source may write a shared row, so an origin names its entity. Two events of one entity are compared by
-//! their positions. Versions of different entities have nothing to do with each other, so their events are compared by time.
+//! Events of any entity and source may write a shared row, so an origin names its entity. Two
+//! events of one entity are compared by their positions. Versions of different entities have
+//! nothing to do with each other, so their events are compared by time.
 
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::EntityKey;
@@ -45,7 +46,8 @@ impl Origin {
         EventRef::new(&self.entity, &self.position.event_id)
     }
 
-    /// Returns whether both are the same event. An event is identified by its source, tenant and id.
+    /// Returns whether both are the same event.
+    /// An event is identified by its source, tenant and id.
     pub fn is(&self, other: &Self) -> bool {
         if std::ptr::eq(self, other) {
             return true;
@@ -62,16 +64,19 @@ impl Origin {
 
     /// Returns whether this event is newer than an event of another entity.
     ///
-    /// The later time wins. With equal times, the greater source, tenant and entity wins. That is arbitrary, but does not depend on
-    /// the arrival order. Only if those are equal too does the later arrival win.
+    /// The later time wins. With equal times, the greater source, tenant and entity wins. That is
+    /// arbitrary, but does not depend on the arrival order. Only if those are equal too does the
+    /// later arrival win.
     ///
-    /// Example: a customer's version 7 of 10:00 and a subscription's version 1 of 10:05 write the same column. The subscription wins.
+    /// Example: a customer's version 7 of 10:00 and a subscription's version 1 of 10:05 write the
+    /// same column. The subscription wins.
     pub fn is_newer_across_entities(&self, other: &Self) -> bool {
         if self.time_ns != other.time_ns {
             return self.time_ns > other.time_ns;
         }
 
-        // An erasure has replaced the id of a masked entity. It may really be the other entity, so its id must not break the tie.
+        // An erasure has replaced the id of a masked entity.
+        // It may really be the other entity, so its id must not break the tie.
         if self.has_masked_entity() || other.has_masked_entity() {
             let position = &self.position;
             let other_position = &other.position;
@@ -92,7 +97,8 @@ impl Origin {
 
     /// Returns whether this event is newer than another event of any entity.
     ///
-    /// It reads no payload and knows no source's settings, so the later arrival breaks a tie within an entity.
+    /// It reads no payload and knows no source's settings, so the later arrival breaks a tie within
+    /// an entity.
     pub fn is_newer(&self, other: &Self) -> bool {
         if self.is(other) {
             return false;
@@ -103,7 +109,8 @@ impl Origin {
 
         // A reset starts the entity's order over.
         //
-        // Example: the entity is reset after version 9, and then version 1 is applied. Version 1 is newer.
+        // Example: the entity is reset after version 9, and then version 1 is applied.
+        // Version 1 is newer.
         if self.epoch_ms != other.epoch_ms {
             return self.epoch_ms > other.epoch_ms;
         }
@@ -128,7 +135,8 @@ impl Origin {
     }
 }
 
-/// The JSON of an [`Origin`]: an array of the entity's key, the position, the inbox number, the time and the epoch.
+/// The JSON of an [`Origin`]: an array of the entity's key, the position, the inbox number, the
+/// time and the epoch.
 #[derive(Serialize, Deserialize)]
 struct StoredOrigin(
     [String; 4],

@@ -1,14 +1,17 @@
 //! The origins of the rows that one entity writes, as `webhook_entities.origins` stores them.
 //!
-//! An entity has one set of origins for each table. They decide what an event may write to the entity's own rows. They are kept up to
-//! date for its shared rows too, because nodes of older releases know no other order.
+//! An entity has one set of origins for each table. They decide what an event may write to the
+//! entity's own rows. They are kept up to date for its shared rows too, because nodes of older
+//! releases know no other order.
 //!
-//! Usually the entity's last event has written every column of every table. That is the default, and nothing is stored for it. The
-//! JSON lists only the exceptions: a table that the last event did not write, or a column that has an older origin than its row.
+//! Usually the entity's last event has written every column of every table. That is the default,
+//! and nothing is stored for it. The JSON lists only the exceptions: a table that the last event
+//! did not write, or a column that has an older origin than its row.
 //!
 //! # Example
 //!
-//! The table `people` has the columns `name` and `email`. Three events of one entity arrive in this order:
+//! The table `people` has the columns `name` and `email`.
+//! Three events of one entity arrive in this order:
 //!
 //! | event | has             | may write | origin of `name` | origin of `email` |
 //! | ----- | --------------- | --------- | ---------------- | ----------------- |
@@ -16,8 +19,8 @@
 //! | `e3`  | `name`          | the row   | `e3`             | `e1`              |
 //! | `e2`  | `name`, `email` | `email`   | `e3`             | `e2`              |
 //!
-//! After `e1` nothing is stored. After `e2` the entity has the JSON below, in which origins are indexes into `events`.
-//! `e1` is no longer the origin of anything, so it is left out.
+//! After `e1` nothing is stored. After `e2` the entity has the JSON below, in which origins are
+//! indexes into `events`. `e1` is no longer the origin of anything, so it is left out.
 //!
 //! ```json
 //! {
@@ -50,15 +53,17 @@ pub struct EntityOrigins {
     /// The origins of the row in each table that is not in `tables`.
     unlisted: TableRow,
     tables: BTreeMap<String, TableRow>,
-    /// The tables in which the entity's writes are also recorded with their rows. Each has the newest entity-only write from before
-    /// that.
+    /// The tables in which the entity's writes are also recorded with their rows.
+    /// Each has the newest entity-only write from before that.
     ///
-    /// A node of an older release drops this field when it applies an event. That is as it should be: such a node records nothing
-    /// with rows, so all writes up to its own count as entity-only again.
+    /// A node of an older release drops this field when it applies an event. That is as it should
+    /// be: such a node records nothing with rows, so all writes up to its own count as entity-only
+    /// again.
     shared: BTreeMap<String, EventIndex>,
     /// When the entity was last reset, in milliseconds UTC.
     pub epoch_ms: Option<i64>,
-    /// The newest event that came from the sender. It is only stored while the entity's last event is an imported object.
+    /// The newest event that came from the sender.
+    /// It is only stored while the entity's last event is an imported object.
     pub last_sent: Option<Position>,
 }
 
@@ -103,7 +108,8 @@ struct StoredOrigins {
     events: Vec<StoredPosition>,
     #[serde(rename = "rest")]
     unlisted: EventIndex,
-    /// Whether the rows of unlisted tables are deleted. It is only stored if that differs from the entity's tombstone.
+    /// Whether the rows of unlisted tables are deleted.
+    /// It is only stored if that differs from the entity's tombstone.
     #[serde(skip_serializing_if = "Option::is_none")]
     rest_deleted: Option<bool>,
     tables: BTreeMap<String, StoredOwnRow>,
@@ -122,7 +128,8 @@ struct StoredOwnRow {
     newest: EventIndex,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     older: BTreeMap<Arc<str>, EventIndex>,
-    /// The newest upsert or delete, and whether it is a delete. By default it is `newest`, and the entity's tombstone decides.
+    /// The newest upsert or delete, and whether it is a delete.
+    /// By default it is `newest`, and the entity's tombstone decides.
     #[serde(skip_serializing_if = "Option::is_none")]
     presence: Option<(EventIndex, bool)>,
     /// The newest delete, if the row was created again after it.
@@ -167,7 +174,8 @@ impl StoredOwnRow {
     }
 }
 
-/// The JSON of a [`Position`]: an array of the version, the time in nanoseconds, the rank and the event id.
+/// The JSON of a [`Position`]: an array of the version, the time in nanoseconds, the rank and the
+/// event id.
 #[derive(Serialize, Deserialize)]
 struct StoredPosition(Option<i64>, Option<i64>, i64, String);
 
@@ -193,7 +201,8 @@ impl From<StoredPosition> for Position {
     }
 }
 
-/// Gives events new indexes, in the order of their first use. That drops the events which are no longer the origin of anything.
+/// Gives events new indexes, in the order of their first use.
+/// That drops the events which are no longer the origin of anything.
 struct Renumbering<'e> {
     old: &'e [Position],
     new: Vec<&'e Position>,
@@ -234,17 +243,18 @@ impl IncomingEvent {
 }
 
 impl EntityOrigins {
-    /// Decodes the stored origins of an entity whose last event is `last`. `is_tombstone` says whether the entity is deleted.
+    /// Decodes the stored origins of an entity whose last event is `last`.
+    /// `is_tombstone` says whether the entity is deleted.
     pub fn decode(
         json: Option<&str>,
         last: Option<&Position>,
         is_tombstone: bool,
     ) -> Result<Self, DecodeError> {
-        // A reset, or a node of an older release, changes the position without updating the origins. So the JSON only counts if it
-        // starts with the entity's last event.
+        // A reset, or a node of an older release, changes the position without updating the
+        // origins. So the JSON only counts if it starts with the entity's last event.
         //
-        // Example: the JSON was stored with version 2, and an older node has since applied version 7. Version 7 counts as the origin
-        // of every column.
+        // Example: the JSON was stored with version 2, and an older node has since applied
+        // version 7. Version 7 counts as the origin of every column.
         if let Some(json) = json
             && let Some(last) = last
         {
@@ -291,7 +301,8 @@ impl EntityOrigins {
         })
     }
 
-    /// Replaces the event ids in stored origins, as an erasure does. Returns `None` if the JSON cannot be read.
+    /// Replaces the event ids in stored origins, as an erasure does.
+    /// Returns `None` if the JSON cannot be read.
     pub fn rename_events(json: &str, rename: impl Fn(&str) -> String) -> Option<String> {
         let mut stored: StoredOrigins = serde_json::from_str(json).ok()?;
         for StoredPosition(.., event_id) in stored.events.iter_mut().chain(&mut stored.last_sent) {
@@ -300,7 +311,8 @@ impl EntityOrigins {
         serde_json::to_string(&stored).ok()
     }
 
-    /// Encodes the origins of an entity whose last event is now `last`. Returns `None` if they are the default, which is not stored.
+    /// Encodes the origins of an entity whose last event is now `last`.
+    /// Returns `None` if they are the default, which is not stored.
     ///
     /// `all_tables` names the tables that the source writes in order.
     pub fn encode<'t>(
@@ -314,7 +326,8 @@ impl EntityOrigins {
             new: vec![last],
         };
 
-        // If all of the source's tables are listed, any origin will do for the unlisted ones. The default costs nothing to store.
+        // If all of the source's tables are listed, any origin will do for the unlisted ones.
+        // The default costs nothing to store.
         let default_row = TableRow::all_from(LAST, is_tombstone);
         let are_all_listed = all_tables.all(|table| self.tables.contains_key(table));
         let unlisted = if are_all_listed {
@@ -329,7 +342,8 @@ impl EntityOrigins {
             *index = events.renumber(*index);
         }
 
-        // Leave out whatever the reader can infer. Unless the last event is imported, it is also the last one that the sender sent.
+        // Leave out whatever the reader can infer.
+        // Unless the last event is imported, it is also the last one that the sender sent.
         self.tables.retain(|_, row| *row != unlisted);
         if !last.is_import() {
             self.last_sent = None;
@@ -364,7 +378,8 @@ impl EntityOrigins {
         serde_json::to_string(&stored).ok()
     }
 
-    /// Returns the events that a new event has to be compared with. After [`Self::decode`], the first is the entity's last event.
+    /// Returns the events that a new event has to be compared with.
+    /// After [`Self::decode`], the first is the entity's last event.
     pub fn events(&self) -> &[Position] {
         &self.events
     }
@@ -374,7 +389,8 @@ impl EntityOrigins {
         self.tables.keys().map(String::as_str)
     }
 
-    /// Adds the event that is being applied. `is_newer` says for each of [`Self::events`] whether the new event is newer.
+    /// Adds the event that is being applied.
+    /// `is_newer` says for each of [`Self::events`] whether the new event is newer.
     pub fn add(&mut self, event: Position, is_newer: Vec<bool>) -> IncomingEvent {
         debug_assert_eq!(is_newer.len(), self.events.len());
         self.events.push(event);
@@ -397,13 +413,16 @@ impl EntityOrigins {
         }
     }
 
-    /// Returns the origins of the row in a table, in a form that events of any source can be compared with.
+    /// Returns the origins of the row in a table, in a form that events of any source can be
+    /// compared with.
     ///
-    /// [`Self::row`] takes the newest event for the origin of every column that is not listed. But the entity's source writes only
-    /// the `mapped` columns, and changes the others only by deleting the row.
+    /// [`Self::row`] takes the newest event for the origin of every column that is not listed. But
+    /// the entity's source writes only the `mapped` columns, and changes the others only by
+    /// deleting the row.
     ///
-    /// Example: a customer's source maps `name`, and another source maps `plan`. A customer's upsert is not the origin of `plan`, so
-    /// an older event of the other source may still write it.
+    /// Example: a customer's source maps `name`, and another source maps `plan`. A customer's
+    /// upsert is not the origin of `plan`, so an older event of the other source may still write
+    /// it.
     pub fn row_for_all(&self, table: &str, mapped: &[String]) -> RowOrigins<usize> {
         let row = self.row(table);
         let columns = mapped
@@ -418,7 +437,8 @@ impl EntityOrigins {
         }
     }
 
-    /// Replaces the origins of the row in a table. Only the `mapped` columns can have another origin than the row's newest event.
+    /// Replaces the origins of the row in a table.
+    /// Only the `mapped` columns can have another origin than the row's newest event.
     fn set_row(
         &mut self,
         table: &str,
@@ -456,7 +476,8 @@ impl EntityOrigins {
             .allowed_changes(|origin| event.overwrites(origin), change, columns)
     }
 
-    /// Records an event as the origin of what it wrote in a table. Returns whether it became the origin of anything.
+    /// Records an event as the origin of what it wrote in a table.
+    /// Returns whether it became the origin of anything.
     pub fn record(
         &mut self,
         event: &IncomingEvent,
@@ -467,7 +488,8 @@ impl EntityOrigins {
         let mut row = self.row(table);
         let overwrites = |origin: &usize| event.overwrites(origin);
 
-        // Usually the event has written every column. It is then cheaper to make it the origin of the rest than to list each column.
+        // Usually the event has written every column.
+        // It is then cheaper to make it the origin of the rest than to list each column.
         let is_written = |name: &String| allowed.columns.contains(&name.as_str());
         let sets_every_column = !allowed.takes_rest && mapped.iter().all(is_written);
         if sets_every_column {
@@ -482,8 +504,8 @@ impl EntityOrigins {
             row.record(&event.index(), overwrites, allowed);
         }
 
-        // The newest delete is remembered even if newer events have replaced all mapped columns, because it is still the origin of
-        // the columns that only other sources write.
+        // The newest delete is remembered even if newer events have replaced all mapped columns,
+        // because it is still the origin of the columns that only other sources write.
         let wiped_before = self.table_row(table).wiped;
         let is_newest_delete = allowed.change == RowChange::Delete
             && wiped_before.is_none_or(|origin| event.overwrites(&origin));
@@ -520,18 +542,21 @@ impl EntityOrigins {
         }
     }
 
-    /// Notes that the entity has made an entity-only write to a table, which no row's entry has recorded.
+    /// Notes that the entity has made an entity-only write to a table, which no row's entry has
+    /// recorded.
     pub fn unshare(&mut self, table: &str) {
         self.shared.remove(table);
     }
 
-    /// Returns whether an event is newer than all of the entity's writes to a table that no row's entry has recorded.
+    /// Returns whether an event is newer than all of the entity's writes to a table that no row's
+    /// entry has recorded.
     ///
-    /// If it is, the origins of a shared row are enough to decide about the event. Otherwise the entity's origins may have to limit
-    /// it too.
+    /// If it is, the origins of a shared row are enough to decide about the event.
+    /// Otherwise the entity's origins may have to limit it too.
     ///
-    /// Example: an older node applies version 5, and records it only with the entity. Then version 4 arrives at a newer node. The
-    /// shared row's entry would let it write, but this returns false.
+    /// Example: an older node applies version 5, and records it only with the entity. Then version
+    /// 4 arrives at a newer node. The shared row's entry would let it write, but this returns
+    /// false.
     pub fn is_newer_than_entity_only_writes(&self, event: &IncomingEvent, table: &str) -> bool {
         let newest_entity_only_write = match self.shared.get(table) {
             Some(newest_before_sharing) => *newest_before_sharing,

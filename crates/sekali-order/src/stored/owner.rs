@@ -1,8 +1,9 @@
 //! Finds the entity or list that owns a row, from the row's key alone.
 //!
-//! Most tables mirror one kind of entity, and are keyed by its id. Their rows need no stored order of their own, because the entity's
-//! order is also the row's. The first event that writes a table shows whether it is such a table. The answer is stored in
-//! `webhook_row_owners` and never changes, so every node finds the same owner for a row, whatever its configuration is.
+//! Most tables mirror one kind of entity, and are keyed by its id. Their rows need no stored order
+//! of their own, because the entity's order is also the row's. The first event that writes a table
+//! shows whether it is such a table. The answer is stored in `webhook_row_owners` and never
+//! changes, so every node finds the same owner for a row, whatever its configuration is.
 //!
 //! # Example
 //!
@@ -67,7 +68,8 @@ impl TableOwners {
                 continue;
             };
 
-            // The rows of one list usually come one after another. Reusing the previous row's list saves computing its digests again.
+            // The rows of one list usually come one after another.
+            // Reusing the previous row's list saves computing its digests again.
             let parent_list = match paired.last() {
                 Some((previous, list)) if owner.have_same_parent(id, previous) => list.clone(),
                 _ => owner.list_of_row(id).map(Arc::new),
@@ -78,7 +80,8 @@ impl TableOwners {
     }
 }
 
-/// How a table's key names the parent's list, whose [entry](super::entries) locks a row and may store its origins.
+/// How a table's key names the parent's list, whose [entry](super::entries) locks a row and may
+/// store its origins.
 #[derive(Serialize, Deserialize)]
 pub struct ListOwner {
     /// The name of the list.
@@ -88,7 +91,8 @@ pub struct ListOwner {
 }
 
 impl ListOwner {
-    /// Finds a list of the table whose rows have this key, if the key includes all columns that name the list's parent.
+    /// Finds a list of the table whose rows have this key, if the key includes all columns that
+    /// name the list's parent.
     pub(crate) fn infer(table: &TableRules, shape: &KeyShape) -> Option<Self> {
         for list in &table.lists {
             if list.key_with(&shape.columns).is_none() {
@@ -135,7 +139,8 @@ impl ListOwner {
 pub struct EntityOwner {
     /// What each key column holds.
     columns: Vec<KeyColumn>,
-    /// The [`parts`] that all owners have in common, because no key column holds them. A part that a column holds is empty here.
+    /// The [`parts`] that all owners have in common, because no key column holds them.
+    /// A part that a column holds is empty here.
     fixed: [String; 4],
 }
 
@@ -152,7 +157,8 @@ enum KeyColumn {
 /// The index of the entity's id in [`parts`].
 const ID_PART: usize = 0;
 
-/// Lists an entity's id, tenant, type and source. Stored owners refer to these by index, so their order must not change.
+/// Lists an entity's id, tenant, type and source.
+/// Stored owners refer to these by index, so their order must not change.
 fn parts(entity: &EntityKey) -> [&str; 4] {
     [
         &entity.entity_id,
@@ -163,14 +169,15 @@ fn parts(entity: &EntityKey) -> [&str; 4] {
 }
 
 impl EntityOwner {
-    /// Finds the rule under which `entity` owns the row with this key, if there is one. `is_constant` has an entry for each key
-    /// column.
+    /// Finds the rule under which `entity` owns the row with this key, if there is one.
+    /// `is_constant` has an entry for each key column.
     ///
-    /// Each column must be a literal or a part of the entity's key, and one of them must be the entity's id.
+    /// Each column must be a literal or a part of the entity's key, and one of them must be the
+    /// entity's id.
     ///
-    /// Example: the order `7` of the tenant `a` writes the row with the key `(7, a)`. So the row `(8, b)` belongs to the order `8`
-    /// of the tenant `b`. If the key is only `7`, the tenant is fixed: orders of other tenants own no row, and the rows that they
-    /// write are shared.
+    /// Example: the order `7` of the tenant `a` writes the row with the key `(7, a)`. So the row
+    /// `(8, b)` belongs to the order `8` of the tenant `b`. If the key is only `7`, the tenant is
+    /// fixed: orders of other tenants own no row, and the rows that they write are shared.
     pub fn infer(entity: &EntityKey, key: &KeyValues, is_constant: &[bool]) -> Option<Self> {
         let parts = parts(entity);
         let mut is_in_key = [false; 4];
@@ -212,7 +219,8 @@ impl EntityOwner {
         })
     }
 
-    /// Returns the [`parts`] of the entity that owns a row. Returns `None` if no entity can have this key.
+    /// Returns the [`parts`] of the entity that owns a row.
+    /// Returns `None` if no entity can have this key.
     fn parts_of_row<'k>(&'k self, key: &'k KeyValues) -> Option<[&'k str; 4]> {
         let mut parts = self.fixed.each_ref().map(String::as_str);
         for (column, value) in self.columns.iter().zip(key.iter()) {
@@ -231,7 +239,8 @@ impl EntityOwner {
         }
     }
 
-    /// Returns the key of the row that an entity owns. Returns `None` if the entity is not of the kind that owns the table's rows.
+    /// Returns the key of the row that an entity owns.
+    /// Returns `None` if the entity is not of the kind that owns the table's rows.
     pub fn row_of(&self, entity: &EntityKey) -> Option<KeyValues> {
         let entity_parts = parts(entity);
         let value_of = |column: &KeyColumn| match column {
@@ -240,9 +249,11 @@ impl EntityOwner {
         };
         let key: KeyValues = self.columns.iter().map(value_of).collect();
 
-        // The key must lead back to this entity. It does not if a fixed part differs, as for the payment `8` in a table of orders.
+        // The key must lead back to this entity.
+        // It does not if a fixed part differs, as for the payment `8` in a table of orders.
         //
-        // The parts are compared byte by byte. See `EntityKey::parts` for why `==` is slow for empty parts.
+        // The parts are compared byte by byte.
+        // See `EntityKey::parts` for why `==` is slow for empty parts.
         let owner_parts = self.parts_of_row(&key)?;
         let is_owner = owner_parts
             .into_iter()

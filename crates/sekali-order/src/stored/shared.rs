@@ -1,6 +1,8 @@
-//! The two kinds of entry in `webhook_origins`: the order of a shared row, and that of a parent's list of rows.
+//! The two kinds of entry in `webhook_origins`: the order of a shared row, and that of a parent's
+//! list of rows.
 //!
-//! Both are stored as JSON. The private `Stored…` types define that format, which released nodes read and write too.
+//! Both are stored as JSON. The private `Stored…` types define that format, which released nodes
+//! read and write too.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,18 +22,20 @@ use crate::rules::states::{PaymentHistory, PaymentUpdate};
 pub struct SharedRow {
     /// The events that gave the row its values.
     pub origins: RowOrigins<Arc<Origin>>,
-    /// The inbox numbers of the events that wait to write the row. The event that creates the row may take values from them.
+    /// The inbox numbers of the events that wait to write the row.
+    /// The event that creates the row may take values from them.
     pub waiting: BTreeSet<i64>,
     /// The row's list and parents, if its table has lists.
     pub list_position: ListPosition,
     /// The row's payment history, if its effects have `states`.
     pub payments: PaymentHistory,
-    /// Set if this entry is not for a row, but for an order whose states handlers follow. `origins.newest` is then the event that has
-    /// this key.
+    /// Set if this entry is not for a row, but for an order whose states handlers follow.
+    /// `origins.newest` is then the event that has this key.
     pub highest_key: Option<HighestKey>,
 }
 
-/// The digest of a row's value in each column that names a parent. It is in an `Arc`, because the rows of one list have the same.
+/// The digest of a row's value in each column that names a parent.
+/// It is in an `Arc`, because the rows of one list have the same.
 pub type Parents = Arc<BTreeMap<String, String>>;
 
 /// A row's place in its parent's list.
@@ -47,13 +51,13 @@ pub struct ListPosition {
 }
 
 impl ListPosition {
-    /// Records the parents that a write sets, and the `list` that makes the write. Returns whether the row may have moved to
-    /// another list.
+    /// Records the parents that a write sets, and the `list` that makes the write.
+    /// Returns whether the row may have moved to another list.
     ///
     /// A parent follows the order like any other column, so a late write does not move the row.
     ///
-    /// Example: `e2` lists the item `x` under the parent `b`. Then the older `e1` arrives, and lists `x` under `a`. It may not
-    /// write the parent's column, so `x` stays with `b`.
+    /// Example: `e2` lists the item `x` under the parent `b`. Then the older `e1` arrives, and
+    /// lists `x` under `a`. It may not write the parent's column, so `x` stays with `b`.
     pub(crate) fn record(
         &mut self,
         parents: &Parents,
@@ -66,7 +70,8 @@ impl ListPosition {
         };
         let has_new_parent = self.set_parents(parents, is_written);
 
-        // Only the newest upsert can take the row from another list. A row that is in no list yet joins any list that has it.
+        // Only the newest upsert can take the row from another list.
+        // A row that is in no list yet joins any list that has it.
         let is_of_other_list = list.is_some() && self.list.as_ref() != list;
         let has_new_list = is_of_other_list && (allowed.decides_presence || self.list.is_none());
         if has_new_list {
@@ -87,7 +92,8 @@ impl ListPosition {
             .filter(|(column, digest)| self.parents.get(*column) != Some(digest))
             .count();
 
-        // A new row usually takes all of the parents. It can then share their map with the other rows of its list.
+        // A new row usually takes all of the parents.
+        // It can then share their map with the other rows of its list.
         let takes_all = self.parents.is_empty() && changed_count == parents.len();
         if takes_all {
             self.parents = parents.clone();
@@ -142,7 +148,8 @@ impl TryFrom<StoredSharedRow> for SharedRow {
 
 impl From<&SharedRow> for StoredSharedRow {
     fn from(shared: &SharedRow) -> Self {
-        // One event is usually the origin of many columns, so each event is stored once and referred to by its index.
+        // One event is usually the origin of many columns, so each event is stored once and
+        // referred to by its index.
         let mut events = Vec::new();
         let mut index_of = |origin: &Arc<Origin>| {
             if let Some(index) = events.iter().position(|known| known == origin) {
@@ -195,11 +202,11 @@ impl SharedRow {
 
 /// What is known about the list of one parent.
 ///
-/// A row that a list wrote exists as long as its newest upsert is not older than `newest`. If the newest list has the row, that list
-/// is itself an upsert of the row.
+/// A row that a list wrote exists as long as its newest upsert is not older than `newest`.
+/// If the newest list has the row, that list is itself an upsert of the row.
 ///
-/// Example: `e1` lists the items `a` and `b`, and `e3` lists only `a`, so `b` is deleted. Then `e2` arrives late and lists `b`. It
-/// is older than `e3`, so `b` does not come back.
+/// Example: `e1` lists the items `a` and `b`, and `e3` lists only `a`, so `b` is deleted.
+/// Then `e2` arrives late and lists `b`. It is older than `e3`, so `b` does not come back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharedList {
     /// The newest event that had the whole list, or that deleted the parent.
@@ -210,7 +217,8 @@ pub struct SharedList {
     pub rows: BTreeSet<KeyValues>,
 }
 
-/// Rows of a list that all have the same state. It is stored once, with the list, so the rows need no entries of their own.
+/// Rows of a list that all have the same state.
+/// It is stored once, with the list, so the rows need no entries of their own.
 #[derive(Debug)]
 pub struct AlikeRows {
     /// The state of each of the rows.
@@ -238,7 +246,8 @@ struct StoredList<'l> {
 impl SharedList {
     /// Adds a row to the list, or removes it. `key_columns` names the columns of the row's key.
     pub fn set_member(&mut self, key_columns: &str, values: &KeyValues, is_member: bool) {
-        // If the configured key has changed, the stored values belong to other columns and no longer name any row.
+        // If the configured key has changed, the stored values belong to other columns and no
+        // longer name any row.
         if self.key != key_columns {
             key_columns.clone_into(&mut self.key);
             self.rows.clear();
@@ -276,7 +285,8 @@ impl SharedList {
         Ok((list, alike))
     }
 
-    /// Encodes the list's entry for `webhook_origins.origins`. `alike` has a state, and the keys of the rows that have that state.
+    /// Encodes the list's entry for `webhook_origins.origins`.
+    /// `alike` has a state, and the keys of the rows that have that state.
     pub fn encode(&self, alike: Option<(&SharedRow, &BTreeSet<&KeyValues>)>) -> String {
         let mut stored = StoredList {
             newest: self.newest.clone(),
@@ -313,8 +323,8 @@ pub fn check(json: &str) -> Result<(), DecodeError> {
 
 /// Replaces origins in the entry of a row or a list, as an erasure does to mask their ids.
 ///
-/// `replace` returns `None` for an origin that stays. If all of them stay, this returns `None` too. With `forgets_rows`, a list whose
-/// newest event is replaced also loses the keys of its rows.
+/// `replace` returns `None` for an origin that stays. If all of them stay, this returns `None` too.
+/// With `forgets_rows`, a list whose newest event is replaced also loses the keys of its rows.
 pub fn replace_origins(
     json: &str,
     replace: impl Fn(&Origin) -> Option<Origin>,

@@ -56,7 +56,8 @@ fn assert_in_every_order(events: &[Sent], tables: &str) {
     }
 }
 
-/// Makes a test of each line: its name, its events, and the tables in which every order of arrival must end.
+/// Makes a test of each line: its name, its events, and the tables in which every order of arrival
+/// must end.
 macro_rules! in_every_order {
     ($($name:ident: $events:expr => $tables:expr;)*) => {$(
         #[test]
@@ -79,7 +80,8 @@ fn in_sequence(number: i128, id: &str) -> Sent {
     })
 }
 
-/// Four changes of one value, the last three within one second. Their ids are in the opposite order.
+/// Four changes of one value, the last three within one second.
+/// Their ids are in the opposite order.
 fn chain() -> [Sent; 4] {
     let changes = [
         (0, "z", "", "1"),

@@ -319,7 +319,8 @@ impl Sent {
             .row_plan(|plan| plan.states = Some((&STATES, planned)))
     }
 
-    /// Gives its last report to handlers that follow states, too. Without an `order`, its entity is the order.
+    /// Gives its last report to handlers that follow states, too.
+    /// Without an `order`, its entity is the order.
     pub(crate) fn followed(self, order: Option<&str>) -> Self {
         self.with(|event| {
             let PlanAction::Row(row) = &event.plans.last().unwrap().action else {
@@ -351,7 +352,8 @@ impl Sent {
         self.does(EffectOrder::LatestWins, PlanAction::Statements(plan))
     }
 
-    /// Asks for a state of a machine that goes from `new` over `paid` to `shipped`. It waits for ten seconds.
+    /// Asks for a state of a machine that goes from `new` over `paid` to `shipped`.
+    /// It waits for ten seconds.
     pub(crate) fn moves_to(self, state: &str) -> Self {
         let plan = TransitionPlan {
             machine: &MACHINE,

@@ -1,4 +1,5 @@
-//! Random stories. Whatever the order of arrival, the tables must end as if the events had come in the order of their times.
+//! Random stories. Whatever the order of arrival, the tables must end as if the events had come in
+//! the order of their times.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The table is the truth: an application writes the same rows, and an operator changes the configuration.
+//! The table is the truth: an application writes the same rows, and an operator changes the
+//! configuration.
 
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Reason;

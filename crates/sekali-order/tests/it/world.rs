@@ -1,4 +1,5 @@
-//! A worker and a database in memory. The order is stored as JSON between events, as a real one stores it.
+//! A worker and a database in memory.
+//! The order is stored as JSON between events, as a real one stores it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,7 +135,8 @@ impl World {
         self.send(&event, placement.unwrap());
     }
 
-    /// Gives an application the keys that follow from an event. The only order with an id of its own is `o`.
+    /// Gives an application the keys that follow from an event.
+    /// The only order with an id of its own is `o`.
     fn send(&mut self, event: &OrderEvent<'_>, mut placement: Placement) {
         let id = event.position.event_id.clone();
         let mut sent = Vec::new();
@@ -184,7 +186,8 @@ impl World {
         state.reset_at_ms = Some(START + self.elapsed_ms);
     }
 
-    /// Writes a value as the application does. An item whose `person` is `theirs` belongs to every parent.
+    /// Writes a value as the application does.
+    /// An item whose `person` is `theirs` belongs to every parent.
     pub(crate) fn set(&mut self, id: RowId, column: &str, value: &str) {
         self.rows
             .entry(id)

@@ -33,7 +33,8 @@ impl AuthHeader {
     }
 }
 
-/// Reads the key and formats it as a header. With OAuth, that header is only for the token endpoint.
+/// Reads the key and formats it as a header.
+/// With OAuth, that header is only for the token endpoint.
 pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<AuthHeader> {
     let error = |problem: &str| Error::config(format!("source.{}.api.key", api.source), problem);
     let key = (api.read_secret)(&api.key_reference).map_err(|problem| error(&problem))?;
@@ -67,7 +68,8 @@ pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<AuthHeader> {
     credential.ok_or_else(|| error("cannot be sent in a header; it must be one line of text"))
 }
 
-/// Signs a token that is valid for ten minutes, starting a minute ago in case the provider's clock is behind.
+/// Signs a token that is valid for ten minutes, starting a minute ago in case the provider's clock
+/// is behind.
 fn jwt(pem: &str, issuer: &str, now_ms: i64) -> Option<String> {
     let issued_secs = now_ms / 1000 - 60;
     let signed = [

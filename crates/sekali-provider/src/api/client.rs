@@ -1,4 +1,5 @@
-//! Calls the provider's API within its rate limits, retries failures, and renews expired credentials.
+//! Calls the provider's API within its rate limits, retries failures, and renews expired
+//! credentials.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -31,7 +32,8 @@ const BACKOFF: Backoff = Backoff {
     cap: MAX_PAUSE,
 };
 
-/// How often a request is repeated after a rate limit. Without a hint from the provider, that takes two minutes.
+/// How often a request is repeated after a rate limit.
+/// Without a hint from the provider, that takes two minutes.
 const MAX_PAUSES: u32 = 8;
 /// Limits the harm of a wrong header. The longest known rate window is an hour.
 const MAX_PAUSE: Duration = Duration::from_mins(65);
@@ -112,7 +114,8 @@ impl<'r> Client<'r> {
         };
         let response = self.send(&target, body, &credential).await?;
 
-        // The token may have expired, or the key file may have been replaced. Try once more if a new login differs.
+        // The token may have expired, or the key file may have been replaced.
+        // Try once more if a new login differs.
         if response.status() == StatusCode::UNAUTHORIZED {
             let renewed = self.log_in().await?;
             if renewed != credential {
@@ -149,7 +152,8 @@ impl<'r> Client<'r> {
         self.api.error(problem)
     }
 
-    /// Reads the key again, exchanges it for a token if the API uses OAuth, and keeps the header for later requests.
+    /// Reads the key again, exchanges it for a token if the API uses OAuth, and keeps the header
+    /// for later requests.
     async fn log_in(&mut self) -> Result<AuthHeader> {
         let api = self.api;
         let mut credential = auth::credential(api, self.store.clock().now_ms())?;
@@ -277,7 +281,8 @@ impl<'r> Client<'r> {
         Ok(ApiResponse::from_parts(parts, body?))
     }
 
-    /// Waits until no node has paused this host, and then until the API's minimum interval between requests has passed.
+    /// Waits until no node has paused this host, and then until the API's minimum interval between
+    /// requests has passed.
     async fn wait_for_turn(&self) -> Result<()> {
         loop {
             let pause = self.store.read(ReadApiPause(self.api.host.clone())).await?;
@@ -307,7 +312,8 @@ impl<'r> Client<'r> {
             self.store.clock().now_ms(),
         );
 
-        // GitHub also reports a rate limit as 403. If no header says for how long, it expects a pause of a minute.
+        // GitHub also reports a rate limit as 403.
+        // If no header says for how long, it expects a pause of a minute.
         let is_forbidden = response.status() == StatusCode::FORBIDDEN;
         let says_limit =
             is_forbidden && String::from_utf8_lossy(response.body()).contains("rate limit");

@@ -1,4 +1,5 @@
-//! Turns an object into an event: finds the event types for its state, and wraps it in the provider's envelope. No I/O.
+//! Turns an object into an event: finds the event types for its state, and wraps it in the
+//! provider's envelope. No I/O.
 //!
 //! The object keeps its bytes, so its numbers keep their digits.
 
@@ -52,7 +53,8 @@ pub(crate) struct StateTime {
     pub(crate) likely_ms: i64,
     /// The latest possible time.
     pub(crate) until_ms: i64,
-    /// Whether the state lasts, as a customer's address or an active subscription does. A payment or a cancellation happens once.
+    /// Whether the state lasts, as a customer's address or an active subscription does.
+    /// A payment or a cancellation happens once.
     pub(crate) holds_now: bool,
 }
 
@@ -170,7 +172,8 @@ impl FetchedObject {
         Some(self.item().at(at)?.text())
     }
 
-    /// Returns which parts of its event can be compared. For a deleted object, that includes the event's type.
+    /// Returns which parts of its event can be compared.
+    /// For a deleted object, that includes the event's type.
     pub(crate) fn form(&self) -> Arc<ObjectForm> {
         let mut form = self.kind.form.clone();
         if self.is_deleted() {
@@ -196,7 +199,8 @@ impl FetchedObject {
         self.time_ms(self.kind.source.objects.created_at.as_ref()?)
     }
 
-    /// Returns when the object was paid, if it is. If it has no such time, this is the time of the read.
+    /// Returns when the object was paid, if it is.
+    /// If it has no such time, this is the time of the read.
     pub(crate) fn paid_ms(&self) -> Option<i64> {
         let mut pointers = self.kind.paid_state(self.item())?.paid_at.iter();
         Some(
@@ -221,8 +225,9 @@ impl FetchedObject {
 
     /// Estimates when the object entered the state that an event type reports.
     ///
-    /// `is_own_row` says whether only this object writes the row. In its own row, a cancelled subscription stays cancelled. In its
-    /// customer's row, another subscription may have followed it, so the time of the cancellation counts.
+    /// `is_own_row` says whether only this object writes the row. In its own row, a cancelled
+    /// subscription stays cancelled. In its customer's row, another subscription may have followed
+    /// it, so the time of the cancellation counts.
     pub(crate) fn state_time(&self, event_type: &str, is_own_row: bool) -> StateTime {
         const PAID_WITHIN_MS: i64 = 24 * 3_600_000;
         const REPORTED_WITHIN_MS: i64 = 10_000;
@@ -266,7 +271,8 @@ impl FetchedObject {
                 likely_ms: created - state.and_then(|state| state.precedes).map_or(0, millis),
                 ..soon
             },
-            // A state after the payment, such as a refund, is ordered behind all objects that report the payment itself.
+            // A state after the payment, such as a refund, is ordered behind all objects that
+            // report the payment itself.
             Some(at) if states[state_index].paid_at.is_empty() => StateTime {
                 until_ms: i64::MAX,
                 ..exactly(at + REPORTED_WITHIN_MS)
@@ -290,7 +296,8 @@ impl FetchedObject {
         }
     }
 
-    /// Returns the event that the provider's webhook would send for this state, with the id that it would usually have.
+    /// Returns the event that the provider's webhook would send for this state, with the id that it
+    /// would usually have.
     pub(crate) fn own_event(&self) -> Result<NewEvent, String> {
         let source = &self.kind.source;
         let event_type = self
@@ -319,7 +326,8 @@ impl FetchedObject {
         Ok(event)
     }
 
-    /// Wraps the object in its envelope, and identifies it like a webhook. `shown_at` is the envelope's time, in nanoseconds UTC.
+    /// Wraps the object in its envelope, and identifies it like a webhook.
+    /// `shown_at` is the envelope's time, in nanoseconds UTC.
     pub(crate) fn event(
         &self,
         event: &ObjectEvent,

@@ -1,6 +1,7 @@
 //! Reads values from the provider's JSON, and puts them into requests.
 //!
-//! The JSON is never serialized again, so a payload keeps its bytes, and its numbers keep their digits.
+//! The JSON is never serialized again, so a payload keeps its bytes, and its numbers keep their
+//! digits.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -78,7 +79,8 @@ impl<'j> ResponseItem<'j> {
         serde_json::from_str(self.0.get()).unwrap_or_else(|_| self.0.get().to_owned())
     }
 
-    /// Returns whether each field matches one of its patterns. `*` matches any text, and a missing field counts as empty.
+    /// Returns whether each field matches one of its patterns.
+    /// `*` matches any text, and a missing field counts as empty.
     pub(crate) fn has_values(self, values: &BTreeMap<String, Vec<String>>) -> bool {
         values.iter().all(|(pointer, patterns)| {
             let text = self.find(pointer).map(Self::text).unwrap_or_default();
@@ -100,7 +102,8 @@ impl<'j> ResponseItem<'j> {
             .unwrap_or(0.0)
     }
 
-    /// Returns this item's JSON, with `text` in place of `part`. `part` must be borrowed from this item.
+    /// Returns this item's JSON, with `text` in place of `part`.
+    /// `part` must be borrowed from this item.
     pub(crate) fn replacing(self, part: Self, text: &str) -> String {
         let whole = self.0.get();
         let start = part.0.get().as_ptr().addr() - whole.as_ptr().addr();

@@ -79,10 +79,12 @@ impl<'r> ObjectReader<'r> {
         self.clock.0 + nanos(self.clock.1.elapsed())
     }
 
-    /// Returns the time of a read in nanoseconds UTC. It is never later than the state which the response shows.
+    /// Returns the time of a read in nanoseconds UTC.
+    /// It is never later than the state which the response shows.
     ///
-    /// Webhooks carry the provider's time, so a read that competes with them is dated by the `Date` header. A source with `fetch`
-    /// has only reads, often several in one second, so it uses the database's clock.
+    /// Webhooks carry the provider's time, so a read that competes with them is dated by the `Date`
+    /// header. A source with `fetch` has only reads, often several in one second, so it uses the
+    /// database's clock.
     fn date(&self, response: &ApiResponse) -> i64 {
         let header = response
             .headers()
@@ -90,7 +92,8 @@ impl<'r> ObjectReader<'r> {
             .and_then(|value| value.to_str().ok());
         let ended_at = match header.map(jiff::fmt::rfc2822::parse) {
             Some(Ok(date)) if self.source.fetch().is_none() => {
-                // The header has only whole seconds. Our clock orders two reads within the same second.
+                // The header has only whole seconds.
+                // Our clock orders two reads within the same second.
                 let latest = date.timestamp().as_second().saturating_mul(SECOND_NS);
                 (self.now_ns() - SECOND_NS).clamp(latest.saturating_sub(SECOND_NS), latest)
             }
@@ -181,8 +184,9 @@ impl<'r> ObjectReader<'r> {
         let has_id = |item: &ResponseItem<'_>| item.member(kind.object.id_member()).is_some();
         let items = items.filter(|items| items.iter().all(has_id));
 
-        // Some APIs put their status into the body. Midtrans gives an expired transaction the status of an error there, so an
-        // answer with such a status counts as an object if it is in a known state.
+        // Some APIs put their status into the body. Midtrans gives an expired transaction the
+        // status of an error there, so an answer with such a status counts as an object if it is in
+        // a known state.
         let body_status = described
             .error_status
             .as_ref()
@@ -219,7 +223,8 @@ impl<'r> ObjectReader<'r> {
         }
     }
 
-    /// Turns the items of a response into objects, and reads the rest of each inner list that the provider has cut short.
+    /// Turns the items of a response into objects, and reads the rest of each inner list that the
+    /// provider has cut short.
     async fn complete_objects(
         &mut self,
         kind: &Arc<SourceObjectKind>,
@@ -255,7 +260,8 @@ impl<'r> ObjectReader<'r> {
         Ok(reads)
     }
 
-    /// Returns the object with the whole list at `pointer`, or `None` if that list is complete already.
+    /// Returns the object with the whole list at `pointer`, or `None` if that list is complete
+    /// already.
     async fn with_whole_list(
         &mut self,
         object: &ObjectDescription,
@@ -282,7 +288,8 @@ impl<'r> ObjectReader<'r> {
         let whole = || {
             let item = ResponseItem::parse(ended.as_bytes())?;
             let first = item.find(pointer)?.at(&listing.items)?;
-            // The provider announced more items. If none came, the list is incomplete, and would delete rows that still belong to it.
+            // The provider announced more items.
+            // If none came, the list is incomplete, and would delete rows that still belong to it.
             if all.len() <= first.elements()?.len() {
                 return None;
             }

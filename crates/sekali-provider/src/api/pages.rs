@@ -1,6 +1,7 @@
 //! Pages through a list of a provider's API.
 //!
-//! A response that does not look as described is an error. Skipping it would report that nothing is missing.
+//! A response that does not look as described is an error.
+//! Skipping it would report that nothing is missing.
 
 use std::collections::HashSet;
 
@@ -17,7 +18,8 @@ use super::client::{ApiResponse, Client};
 use super::item::{ApiRequest, ResponseItem};
 use super::{ProviderApi, host_of};
 
-/// A provider may filter after paging, so some pages are empty. More than this many in a row means that the list never ends.
+/// A provider may filter after paging, so some pages are empty.
+/// More than this many in a row means that the list never ends.
 const MAX_EMPTY_PAGES: u32 = 100;
 
 /// The page that a reader will ask for next.
@@ -110,7 +112,8 @@ impl<'r> Pager<'r> {
         self.count
     }
 
-    /// Returns whether the key may not read this tenant's list, as happens after an account was disconnected.
+    /// Returns whether the key may not read this tenant's list, as happens after an account was
+    /// disconnected.
     pub(crate) fn is_refused(&self) -> bool {
         self.is_refused
     }
@@ -218,7 +221,8 @@ impl<'r> Pager<'r> {
         }
     }
 
-    /// Takes only the query of a link, so that the key goes to the configured URL even if the link names another one.
+    /// Takes only the query of a link, so that the key goes to the configured URL even if the link
+    /// names another one.
     fn follow(&self, link: Option<String>) -> Result<Option<ApiRequest>> {
         let Some(link) = link.filter(|link| !link.is_empty()) else {
             return Ok(None);

@@ -24,7 +24,8 @@ pub(crate) struct SourceSample {
     pub(crate) events: Vec<ClaimedEvent>,
     environments: BTreeSet<Environment>,
     pub(crate) api_version: Option<String>,
-    /// Whether the source gets live events although it is set to `test`. A live key is then right, and the setting is wrong.
+    /// Whether the source gets live events although it is set to `test`.
+    /// A live key is then right, and the setting is wrong.
     pub(crate) ignores_live_events: bool,
 }
 

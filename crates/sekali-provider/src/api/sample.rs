@@ -1,4 +1,5 @@
-//! Reads some objects of one kind as they are, so that `sekali init` can compare them with a table's rows.
+//! Reads some objects of one kind as they are, so that `sekali init` can compare them with a
+//! table's rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,9 +31,11 @@ pub struct ObjectSample {
 }
 
 impl ObjectSample {
-    /// Returns objects of the kind `name` as JSON. If the API has no list of them, it is asked for each of `ids`.
+    /// Returns objects of the kind `name` as JSON.
+    /// If the API has no list of them, it is asked for each of `ids`.
     ///
-    /// `store` only records the pauses that the provider asks for. `on_progress` gets the number of objects so far.
+    /// `store` only records the pauses that the provider asks for.
+    /// `on_progress` gets the number of objects so far.
     pub async fn read(
         &self,
         name: &str,

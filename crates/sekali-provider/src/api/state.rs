@@ -1,4 +1,5 @@
-//! The state that nodes share for calling a provider: who runs each job, how far it got, and the pauses for rate limits.
+//! The state that nodes share for calling a provider: who runs each job, how far it got, and the
+//! pauses for rate limits.
 //!
 //! The lease only saves requests. If two runs overlap, admission still stores each event once.
 
@@ -16,8 +17,8 @@ use tokio::time::sleep;
 
 const STEP: &str = "record the state of reconciling";
 
-/// The right to run a job. `source` names the job's row. That is the source's id for reconciling, and otherwise the key of a
-/// [`ProviderJob`](sekali_status::findings::ProviderJob).
+/// The right to run a job. `source` names the job's row. That is the source's id for reconciling,
+/// and otherwise the key of a [`ProviderJob`](sekali_status::findings::ProviderJob).
 #[derive(Clone)]
 pub(crate) struct RunLease {
     pub(crate) source: Arc<str>,
@@ -93,7 +94,8 @@ impl RunLease {
         }
     }
 
-    /// Returns the parameters `first`, followed by those for `where source = ? and lease_token = ?`.
+    /// Returns the parameters `first`, followed by those for
+    /// `where source = ? and lease_token = ?`.
     pub(crate) fn after<'v>(&'v self, first: &[Value<'v>]) -> Vec<Value<'v>> {
         [
             first,
@@ -217,8 +219,8 @@ impl Transaction for RenewRun {
 
 /// Decides when a schedule tries again after a failure.
 ///
-/// A daily run must not wait until tomorrow because the provider was down for a minute. The delay doubles, since a run that fails
-/// near its end uses up as many requests as one that succeeds.
+/// A daily run must not wait until tomorrow because the provider was down for a minute. The delay
+/// doubles, since a run that fails near its end uses up as many requests as one that succeeds.
 pub(crate) struct ScheduleRetry {
     every: Duration,
     backoff: Backoff,
@@ -261,7 +263,8 @@ impl ScheduleRetry {
         self.every - self.pause()
     }
 
-    /// Notes the result of a run. If it has failed, returns its error together with the time of the next try.
+    /// Notes the result of a run. If it has failed, returns its error together with the time of the
+    /// next try.
     pub(crate) fn note<T>(&mut self, result: &Result<T>, now_ms: i64) -> Option<String> {
         let Err(error) = result else {
             self.failures = 0;
@@ -379,7 +382,8 @@ impl Transaction for ReadApiPause {
 
 /// Reads the time up to which a source's events may have been pruned, in milliseconds UTC.
 ///
-/// Admission no longer recognizes those events as duplicates, so admitting one again would apply it twice.
+/// Admission no longer recognizes those events as duplicates, so admitting one again would apply it
+/// twice.
 pub(crate) struct ReadPruned(pub(crate) Arc<str>);
 
 impl Transaction for ReadPruned {

@@ -1,4 +1,5 @@
-//! Says which event types a source has a use for. A provider's log and its objects have many more than any endpoint needs.
+//! Says which event types a source has a use for.
+//! A provider's log and its objects have many more than any endpoint needs.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ impl UsedTypes {
         writes_row || self.is_used_beyond_rows(event_type)
     }
 
-    /// Returns whether an event of this type would run something that an import leaves out, such as a ledger or a handler.
+    /// Returns whether an event of this type would run something that an import leaves out, such as
+    /// a ledger or a handler.
     pub(crate) fn is_used_beyond_rows(&self, event_type: &str) -> bool {
         if !self.is_subscribed(event_type) {
             return false;
@@ -55,9 +57,11 @@ impl UsedTypes {
                 .any(|effect| effect.matches(event_type) && self.passes_on(effect, event_type))
     }
 
-    /// Returns whether an import that writes an object makes up for every lost event with a type of this pattern.
+    /// Returns whether an import that writes an object makes up for every lost event with a type of
+    /// this pattern.
     ///
-    /// That is so with `import.handlers`, if nothing but rows and `latest` handlers takes those types.
+    /// That is so with `import.handlers`, if nothing but rows and `latest` handlers takes those
+    /// types.
     pub(crate) fn is_made_up_for_by_import(&self, pattern: &str) -> bool {
         let has_only_latest_handlers = |effect: &Effect| {
             let own = self
@@ -83,7 +87,8 @@ impl UsedTypes {
             && left_out.all(has_only_latest_handlers)
     }
 
-    /// Returns whether a ledger, a handler or the like names a type of this pattern. One that takes every type names none.
+    /// Returns whether a ledger, a handler or the like names a type of this pattern.
+    /// One that takes every type names none.
     pub(crate) fn is_named_beyond_rows(&self, pattern: &str) -> bool {
         let names = |own: &String| own != "*" && patterns_overlap(own, pattern);
         let mut left_out = self.source.left_out_effects();
@@ -98,7 +103,8 @@ impl UsedTypes {
         patterns.any(|pattern| matches_pattern(pattern, event_type))
     }
 
-    /// Returns false if an effect only sends these types to an application that has no handler for them.
+    /// Returns false if an effect only sends these types to an application that has no handler for
+    /// them.
     fn passes_on(&self, effect: &Effect, types: &str) -> bool {
         self.has_handler(|to| effect.destination() == Some(to), types)
     }

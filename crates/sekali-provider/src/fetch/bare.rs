@@ -1,7 +1,8 @@
-//! Creates an event for each fact about the object that a bare notice names. A fact has the same id in every read, so admission
-//! stores it only once.
+//! Creates an event for each fact about the object that a bare notice names.
+//! A fact has the same id in every read, so admission stores it only once.
 //!
-//! Example: a payment of 10.00 is first read after a refund of 4.00. That gives `ID:paid`, and then `ID:refunded:4.00`.
+//! Example: a payment of 10.00 is first read after a refund of 4.00.
+//! That gives `ID:paid`, and then `ID:refunded:4.00`.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -23,9 +24,11 @@ use crate::api::objects::ObjectAnswer;
 use crate::api::received::count_showing;
 use crate::api::state::ReadPruned;
 
-/// The minimum time between two reads of one object. The notices that come meanwhile share the next read.
+/// The minimum time between two reads of one object.
+/// The notices that come meanwhile share the next read.
 const READ_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// How often a signed notice is tried before its id counts as unknown. A notice can arrive before the API has its object.
+/// How often a signed notice is tried before its id counts as unknown.
+/// A notice can arrive before the API has its object.
 const ATTEMPTS_IF_SIGNED: i64 = 4;
 
 impl ObjectFetch<'_> {
@@ -67,7 +70,8 @@ impl ObjectFetch<'_> {
 
     /// Returns whether an object was paid before `reconcile.start`.
     ///
-    /// A payment without a time counts from its object's creation, unless an earlier read has found the object unpaid.
+    /// A payment without a time counts from its object's creation, unless an earlier read has found
+    /// the object unpaid.
     async fn was_paid_before_start(&self, read: &FetchedObject, event: &NewEvent) -> Result<bool> {
         let seems_older = read.paid_ms() < self.fetcher.start_ms;
         if !seems_older || read.paid_ms() != read.created_ms() {
@@ -85,8 +89,8 @@ impl ObjectFetch<'_> {
         Ok(count_showing(self.store, &self.kind.object, seqs, is_unpaid).await? == 0)
     }
 
-    /// Admits the object's facts that are new, oldest first. If none of them writes rows, the object itself is imported.
-    /// If there are none, the object may have changed back.
+    /// Admits the object's facts that are new, oldest first. If none of them writes rows, the
+    /// object itself is imported. If there are none, the object may have changed back.
     async fn admit_facts(&self, read: &FetchedObject) -> Result<FetchResult> {
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let may_be_pruned = read.earliest_ms() < pruned_ms;
@@ -127,8 +131,9 @@ impl ObjectFetch<'_> {
                 continue;
             }
 
-            // The fact may have been applied and pruned, and admission would then apply it twice. So it is left out. If it has
-            // an amount, as a refund does, an operator has to check it.
+            // The fact may have been applied and pruned, and admission would then apply it twice.
+            // So it is left out. If it has an amount, as a refund does, an operator has to check
+            // it.
             if may_be_pruned {
                 may_skip_reversal |= state.total.is_some();
             } else {

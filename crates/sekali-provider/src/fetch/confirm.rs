@@ -1,5 +1,5 @@
-//! Confirms events that are not wholly signed. An event runs only if the API shows the same order and amount, and either the same
-//! state or one that follows it.
+//! Confirms events that are not wholly signed. An event runs only if the API shows the same order
+//! and amount, and either the same state or one that follows it.
 
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::announced_event;
@@ -70,14 +70,16 @@ impl ObjectFetch<'_> {
             )));
         }
 
-        // An unusable event would take the id of the genuine one, and one with a later time would win over the states that follow it.
+        // An unusable event would take the id of the genuine one, and one with a later time would
+        // win over the states that follow it.
         let is_usable = claimed.initial_state == InitialState::Due;
         let time_order = claimed
             .position
             .occurred_at
             .cmp(&current.position.occurred_at);
         if self.is_same_event(&claimed, &current) {
-            // Anyone may have changed an unsigned field, so the API's version is admitted if the two differ.
+            // Anyone may have changed an unsigned field, so the API's version is admitted if the
+            // two differ.
             let event = if is_usable && time_order.is_eq() && self.agrees(both) {
                 claimed
             } else {
@@ -101,7 +103,8 @@ impl ObjectFetch<'_> {
 
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let mut events = vec![claimed];
-        // The newer state runs all effects only if it cannot have run before. Otherwise it only writes rows.
+        // The newer state runs all effects only if it cannot have run before.
+        // Otherwise it only writes rows.
         if read.earliest_ms() >= pruned_ms.max(self.fetcher.start_ms) {
             events.push(current);
         } else {
@@ -141,7 +144,8 @@ impl ObjectFetch<'_> {
     }
 }
 
-/// Returns whether two values are equal. `10000.00` and `10000` are the same amount, but `007` and `7` are different ids.
+/// Returns whether two values are equal.
+/// `10000.00` and `10000` are the same amount, but `007` and `7` are different ids.
 fn is_same(both: [Option<ResponseItem<'_>>; 2]) -> bool {
     let [one, other] = both.map(|item| {
         let text = item?.text();
@@ -159,7 +163,8 @@ fn is_same(both: [Option<ResponseItem<'_>>; 2]) -> bool {
     one == other
 }
 
-/// Returns whether the API's state follows the claimed one. `both` has the claimed object, and then the API's.
+/// Returns whether the API's state follows the claimed one.
+/// `both` has the claimed object, and then the API's.
 fn has_passed(rules: &Confirmation, both: [ResponseItem<'_>; 2]) -> bool {
     let state = |item: ResponseItem<'_>| {
         rules

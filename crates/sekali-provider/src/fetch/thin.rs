@@ -1,4 +1,5 @@
-//! Completes thin events, which name an object without containing it. Each keeps its id, and is ordered by the time of the read.
+//! Completes thin events, which name an object without containing it.
+//! Each keeps its id, and is ordered by the time of the read.
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction};
@@ -17,7 +18,8 @@ use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
 
 impl ObjectFetch<'_> {
-    /// Returns the result of a thin event that does not need its object, or `None` if that has to be read.
+    /// Returns the result of a thin event that does not need its object, or `None` if that has to
+    /// be read.
     pub(super) async fn thin_without_read(
         &mut self,
         thin: &ThinEvents,
@@ -40,7 +42,8 @@ impl ObjectFetch<'_> {
             return outcome.await.map(Some);
         }
 
-        // The request is built from the object's description, never from the path in the event. The two must agree.
+        // The request is built from the object's description, never from the path in the event.
+        // The two must agree.
         let named_path = || {
             Some(
                 ResponseItem::parse(event.body.as_ref()?)?
@@ -97,7 +100,8 @@ impl ObjectFetch<'_> {
                         self.complete(thin, event, notice, &reads[0], ObjectPurpose::Thin)
                             .await?,
                     );
-                    // All notices show the same state. Each gets a later nanosecond, so that none of them counts as late.
+                    // All notices show the same state.
+                    // Each gets a later nanosecond, so that none of them counts as late.
                     reads[0].at_ns += 1;
                 }
                 return Ok(outcomes);

@@ -1,7 +1,9 @@
-//! Runs only one of two twins: a thin event, and the full event that reports the same change under another id.
+//! Runs only one of two twins: a thin event, and the full event that reports the same change under
+//! another id.
 //!
-//! A shop that moves to thin events gets both for a while. One of the two ids is stored as the event, and the other as a bare key,
-//! like those of `sekali import-keys`. The inbox's unique key then makes any later delivery of either a duplicate.
+//! A shop that moves to thin events gets both for a while. One of the two ids is stored as the
+//! event, and the other as a bare key, like those of `sekali import-keys`. The inbox's unique key
+//! then makes any later delivery of either a duplicate.
 //!
 //! | the full event `f` | the thin event `t`, which names `f` |
 //! | --- | --- |
@@ -27,7 +29,8 @@ use crate::api::item::ResponseItem;
 use crate::reconcile::store::AdmitListed;
 
 impl ObjectFetch<'_> {
-    /// Returns the id of a thin event's twin. A webhook may lack that id, so the event is then retrieved.
+    /// Returns the id of a thin event's twin.
+    /// A webhook may lack that id, so the event is then retrieved.
     pub(super) async fn find_twin(
         &mut self,
         thin: &ThinEvents,
@@ -51,7 +54,8 @@ impl ObjectFetch<'_> {
         client.headers = usual_headers;
         let response = response?;
 
-        // The key need not be allowed to read events, and an old event is gone. But if the API merely fails, the notice waits.
+        // The key need not be allowed to read events, and an old event is gone.
+        // But if the API merely fails, the notice waits.
         if matches!(response.status().as_u16(), 400 | 403 | 404 | 410) {
             return Ok(None);
         }
@@ -101,14 +105,16 @@ impl Transaction for AdmitTwin {
             ..event.clone()
         };
 
-        // The lookup finds an erased twin, whose id is masked. The insert decides if the twin arrives at this very moment.
+        // The lookup finds an erased twin, whose id is masked.
+        // The insert decides if the twin arrives at this very moment.
         let is_first = !IsStored::of(source, &twin).run(conn).await?
             && self.store_key(conn, &self.twin_id, &event.event_id).await?;
         let runs = is_first || self.discard_unrun_twin(conn).await?;
         if runs {
             AdmitListed(self.deliveries.clone()).run(conn).await?;
         } else {
-            // Without this key, a replay of the notice would run it once the provider has forgotten the twin.
+            // Without this key, a replay of the notice would run it once the provider has forgotten
+            // the twin.
             self.store_key(conn, &event.event_id, &self.twin_id).await?;
         }
         Ok(runs)
@@ -134,7 +140,8 @@ impl AdmitTwin {
         Ok(is_new)
     }
 
-    /// Discards the twin if admission has refused to run it, and nobody has redriven it. Returns whether that was so.
+    /// Discards the twin if admission has refused to run it, and nobody has redriven it.
+    /// Returns whether that was so.
     async fn discard_unrun_twin(&self, conn: &mut Conn<'_>) -> Result<bool> {
         const DISCARD: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
             error_message = ?, next_attempt_at = null where source = ? and scope = ? and event_id = ? \

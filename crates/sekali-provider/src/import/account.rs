@@ -1,4 +1,5 @@
-//! Checks that the key is of the mode and the account from which the source gets its webhooks. Otherwise a run would add foreign rows.
+//! Checks that the key is of the mode and the account from which the source gets its webhooks.
+//! Otherwise a run would add foreign rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether the first page of a kind has one of these ids. A proxy may pass on only the lists.
+    /// Returns whether the first page of a kind has one of these ids.
+    /// A proxy may pass on only the lists.
     async fn lists_any(
         &mut self,
         kind: &Arc<SourceObjectKind>,
@@ -62,11 +64,13 @@ impl Run<'_> {
             .any(|read| ids.contains(&read.id)))
     }
 
-    /// Fails if the provider knows none of some objects that the source has. One known object is enough, so this usually takes one request.
+    /// Fails if the provider knows none of some objects that the source has.
+    /// One known object is enough, so this usually takes one request.
     pub(super) async fn check_account(&mut self, columns: &[Arc<IdColumn>]) -> Result<()> {
         let all = Vec::from_iter(kinds::all(self.source).filter(|kind| kind.object.one.is_some()));
 
-        // Collect some objects that the source has had: first those of its events, and then those of its tables.
+        // Collect some objects that the source has had: first those of its events, and then those
+        // of its tables.
         let mut seen = BTreeSet::new();
         let mut sample = Vec::new();
         for event in &self.received.events {

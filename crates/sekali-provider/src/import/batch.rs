@@ -1,4 +1,5 @@
-//! Compares some objects with their rows, and writes those that differ. It may also record those that are right.
+//! Compares some objects with their rows, and writes those that differ.
+//! It may also record those that are right.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -28,8 +29,8 @@ use crate::api::received::{CompareRows, ReadErased};
 const MAX_OBJECTS: usize = 500;
 const MAX_BYTES: usize = 2 << 20;
 
-/// About what a stored object takes besides its body: its key, its delivery, its attempt and its entity. The figures are those of
-/// `docs/understand/performance.md`.
+/// About what a stored object takes besides its body: its key, its delivery, its attempt and its
+/// entity. The figures are those of `docs/understand/performance.md`.
 const BYTES_BESIDES_BODY: u64 = 1500;
 
 /// The status and the error of an event that was not processed.
@@ -72,7 +73,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Compares objects, each with its ordinal. A batch has one kind, since the next may need its rows.
+    /// Compares objects, each with its ordinal.
+    /// A batch has one kind, since the next may need its rows.
     async fn compare(&mut self, mut numbered: Vec<(ReadWithPlan, i64)>) -> Result<()> {
         while let Some((first, _)) = numbered.first() {
             let mut bytes = 0;
@@ -110,7 +112,8 @@ impl Run<'_> {
                 .for_each(|(place, why)| self.state.report.skip(place, why));
         }
 
-        // An object that is put aside is counted when it is read again, unless there is nothing left to record by then.
+        // An object that is put aside is counted when it is read again, unless there is nothing
+        // left to record by then.
         if object.is_recorded || (object.unrecorded_bytes > 0 && !object.is_put_aside) {
             let report = &mut self.state.report;
             report.unrecorded += 1;
@@ -233,8 +236,9 @@ impl Run<'_> {
             }
             let needs_event = narrowed.records_right_row || !narrowed.changes.is_empty();
             if self.options.write && needs_event {
-                // The message must be one of this event, so that it commits with the row. After a crash between the two, the
-                // next import would find no difference, and the handlers would never hear of the change.
+                // The message must be one of this event, so that it commits with the row. After a
+                // crash between the two, the next import would find no difference, and the handlers
+                // would never hear of the change.
                 let allowed_effects = if self.is_for_handlers(&pass.event, &narrowed) {
                     AllowedEffects::RowsAndLatest
                 } else {
@@ -437,7 +441,8 @@ impl Run<'_> {
         );
     }
 
-    /// Sends the objects that `--handlers` asks for, unless they were sent with their rows. Then wakes the relays.
+    /// Sends the objects that `--handlers` asks for, unless they were sent with their rows.
+    /// Then wakes the relays.
     async fn hand_to_handlers(&mut self, objects: Vec<Planned>) -> Result<()> {
         let mut reads = Vec::new();
         let mut events = Vec::new();
@@ -466,7 +471,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns the failure of an event that had no difference to write. It is no failure if a newer event has made it needless.
+/// Returns the failure of an event that had no difference to write.
+/// It is no failure if a newer event has made it needless.
 fn failure_of(read: &FetchedObject, unprocessed: Option<Unprocessed>) -> Option<Difference> {
     let (status, problem) = unprocessed?;
     if status.is_applied() {

@@ -1,4 +1,5 @@
-//! Asks for single objects: those of rows that no list has had, those of unfinished rows, and those that need a second look.
+//! Asks for single objects: those of rows that no list has had, those of unfinished rows, and those
+//! that need a second look.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use crate::reconcile::store::ListTenants;
 const ASKED_AT_ONCE: usize = 50;
 const LISTED_AT_ONCE: usize = 1000;
 
-/// After this many unknown ids of a table, those that a complete list lacks are reported without a request.
+/// After this many unknown ids of a table, those that a complete list lacks are reported without a
+/// request.
 const MAX_UNKNOWN: u64 = 100;
 
 /// How many objects get a second look. Each costs a request.
@@ -59,7 +61,8 @@ impl Run<'_> {
         reader.one(kind, id).await
     }
 
-    /// Asks for the object of a row, and for each of its open payment attempts that the answer does not show.
+    /// Asks for the object of a row, and for each of its open payment attempts that the answer does
+    /// not show.
     async fn ask_with_attempts(
         &mut self,
         kind: &Arc<SourceObjectKind>,
@@ -144,7 +147,8 @@ impl Run<'_> {
             .await
     }
 
-    /// Keeps the ids that this round has to ask for: first those that it has not had, and then those that it has postponed.
+    /// Keeps the ids that this round has to ask for: first those that it has not had, and then
+    /// those that it has postponed.
     async fn keep_open(
         &self,
         kinds: &[Arc<SourceObjectKind>],
@@ -201,7 +205,8 @@ impl Run<'_> {
         self.advance(1, next.map(Place::AfterId)).await
     }
 
-    /// Asks for the object of a row, which is of one of these kinds. Reports the row if there is none.
+    /// Asks for the object of a row, which is of one of these kinds.
+    /// Reports the row if there is none.
     async fn read_row(
         &mut self,
         kinds: &[Arc<SourceObjectKind>],
@@ -328,7 +333,8 @@ impl Run<'_> {
         true
     }
 
-    /// Reads the objects that were put aside, once a read counts as newer than the events of that time.
+    /// Reads the objects that were put aside, once a read counts as newer than the events of that
+    /// time.
     pub(super) async fn look_again(&mut self) -> Result<()> {
         self.state.round = Round::SecondLook;
         let doubts = std::mem::take(&mut self.state.doubts);

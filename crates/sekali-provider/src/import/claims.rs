@@ -1,10 +1,14 @@
-//! Decides which object a row shows, if several name it. Their webhooks would have decided that by their times, which objects lack.
+//! Decides which object a row shows, if several name it.
+//! Their webhooks would have decided that by their times, which objects lack.
 //!
-//! So each object claims the columns of its effect with the time of its state. Say two subscriptions and an invoice update `users.plan`.
-//! The invoice was paid in March, and one subscription ended in April. The other is active, which holds now, so it wins.
-//! With `states`, the better state wins first. `postponed` holds such rows back until all objects have made their claims.
+//! So each object claims the columns of its effect with the time of its state. Say two
+//! subscriptions and an invoice update `users.plan`. The invoice was paid in March, and one
+//! subscription ended in April. The other is active, which holds now, so it wins. With `states`,
+//! the better state wins first. `postponed` holds such rows back until all objects have made their
+//! claims.
 //!
-//! Some of those times are estimates. So an object whose values the row has is a *witness*: if it may have come later, the row stays.
+//! Some of those times are estimates.
+//! So an object whose values the row has is a *witness*: if it may have come later, the row stays.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -32,7 +36,8 @@ pub(super) fn witness_subjects_of(row: &ComparedRow) -> impl Iterator<Item = i64
     subjects_of(row).map(|subject| !subject)
 }
 
-/// Packs what orders claims into one number: the merit of a state, whether it holds now, and its time.
+/// Packs what orders claims into one number: the merit of a state, whether it holds now, and its
+/// time.
 pub(super) fn merit_of(row: &ComparedRow, time: StateTime) -> i64 {
     const TIME_BITS: u32 = 44;
     ((row.merit * 2 + i64::from(time.holds_now)) << TIME_BITS)
@@ -48,7 +53,8 @@ impl Claims {
         claims
     }
 
-    /// Claims a row for an object, and returns the effects with which better objects have claimed it. Among equals, the lower ordinal wins.
+    /// Claims a row for an object, and returns the effects with which better objects have claimed
+    /// it. Among equals, the lower ordinal wins.
     pub(super) fn claim(&mut self, row: &ComparedRow, ordinal: i64, merit: i64) -> Vec<usize> {
         self.add(subjects_of(row), row, ordinal, merit)
     }
@@ -58,7 +64,8 @@ impl Claims {
         self.add(witness_subjects_of(row), row, ordinal, until_ms);
     }
 
-    /// Lists the effects of the other objects whose values a row has, and may have got at this time or later.
+    /// Lists the effects of the other objects whose values a row has, and may have got at this time
+    /// or later.
     pub(super) fn witnesses(&self, row: &ComparedRow, ordinal: i64, since_ms: i64) -> Vec<usize> {
         let marks = witness_subjects_of(row)
             .filter_map(|subject| self.by_row.get(&subject))

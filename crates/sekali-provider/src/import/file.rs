@@ -1,7 +1,9 @@
-//! Reads objects from a file. It has one on each line, or several in an array or in a saved answer of a list request.
+//! Reads objects from a file. It has one on each line, or several in an array or in a saved answer
+//! of a list request.
 //!
-//! If the provider's API is not described, the source's own paths show the envelope. With `entity_id = "/data/id"`, the line
-//! `{"id": 1}` goes to `/data`, and the line `{"data": {"id": 1}}` is the whole body.
+//! If the provider's API is not described, the source's own paths show the envelope. With
+//! `entity_id = "/data/id"`, the line `{"id": 1}` goes to `/data`, and the line
+//! `{"data": {"id": 1}}` is the whole body.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,7 +36,8 @@ const CHANGE_WORDS: [&str; 5] = ["updat", "chang", "edit", "upsert", "creat"];
 pub struct FileInput {
     /// Its lines, or why the rest cannot be read.
     pub lines: Receiver<Result<Line, String>>,
-    /// When the objects were in that state, in milliseconds UTC. Without it, they are older than every event.
+    /// When the objects were in that state, in milliseconds UTC.
+    /// Without it, they are older than every event.
     pub as_of_ms: Option<i64>,
 }
 
@@ -72,12 +75,14 @@ impl Run<'_> {
         )
         .map_err(refusal)?;
 
-        // Milliseconds as nanoseconds are on the first day of 1970, and still put a later file after an earlier one.
+        // Milliseconds as nanoseconds are on the first day of 1970, and still put a later file
+        // after an earlier one.
         let at = file
             .as_of_ms
             .map_or(self.turn.now_ms, |at| at.saturating_mul(1_000_000));
 
-        // An object without its tenant would be another entity, which neither events nor erasures know.
+        // An object without its tenant would be another entity, which neither events nor erasures
+        // know.
         if self.tenants.is_empty() && self.source.secrets_query().is_some() {
             return Err(refusal(
                 "the source has secrets_query, so name the file's tenant with --tenant",
@@ -133,7 +138,8 @@ impl Run<'_> {
         self.compare_again(&postponed).await
     }
 
-    /// Returns the file's next object with its place, and reports what is none. `waiting` has the rest of the last array.
+    /// Returns the file's next object with its place, and reports what is none.
+    /// `waiting` has the rest of the last array.
     async fn next_object(
         &mut self,
         file: &mut FileInput,
@@ -185,7 +191,8 @@ impl Run<'_> {
         }
         match &self.source.objects.pages {
             Some(pages) => value.at(&pages.items)?.elements(),
-            // The whole body of a webhook may have an array there too, but says nothing about further pages.
+            // The whole body of a webhook may have an array there too, but says nothing about
+            // further pages.
             None if value.member("has_more").is_some() => value.member("data")?.elements(),
             None => None,
         }
@@ -321,7 +328,8 @@ impl<'f> FileKinds<'f> {
         Ok(Ok(kind.clone()))
     }
 
-    /// Chooses the event types of objects that have none. A type such as `payment.succeeded` claims a state, so only the user may choose it.
+    /// Chooses the event types of objects that have none.
+    /// A type such as `payment.succeeded` claims a state, so only the user may choose it.
     fn types(&self) -> Result<Vec<String>, String> {
         let writers = || {
             self.source.effects.iter().filter(|effect| {
@@ -361,7 +369,8 @@ impl<'f> FileKinds<'f> {
             None => {}
         }
 
-        // Keep the types that only report a change. They can be used if all of them are about one kind of object.
+        // Keep the types that only report a change.
+        // They can be used if all of them are about one kind of object.
         let mut stems = BTreeSet::new();
         let mut types = Vec::new();
         for (word, own) in CHANGE_WORDS
@@ -386,7 +395,8 @@ impl<'f> FileKinds<'f> {
         ))
     }
 
-    /// Lists the members and headers in which a webhook has its type, its id and its time, unless they are the object's.
+    /// Lists the members and headers in which a webhook has its type, its id and its time, unless
+    /// they are the object's.
     fn members(&self, at: &str, line: ResponseItem<'_>) -> BTreeMap<String, String> {
         let mapping = &self.source.mapping;
         let (_, times) = mapping.position_places();

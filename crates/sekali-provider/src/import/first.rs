@@ -1,6 +1,8 @@
-//! Runs the import that a source with `import.handlers` waits for, and decides which imports count as that one.
+//! Runs the import that a source with `import.handlers` waits for, and decides which imports count
+//! as that one.
 //!
-//! The relay holds the source's messages until then. `store/first_import.rs` in the engine says why.
+//! The relay holds the source's messages until then.
+//! `store/first_import.rs` in the engine says why.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +22,8 @@ use crate::api::state::{FinishRun, RunLease, RunStart, ScheduleRetry};
 /// The shortest time between two looks for the first webhook.
 const POLL: Duration = Duration::from_secs(1);
 
-/// A look reads every event that earlier imports have stored. So the pause after it is this many times as long as it took.
+/// A look reads every event that earlier imports have stored.
+/// So the pause after it is this many times as long as it took.
 const PAUSE_PER_LOOK: u32 = 50;
 
 /// The pauses after failures. The first is short, because handlers are waiting.
@@ -30,7 +33,8 @@ const BACKOFF: Backoff = Backoff {
 };
 
 impl Importer {
-    /// Waits for the source's first webhook, and then imports until one run is complete. It takes turns with other nodes.
+    /// Waits for the source's first webhook, and then imports until one run is complete.
+    /// It takes turns with other nodes.
     pub async fn run_first_import(&self, store: &Store) {
         let mut retry = ScheduleRetry::with_backoff(BACKOFF);
         let mut runs = 0;
@@ -60,7 +64,8 @@ impl Importer {
         }
     }
 
-    /// Reads how far the first import has come, and makes it due if the source has received a webhook.
+    /// Reads how far the first import has come, and makes it due if the source has received a
+    /// webhook.
     pub(super) async fn read_first_import(&self, store: &Store) -> Result<FirstImport> {
         let id = &self.source.id;
         let first_import = store.read(ReadFirstImport(id.clone())).await?;
@@ -72,7 +77,8 @@ impl Importer {
         store.read(ReadFirstImport(id.clone())).await
     }
 
-    /// Runs the import, unless another one is running or has just completed. Returns whether it ran.
+    /// Runs the import, unless another one is running or has just completed.
+    /// Returns whether it ran.
     async fn try_first_import(&self, store: &Store, retry: &mut ScheduleRetry) -> Result<bool> {
         let job = ProviderJob::Import;
         let lease = RunLease::new(job.key(&self.source.id));
@@ -86,7 +92,8 @@ impl Importer {
             return Ok(false);
         }
 
-        // The mirror has to be filled even without `import.write`. The application's own tables are then only compared.
+        // The mirror has to be filled even without `import.write`.
+        // The application's own tables are then only compared.
         let options = ImportOptions {
             write: true,
             writes_only_mirror: !self.settings.write,
@@ -97,7 +104,8 @@ impl Importer {
         Ok(true)
     }
 
-    /// Returns the findings of a run over the source's usual scope. If it was the first import, this also ends the hold.
+    /// Returns the findings of a run over the source's usual scope.
+    /// If it was the first import, this also ends the hold.
     pub(super) async fn conclude(
         &self,
         store: &Store,
@@ -134,7 +142,8 @@ impl Importer {
         Ok(findings)
     }
 
-    /// Counts the rows that the mirror still lacks after a run, or that the run has failed to correct.
+    /// Counts the rows that the mirror still lacks after a run, or that the run has failed to
+    /// correct.
     fn unwritten_in_mirror(&self, report: &Report) -> u64 {
         // An object that fails before it has a row is counted under its kind.
         let is_of_mirror = |place: &str| {

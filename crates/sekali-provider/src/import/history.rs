@@ -1,6 +1,8 @@
-//! Compares objects with the events that ran for them, and stores those that have lost one. `lost` has the rule.
+//! Compares objects with the events that ran for them, and stores those that have lost one.
+//! `lost` has the rule.
 //!
-//! That happens before their rows are written. A repaired row would otherwise remove the only sign that a ledger entry is missing.
+//! That happens before their rows are written.
+//! A repaired row would otherwise remove the only sign that a ledger entry is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,7 +53,8 @@ struct HistoryReader {
     bodies: BTreeMap<i64, Vec<u8>>,
 }
 
-/// Returns whether a provider has one event for each state of an object, and none for other changes.
+/// Returns whether a provider has one event for each state of an object, and none for other
+/// changes.
 fn has_only_states(read: &FetchedObject) -> bool {
     let source = &read.kind.source;
     source.objects.own_events.is_some() || matches!(source.objects.fetch, Some(FetchRules::Bare(_)))
@@ -67,7 +70,8 @@ impl Run<'_> {
             return Ok(objects);
         }
 
-        // A batch has one kind of object. Nothing is owed for it if the import itself calls all that its events would have run.
+        // A batch has one kind of object.
+        // Nothing is owed for it if the import itself calls all that its events would have run.
         let is_made_up_for = |object: &Planned| {
             let kind = &object.read.kind.object;
             let mut types = kind.type_patterns().chain(kind.deleted_type.clone());
@@ -162,7 +166,8 @@ impl Run<'_> {
         Ok(objects)
     }
 
-    /// Finds the events that were stored and ran nothing, although a ledger or a handler takes them today.
+    /// Finds the events that were stored and ran nothing, although a ledger or a handler takes them
+    /// today.
     async fn find_ignored(&self, sent: &[Vec<SentEvent>]) -> Result<BTreeSet<i64>> {
         let mut ignored = BTreeSet::new();
         let mut unmatched = Vec::new();
@@ -237,7 +242,8 @@ fn sort_events(
         .into_iter()
         .partition(|event| ignored.contains(&event.seq));
 
-    // If several events are tied for the newest, the object may be like any of them. The attempts of one order have no order at all.
+    // If several events are tied for the newest, the object may be like any of them.
+    // The attempts of one order have no order at all.
     let position = |event: &SentEvent| (event.version, event.occurred_at_ns);
     let last = handled.iter().map(position).max();
     let newest = handled
@@ -281,7 +287,8 @@ impl HistoryReader {
             !is_reported_now && state.types.iter().any(|own| self.used.is_used(own))
         });
         for state in &mut states {
-            // Example: the ledger takes `invoice.paid`. That `invoice.payment_succeeded` has come does not make up for it.
+            // Example: the ledger takes `invoice.paid`.
+            // That `invoice.payment_succeeded` has come does not make up for it.
             let mut types = state.types.clone();
             types.retain(|own| self.used.is_used_beyond_rows(own));
             if !types.is_empty() {
@@ -312,7 +319,8 @@ impl HistoryReader {
         self.new_from_ms.is_some() && at_ms >= self.new_from_ms
     }
 
-    /// Returns the object as a stored event shows it. An event of its entity may also carry another object.
+    /// Returns the object as a stored event shows it.
+    /// An event of its entity may also carry another object.
     fn object_in(&self, read: &FetchedObject, seq: i64) -> Option<FetchedObject> {
         let described = &read.kind.object;
         let item = ResponseItem::parse(self.bodies.get(&seq)?)?.find(described.at())?;
@@ -384,7 +392,8 @@ impl HistoryReader {
         kind.states(read.item()).map(history).collect()
     }
 
-    /// Lists an object's mapped values that differ from its newest event. If several are tied, it must differ from all.
+    /// Lists an object's mapped values that differ from its newest event.
+    /// If several are tied, it must differ from all.
     fn changed_values(&self, object: &Planned, earlier: &[FetchedObject]) -> Vec<String> {
         if has_only_states(&object.read) || object.read.is_deleted() {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! Chooses the kinds of objects that a run reads, their order, and the columns that have their ids. No I/O.
+//! Chooses the kinds of objects that a run reads, their order, and the columns that have their ids.
+//! No I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ pub(super) fn effects_of(kind: &SourceObjectKind) -> impl Iterator<Item = &Effec
     })
 }
 
-/// Lists the row effects whose types no state of a described object has, such as that of a resumed subscription.
+/// Lists the row effects whose types no state of a described object has, such as that of a resumed
+/// subscription.
 pub(super) fn effects_without_object(source: &Source) -> impl Iterator<Item = &Effect> {
     let objects = &source.objects.objects;
     let types = || {
@@ -138,7 +140,8 @@ pub(super) fn to_read(
             .filter(|kind| chosen.iter().any(|own| own.object.name == kind.object.name))
             .collect();
     } else if kinds.iter().any(is_findable) {
-        // Two kinds with the same types are two ways to ask for one object, such as by its own id and by the order's.
+        // Two kinds with the same types are two ways to ask for one object, such as by its own id
+        // and by the order's.
         kinds.retain(is_findable);
         kinds.reverse();
         kinds.dedup_by(|one, other| {
@@ -167,7 +170,8 @@ pub(super) fn to_read(
     Ok(ordered)
 }
 
-/// Lists the further kinds that a ledger or a handler takes by name. They have no rows, but may show that an event was lost.
+/// Lists the further kinds that a ledger or a handler takes by name.
+/// They have no rows, but may show that an event was lost.
 pub(super) fn without_rows(
     source: &Arc<Source>,
     written: &[Arc<SourceObjectKind>],

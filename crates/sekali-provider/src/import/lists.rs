@@ -1,4 +1,5 @@
-//! Reads a list of objects. The next pages are requested and planned while the last ones are compared.
+//! Reads a list of objects. The next pages are requested and planned while the last ones are
+//! compared.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectReader;
 use crate::api::pages::PageCursor;
 
-/// How many pages may wait. They are compared together, which saves statements if the provider is the faster side.
+/// How many pages may wait. They are compared together, which saves statements if the provider is
+/// the faster side.
 const PAGES_AHEAD: usize = 4;
 
 pub(super) struct List {

@@ -1,7 +1,8 @@
 //! Reads the provider's log for an import, and reports the events that never arrived.
 //!
-//! An import never runs an event from the log, since an earlier handler may have applied it. `reconcile` stores what it finds for
-//! `status`, and the report prints the command that fills it in.
+//! An import never runs an event from the log, since an earlier handler may have applied it.
+//! `reconcile` stores what it finds for `status`, and the report prints the command that fills it
+//! in.
 
 use std::collections::{HashMap, HashSet};
 
@@ -30,7 +31,8 @@ pub(super) struct LogEvidence {
     objects: HashMap<ObjectKey, ListedObject>,
     /// The objects with a missing event that `status` reports.
     reported: HashSet<ObjectKey>,
-    /// Each object's last missing event that was another endpoint's job: it is from before the start, or an operator has dismissed it.
+    /// Each object's last missing event that was another endpoint's job: it is from before the
+    /// start, or an operator has dismissed it.
     excused_at: HashMap<ObjectKey, i64>,
     /// What the log could not show, as sentences for the report.
     gaps: Vec<String>,
@@ -47,7 +49,8 @@ pub(super) enum LogVerdict {
 }
 
 impl LogEvidence {
-    /// Takes the times of the newest event that ran for the object, and of its creation, in milliseconds UTC.
+    /// Takes the times of the newest event that ran for the object, and of its creation, in
+    /// milliseconds UTC.
     pub(super) fn verdict(
         &self,
         entity: &EntityKey,
@@ -64,15 +67,18 @@ impl LogEvidence {
         let covers =
             |since_ms| self.complete_since_ms.is_some() && self.complete_since_ms <= since_ms;
         let is_explained = if history.is_like_newest_event() {
-            // Example: an invoice was open from the start. The log has its whole life, and no `invoice.finalized`.
+            // Example: an invoice was open from the start.
+            // The log has its whole life, and no `invoice.finalized`.
             covers(created_at) && listed.last_used_at.is_some()
         } else {
-            // Example: the endpoint gets only `charge.succeeded`, and the charge's description has changed since. The log has the
-            // `charge.updated`, which nothing takes, and no later event that something does.
+            // Example: the endpoint gets only `charge.succeeded`, and the charge's description has
+            // changed since. The log has the `charge.updated`, which nothing takes, and no later
+            // event that something does.
             let since = ran_at.or(created_at);
             let has_unused_event = listed.last_unused_at >= since;
 
-            // Example: the amount of an unpaid payment intent changes. Stripe has no event for that.
+            // Example: the amount of an unpaid payment intent changes.
+            // Stripe has no event for that.
             let has_changed_silently = listed.last_used_at.is_some() && !history.has_new_state();
             covers(since)
                 && listed.last_used_at <= ran_at
@@ -92,7 +98,8 @@ impl LogEvidence {
 }
 
 impl Run<'_> {
-    /// Compares the provider's log with the inbox, from the source's start on. If that fails, the objects are the only evidence.
+    /// Compares the provider's log with the inbox, from the source's start on.
+    /// If that fails, the objects are the only evidence.
     pub(super) async fn read_log(&mut self) -> Result<()> {
         let unchecked = match (&self.importer.reconciler, self.start_ms) {
             _ if !self.leaves_something_out() => {
@@ -166,7 +173,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Adds the lost events to the report. They are read as `status` reads them, so the two cannot disagree.
+    /// Adds the lost events to the report.
+    /// They are read as `status` reads them, so the two cannot disagree.
     pub(super) async fn report_lost_events(&mut self) -> Result<()> {
         self.state.report.not_checked.append(&mut self.log.gaps);
         if !self.leaves_something_out() {
@@ -250,7 +258,8 @@ impl Run<'_> {
     }
 }
 
-/// Describes the missing events that an import does not count, because something else may have applied them.
+/// Describes the missing events that an import does not count, because something else may have
+/// applied them.
 fn older_events(source: &str, missing: &[MissingEvent]) -> Option<String> {
     let older = missing
         .iter()

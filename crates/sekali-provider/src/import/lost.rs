@@ -10,14 +10,16 @@ use sekali_status::findings::unhandled::AwaitedEvent;
 
 use super::store::digest;
 
-/// An object as it is now, and what its events have shown. Only events that ran, or are about to, count.
+/// An object as it is now, and what its events have shown.
+/// Only events that ran, or are about to, count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ObjectHistory {
     /// Whether it was created after the source began, and none of its events can have been pruned.
     pub(super) is_new: bool,
     /// The types of its events.
     pub(super) event_types: Vec<String>,
-    /// The states that it is in, and of which an effect or a handler takes a type. A refunded charge is also a paid one.
+    /// The states that it is in, and of which an effect or a handler takes a type.
+    /// A refunded charge is also a paid one.
     pub(super) states: Vec<StateHistory>,
     /// The types that can carry it as it is now.
     pub(super) carrying_types: Vec<String>,
@@ -60,10 +62,11 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
     let mut lost = Vec::new();
 
     for state in &object.states {
-        // A later event shows the state too, but does not run the ledger that its own event would have run.
+        // A later event shows the state too, but does not run the ledger that its own event would
+        // have run.
         //
-        // Example: `charge.succeeded` is lost, and `charge.refunded` arrives. The row is right, and the ledger has a refund
-        // without its payment.
+        // Example: `charge.succeeded` is lost, and `charge.refunded` arrives.
+        // The row is right, and the ledger has a refund without its payment.
         let was_reported = state
             .types
             .iter()
@@ -76,7 +79,8 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
         };
         let was_never_reported = is_owed && !was_reported;
 
-        // Example: `charge.succeeded` ran last year, and the charge is refunded now. No event has shown that.
+        // Example: `charge.succeeded` ran last year, and the charge is refunded now.
+        // No event has shown that.
         if state.is_unlike_newest_event || was_never_reported {
             lost.push(AwaitedEvent {
                 types: state.types.clone(),
@@ -86,7 +90,8 @@ pub(super) fn lost_events(object: &ObjectHistory) -> Vec<AwaitedEvent> {
         }
     }
 
-    // Example: a customer signs up during an outage, or a subscription changes its plan. Neither is a state with a type of its own.
+    // Example: a customer signs up during an outage, or a subscription changes its plan.
+    // Neither is a state with a type of its own.
     let is_unheard_of = object.is_new && has_no_event && object.first_type_is_used;
     let has_changed = !object.changed_values.is_empty();
     if lost.is_empty() && (is_unheard_of || has_changed) {

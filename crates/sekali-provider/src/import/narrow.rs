@@ -1,6 +1,7 @@
 //! Works out what one event of an object may write, and what it must leave alone. No I/O.
 //!
-//! For each row, this module gathers what the run knows, asks [`classify`], and records the outcome. It decides nothing itself.
+//! For each row, this module gathers what the run knows, asks [`classify`], and records the
+//! outcome. It decides nothing itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -155,7 +156,8 @@ impl<'n> Narrower<'n> {
             return;
         }
 
-        // An object that is read later may claim the row. But only its own object can create a row that has its id.
+        // An object that is read later may claim the row.
+        // But only its own object can create a row that has its id.
         let exists = row.facts.exists;
         let is_upsert = effect.change() == RowChange::Upsert;
         let differs = finding != RowFinding::Equal || !outcome.undecided.is_empty();
@@ -164,7 +166,8 @@ impl<'n> Narrower<'n> {
         narrowed.lacks_row |= !exists && effect.change() == RowChange::Update;
         narrowed.lacks_parent |= finding == RowFinding::LacksParent;
 
-        // If a row cannot be written, its table is left alone. So is the whole object if its other rows may need that one.
+        // If a row cannot be written, its table is left alone.
+        // So is the whole object if its other rows may need that one.
         let is_unwritable = matches!(
             finding,
             RowFinding::DeletedHere
@@ -199,7 +202,8 @@ impl<'n> Narrower<'n> {
         !row.is_own || self.is_file || self.writers.shares_table(row.effect)
     }
 
-    /// Lists the effects that write the same row for a type which describes the object's state better.
+    /// Lists the effects that write the same row for a type which describes the object's state
+    /// better.
     fn better_effects(&self, effect: &RowEffect) -> Vec<&'n Arc<RowEffect>> {
         let better = self.pass.better.iter();
         better.filter(|other| has_same_key(other, effect)).collect()
@@ -234,7 +238,8 @@ impl<'n> Narrower<'n> {
         }
     }
 
-    /// Returns whether an event of another object has written the row after this one may have got its state.
+    /// Returns whether an event of another object has written the row after this one may have got
+    /// its state.
     fn has_rival(&self, row: &ComparedRow) -> bool {
         // Among payment attempts, `states` decides.
         row.facts.attempt.is_none()
@@ -243,7 +248,8 @@ impl<'n> Narrower<'n> {
                 .is_some_and(|at_ns| at_ns > self.time(row).since_ms * 1_000_000)
     }
 
-    /// Returns whether the row is the object's own, and the object's state lasts until now. Nothing can then be later.
+    /// Returns whether the row is the object's own, and the object's state lasts until now.
+    /// Nothing can then be later.
     fn is_own_and_current(&self, row: &ComparedRow) -> bool {
         row.is_own && self.time(row).holds_now
     }
@@ -280,9 +286,10 @@ impl<'n> Narrower<'n> {
             .filter_map(|index| self.source.effects.get(index)?.any_row());
         // `states` must hear of every attempt, and then chooses one itself.
         //
-        // The exception is a row that was found right. Only the attempt that it shows was recorded, and the claims go on deciding about
-        // the others. Otherwise the next import would report each of them, and an equally good one would win by being read later.
-        // The price is that an old "pending" of such an attempt still wins over a row that shows a failed one.
+        // The exception is a row that was found right. Only the attempt that it shows was recorded,
+        // and the claims go on deciding about the others. Otherwise the next import would report
+        // each of them, and an equally good one would win by being read later. The price is that an
+        // old "pending" of such an attempt still wins over a row that shows a failed one.
         let has_history = row
             .facts
             .attempt
@@ -324,7 +331,8 @@ impl<'n> Narrower<'n> {
                 continue;
             }
 
-            // A literal of a type such as `created` says how the object began, and not how it is now.
+            // A literal of a type such as `created` says how the object began, and not how it is
+            // now.
             let is_of_past =
                 self.pass.is_fallback && value.is_constant() && row.is_own && !is_new_row;
             if is_of_past {
@@ -338,7 +346,8 @@ impl<'n> Narrower<'n> {
         }
     }
 
-    /// Finds the differing columns that something else may have written later, each with a sentence that says what.
+    /// Finds the differing columns that something else may have written later, each with a sentence
+    /// that says what.
     fn contested_columns(&self, row: &ComparedRow, effect: &RowEffect) -> BTreeMap<String, String> {
         let mut contested = BTreeMap::new();
         if row.facts.differences.is_empty() || self.object.has_created(&row.table) {
@@ -447,7 +456,8 @@ fn writes_column(effects: &[&Arc<RowEffect>], column: &str) -> bool {
         .any(|effect| effect.change() == RowChange::Delete || value_of(effect, column).is_some())
 }
 
-/// Returns whether two effects write one row for an object. Only a literal in their keys tells two rows apart.
+/// Returns whether two effects write one row for an object.
+/// Only a literal in their keys tells two rows apart.
 fn has_same_key(one: &RowEffect, other: &RowEffect) -> bool {
     let literals = |effect: &RowEffect| {
         Vec::from_iter(

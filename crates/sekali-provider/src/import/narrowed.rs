@@ -16,9 +16,11 @@ pub(super) struct Narrowed {
     pub(super) others: Vec<Difference>,
     /// Whether it would become the origin of a row that is right, and has none.
     pub(super) records_right_row: bool,
-    /// Whether nothing of its object may be written, since the object's other rows may need the one that cannot be.
+    /// Whether nothing of its object may be written, since the object's other rows may need the one
+    /// that cannot be.
     pub(super) is_blocked: bool,
-    /// Whether an object that is read later may claim a row that differs, or that this one would record.
+    /// Whether an object that is read later may claim a row that differs, or that this one would
+    /// record.
     pub(super) is_contested: bool,
     /// Whether an update finds no row.
     pub(super) lacks_row: bool,
@@ -27,7 +29,8 @@ pub(super) struct Narrowed {
     pub(super) narrowing: ImportWriteMask,
 }
 
-/// What an event does to one table. An event is narrowed by table, so the rows of a list are treated alike.
+/// What an event does to one table.
+/// An event is narrowed by table, so the rows of a list are treated alike.
 #[derive(Default)]
 pub(super) struct TableUse {
     pub(super) changes: Vec<Difference>,

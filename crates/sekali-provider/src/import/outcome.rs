@@ -1,6 +1,8 @@
-//! Decides what an import does about one row. [`classify`] is a pure function, and has all of these rules.
+//! Decides what an import does about one row.
+//! [`classify`] is a pure function, and has all of these rules.
 //!
-//! The engine finds the [`RowFacts`], which are the same in every run. `narrow` adds the [`RunFacts`], and acts on the outcome.
+//! The engine finds the [`RowFacts`], which are the same in every run.
+//! `narrow` adds the [`RunFacts`], and acts on the outcome.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +13,8 @@ use sekali_engine::apply::side_paths::import::{
 #[cfg(test)]
 mod tests;
 
-/// What a run's options and its other objects mean for a row. The default is a run that knows only this object.
+/// What a run's options and its other objects mean for a row.
+/// The default is a run that knows only this object.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunFacts {
     /// Whether the run has `--include-deleted`.
@@ -20,7 +23,8 @@ pub(crate) struct RunFacts {
     pub(super) is_narrowed: bool,
     /// Whether the absent row that this one needs would exist by now, if the run had `--yes`.
     pub(super) needed_row_would_exist: bool,
-    /// Whether the provider has deleted the object's customer, so that no import can create her row.
+    /// Whether the provider has deleted the object's customer, so that no import can create her
+    /// row.
     pub(super) customer_is_deleted: bool,
     /// Whether the row can be written without the absent row that it refers to.
     pub(super) can_lack_parent: bool,
@@ -32,7 +36,8 @@ pub(crate) struct RunFacts {
     pub(super) has_better_type: bool,
     /// Whether an effect that imports leave out writes the object's present state into the row.
     pub(super) is_overwritten: bool,
-    /// Whether an event of another object has created or deleted the row, perhaps after this object got its state.
+    /// Whether an event of another object has created or deleted the row, perhaps after this object
+    /// got its state.
     pub(super) has_rival: bool,
     /// The columns that the run leaves alone, because the user or a better object says so.
     pub(super) kept_columns: BTreeSet<String>,
@@ -112,10 +117,12 @@ pub(crate) fn classify<'r>(row: &'r RowFacts, run: &RunFacts) -> RowOutcome<'r> 
     let (kept, asked_for): (Vec<_>, Vec<_>) =
         differences.partition(|difference| run.kept_columns.contains(&difference.column));
 
-    // Objects do not say when they last changed, so a value that something else writes too may be the later one.
+    // Objects do not say when they last changed, so a value that something else writes too may be
+    // the later one.
     //
-    // Example: `users.plan` is "free", and the active subscription says "pro". A transition, which imports leave out, also
-    // writes that column. The column stays, and the run reports it as undecided.
+    // Example: `users.plan` is "free", and the active subscription says "pro". A transition, which
+    // imports leave out, also writes that column. The column stays, and the run reports it as
+    // undecided.
     let (undecided, columns): (Vec<_>, Vec<_>) = asked_for.into_iter().partition(|difference| {
         of_row == RowFinding::Differs && run.contested_columns.contains(&difference.column)
     });
@@ -149,7 +156,8 @@ fn as_a_worker_would(row: &RowFacts) -> RowFinding {
 
     // A worker writes nothing below a row that an event has deleted, so that parent is not missing.
     //
-    // Example: `customer.deleted` has removed a customer, and with her the subscription. The provider still lists that.
+    // Example: `customer.deleted` has removed a customer, and with her the subscription.
+    // The provider still lists that.
     if row.absent_parent.is_some() {
         let writes_nothing =
             row.write == PredictedWrite::None || (row.exists && !row.would_be_written());
@@ -183,7 +191,8 @@ fn as_a_worker_would(row: &RowFacts) -> RowFinding {
 
         // An attempt that is only as good as the one in the row must not win by being read later.
         //
-        // Example: two attempts at an order have expired, and the row shows the second. The import reads the first.
+        // Example: two attempts at an order have expired, and the row shows the second.
+        // The import reads the first.
         Comparison::Differs if is_written => match row.attempt {
             Some(attempt) if attempt.is_other_shown && attempt.has_state => {
                 RowFinding::KeptByStates
@@ -206,10 +215,12 @@ fn why_not_written(row: &RowFacts) -> RowFinding {
         (WriteObstacle::PaidElsewhere, _) => RowFinding::PaidOnlyHere,
         (WriteObstacle::NewerEvent, _) => RowFinding::Newer,
 
-        // An attempt that the row does not show may be the one that it has to show next, so `states` must hear of it.
+        // An attempt that the row does not show may be the one that it has to show next, so
+        // `states` must hear of it.
         //
-        // Example: the row shows a paid attempt, and the import finds a second one that is paid too. It records that. If
-        // the first is refunded later, the row shows the second, and the order stays paid.
+        // Example: the row shows a paid attempt, and the import finds a second one that is paid
+        // too. It records that. If the first is refunded later, the row shows the second, and the
+        // order stays paid.
         (WriteObstacle::States, Some(attempt)) if attempt.is_other_shown && !attempt.has_state => {
             if attempt.has_later_time {
                 RowFinding::Newer
@@ -223,7 +234,8 @@ fn why_not_written(row: &RowFacts) -> RowFinding {
 
 /// Returns what a worker's finding means in a run, with its options and its other objects.
 fn within_run(by_worker: RowFinding, row: &RowFacts, run: &RunFacts) -> RowFinding {
-    // A run without `--yes` reports what one with it would do, so it assumes the rows that it has found missing.
+    // A run without `--yes` reports what one with it would do, so it assumes the rows that it has
+    // found missing.
     //
     // Example: a customer and her subscription both lack a row. Both are reported as missing.
     let parent_is_settled =
@@ -237,8 +249,9 @@ fn within_run(by_worker: RowFinding, row: &RowFacts, run: &RunFacts) -> RowFindi
     };
 
     match assumed {
-        // Example: a user has a cancelled subscription and an active one. The first would delete her row of `plans`, and the
-        // second would write it. The active one is the later state, so the row stays.
+        // Example: a user has a cancelled subscription and an active one. The first would delete
+        // her row of `plans`, and the second would write it. The active one is the later state, so
+        // the row stays.
         RowFinding::Missing | RowFinding::DeletedHere if run.existence_is_claimed => {
             RowFinding::ShowsAnotherObject
         }
@@ -259,8 +272,9 @@ fn within_run(by_worker: RowFinding, row: &RowFacts, run: &RunFacts) -> RowFindi
             RowFinding::CustomerDeleted
         }
 
-        // Example: `subscription.created` upserts the status "active", and an SQL effect for the cancellation changes that.
-        // The import would create the row of a cancelled subscription as active.
+        // Example: `subscription.created` upserts the status "active", and an SQL effect for the
+        // cancellation changes that. The import would create the row of a cancelled subscription as
+        // active.
         RowFinding::Missing if run.is_overwritten => RowFinding::Overwritten,
 
         other => other,

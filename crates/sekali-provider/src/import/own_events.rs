@@ -1,6 +1,7 @@
 //! Admits the objects that are the provider's own events, as a Midtrans status is.
 //!
-//! Such an object has the id that its webhook would have had. So it may run everything: the inbox's key makes the webhook a duplicate.
+//! Such an object has the id that its webhook would have had.
+//! So it may run everything: the inbox's key makes the webhook a duplicate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ pub(super) struct MissingOwnEvent {
 }
 
 impl Run<'_> {
-    /// Finds the objects that are events of the provider, and have never come. A run that writes admits them.
+    /// Finds the objects that are events of the provider, and have never come.
+    /// A run that writes admits them.
     pub(super) async fn take_own_events(&mut self, objects: &mut [Planned]) -> Result<()> {
         let scope = &self.options.scope;
         let is_narrowed = scope.missing_only || !scope.columns.is_empty();
@@ -190,12 +192,14 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Lists the ids of an order's payment attempts that events have shown, and that have not failed.
+    /// Lists the ids of an order's payment attempts that events have shown, and that have not
+    /// failed.
     ///
     /// Asked for an order, the API shows only one attempt.
     ///
-    /// Example: a buyer opens a bank transfer and then an e-wallet, and pays the transfer. That notification is lost, and the
-    /// e-wallet expires. The order's answer shows the e-wallet, and only the transfer's own id shows the payment.
+    /// Example: a buyer opens a bank transfer and then an e-wallet, and pays the transfer. That
+    /// notification is lost, and the e-wallet expires. The order's answer shows the e-wallet, and
+    /// only the transfer's own id shows the payment.
     pub(super) async fn open_attempts(
         &self,
         kind: &Arc<SourceObjectKind>,

@@ -1,7 +1,8 @@
 //! Makes the events that write an object's rows. No I/O, but filters may run.
 //!
-//! One event is usually enough: that of the best type which an effect takes. Say `subscription.deleted` updates a status, and
-//! `subscription.created` upserts the row. A cancelled subscription then needs two passes: the upsert for all other columns, and the update.
+//! One event is usually enough: that of the best type which an effect takes. Say
+//! `subscription.deleted` updates a status, and `subscription.created` upserts the row. A cancelled
+//! subscription then needs two passes: the upsert for all other columns, and the update.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -49,7 +50,8 @@ pub(super) struct Planned {
     pub(super) passes: VecDeque<(Pass, Candidate)>,
     /// The event that sends it to the `latest` handlers, if the run has `--handlers`.
     pub(super) for_handlers: Option<NewEvent>,
-    /// The types under which its passes have sent it to those handlers, because of `import.handlers`.
+    /// The types under which its passes have sent it to those handlers, because of
+    /// `import.handlers`.
     pub(super) sent_types: Vec<String>,
     /// Whether a run that writes would admit it as the provider's own event.
     pub(super) is_own_event: bool,
@@ -59,7 +61,8 @@ pub(super) struct Planned {
     pub(super) found: Vec<Difference>,
     /// What they have skipped, each as a table and a reason.
     pub(super) skipped: BTreeSet<(String, &'static str)>,
-    /// About how many bytes it takes to record its right rows that have no origin. It is 0 if it has no such row.
+    /// About how many bytes it takes to record its right rows that have no origin.
+    /// It is 0 if it has no such row.
     pub(super) unrecorded_bytes: u64,
     /// Whether the run has recorded such a row.
     pub(super) is_recorded: bool,
@@ -106,9 +109,11 @@ pub(super) struct Pass {
     /// The effects of better types. It leaves their columns alone, unless it creates the row.
     pub(super) better: Vec<Arc<RowEffect>>,
 
-    /// Whether its type may be one of the object's past, such as `created`. Its literals then say nothing about now.
+    /// Whether its type may be one of the object's past, such as `created`.
+    /// Its literals then say nothing about now.
     pub(super) is_fallback: bool,
-    /// The tables in which a left-out effect of a better type would delete its row or replace a literal, each with that effect's name.
+    /// The tables in which a left-out effect of a better type would delete its row or replace a
+    /// literal, each with that effect's name.
     pub(super) overwritten: BTreeMap<String, String>,
 }
 
@@ -135,7 +140,8 @@ fn skipping(tables: BTreeSet<String>) -> Option<String> {
 }
 
 impl Planner {
-    /// Plans objects on a thread that may block. No plan depends on a row, so this can run while earlier objects are written.
+    /// Plans objects on a thread that may block.
+    /// No plan depends on a row, so this can run while earlier objects are written.
     pub(super) async fn plan_all(
         self: &Arc<Self>,
         reads: Vec<FetchedObject>,
@@ -150,7 +156,8 @@ impl Planner {
             .map_err(|_| Error::Closed)
     }
 
-    /// Returns `None` if the provider has no event for the object's state. The error says why the object is unusable.
+    /// Returns `None` if the provider has no event for the object's state.
+    /// The error says why the object is unusable.
     fn plan(&self, read: &FetchedObject) -> Result<Option<Planned>, String> {
         let source = &read.kind.source;
         let types = read.kind.types(read.item());
@@ -289,7 +296,8 @@ impl Planner {
         let source = &earlier.kind.source;
         let now_ms = self.undated_at.unwrap_or(earlier.at_ns) / 1_000_000;
 
-        // An event of another API version may lack a field that an effect needs. That is no change of the object.
+        // An event of another API version may lack a field that an effect needs.
+        // That is no change of the object.
         let plan_earlier = |pass: &Pass| {
             let event = NewEvent {
                 context: pass.event.context.clone(),
@@ -304,7 +312,8 @@ impl Planner {
         changes.flatten().collect()
     }
 
-    /// The event is dated `before` nanoseconds earlier than the read, which orders the object's events.
+    /// The event is dated `before` nanoseconds earlier than the read, which orders the object's
+    /// events.
     fn event(
         &self,
         read: &FetchedObject,

@@ -1,6 +1,8 @@
-//! Holds back the objects that cannot be judged before all others are read: another may claim their row, or create the one they need.
+//! Holds back the objects that cannot be judged before all others are read: another may claim their
+//! row, or create the one they need.
 //!
-//! Only their digests are stored, since a comparison must store no personal data. So their steps are read again. A file's are in memory.
+//! Only their digests are stored, since a comparison must store no personal data.
+//! So their steps are read again. A file's are in memory.
 
 use sekali_db::error::Result;
 

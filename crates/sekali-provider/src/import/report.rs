@@ -1,4 +1,5 @@
-//! The progress and the result of a run. A report has counts and names. Only a [`Difference`] has values, and it is never stored.
+//! The progress and the result of a run. A report has counts and names.
+//! Only a [`Difference`] has values, and it is never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -181,7 +182,8 @@ pub struct Report {
     pub for_handlers: u64,
     /// How many events were stored.
     pub stored: u64,
-    /// How many objects had a right row without a recorded origin, which an older webhook could overwrite. That is no difference.
+    /// How many objects had a right row without a recorded origin, which an older webhook could
+    /// overwrite. That is no difference.
     #[serde(default)]
     pub unrecorded: u64,
     /// About how many bytes Sekali's tables need to record them.
@@ -192,7 +194,8 @@ pub struct Report {
     pub recorded: u64,
     /// Always 0, since an import never fills in a log. Scripts may still read it.
     pub reconciled: u64,
-    /// How many events of the provider's log never arrived. The log is read only if imports leave something out.
+    /// How many events of the provider's log never arrived.
+    /// The log is read only if imports leave something out.
     #[serde(default)]
     pub missing_events: u64,
     /// The time of the oldest of them, in milliseconds UTC.

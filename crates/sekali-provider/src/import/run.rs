@@ -86,10 +86,11 @@ pub(super) struct Run<'r> {
     pub(super) tenants: Vec<String>,
     /// Whether an object must name its tenant, since the run cannot know it.
     pub(super) needs_tenant: bool,
-    /// Whether it records the rows that are right and have no origin, or would with `--yes`. A file may be too old to vouch for a
-    /// row, and a schedule must not store a whole account unasked.
+    /// Whether it records the rows that are right and have no origin, or would with `--yes`. A file
+    /// may be too old to vouch for a row, and a schedule must not store a whole account unasked.
     pub(super) records_right_rows: bool,
-    /// Whether it reads the provider's lists, and not only the objects that a query or a file names.
+    /// Whether it reads the provider's lists, and not only the objects that a query or a file
+    /// names.
     pub(super) reads_lists: bool,
     pub(super) writers: Writers,
     /// The postponed objects of a file, each with its ordinal.
@@ -184,7 +185,8 @@ pub(super) async fn run(
         state: Checkpoint::new(report),
     };
     let result = run.read(input).await;
-    // A stored cursor may be the cause of a failure. And a comparison alone is better repeated than continued.
+    // A stored cursor may be the cause of a failure.
+    // And a comparison alone is better repeated than continued.
     if result.is_err() && (run.pages == 0 || !options.write) {
         run.turn.rest = None;
     }
@@ -209,7 +211,8 @@ impl Importer {
         self.source.objects.lag.map_or(DEFAULT_LAG, Into::into)
     }
 
-    /// Returns how long a run waits for a webhook that may be on its way. A read after that time also counts as newer than it.
+    /// Returns how long a run waits for a webhook that may be on its way.
+    /// A read after that time also counts as newer than it.
     pub(super) fn time_on_the_way(&self) -> Duration {
         /// A read may be dated two seconds early, since a `Date` header has whole ones.
         const ROUNDING: Duration = Duration::from_millis(2100);
@@ -285,12 +288,14 @@ impl<'r> Run<'r> {
         steps.get(state.step)
     }
 
-    /// Returns whether the source does anything for an event that an import does not, such as running a ledger or a handler.
+    /// Returns whether the source does anything for an event that an import does not, such as
+    /// running a ledger or a handler.
     pub(super) fn leaves_something_out(&self) -> bool {
         self.source.forward().is_some() || self.source.left_out_effects().next().is_some()
     }
 
-    /// Finds when the source began: at `reconcile.start`, or else when it received its first webhook.
+    /// Finds when the source began: at `reconcile.start`, or else when it received its first
+    /// webhook.
     async fn find_start(&mut self) -> Result<()> {
         let start_ms = match self.importer.reconcile.start {
             _ if !self.leaves_something_out() => None,
@@ -333,7 +338,8 @@ impl<'r> Run<'r> {
             .map(|kind| kind.object.name.clone())
             .collect();
 
-        // Without rows, a run can still find lost events. A schedule may also be set up before the first effect.
+        // Without rows, a run can still find lost events.
+        // A schedule may also be set up before the first effect.
         if kinds.is_empty() {
             let problem = kinds::nothing_to_import(self.source);
             let reads_log = self.importer.reconciler.is_some() && self.leaves_something_out();

@@ -1,4 +1,5 @@
-//! The statements of an import. What a run has seen is in the database, so its memory does not grow, and it survives a kill.
+//! The statements of an import. What a run has seen is in the database, so its memory does not
+//! grow, and it survives a kill.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -291,7 +292,8 @@ impl Transaction for ReadBodies {
     }
 }
 
-/// Gives up on an imported object that was not applied. The next run reads it again, so a retry would only pile up copies.
+/// Gives up on an imported object that was not applied.
+/// The next run reads it again, so a retry would only pile up copies.
 pub(super) struct GiveUp(pub(super) i64);
 
 impl Transaction for GiveUp {
@@ -325,7 +327,8 @@ impl Transaction for WakeNodes {
 
 /// Reads whether a source has received a webhook that it has not ignored.
 ///
-/// An ignored one does not show that the real webhooks arrive here yet. It may be a test event at a live source.
+/// An ignored one does not show that the real webhooks arrive here yet.
+/// It may be a test event at a live source.
 pub(super) struct HasWebhook(pub(super) Arc<str>);
 
 impl Transaction for HasWebhook {

@@ -61,13 +61,15 @@ impl Writers {
         self.sharing.contains(&effect)
     }
 
-    /// Returns whether an effect may create or delete a row of a table, for events that the run has no object for.
+    /// Returns whether an effect may create or delete a row of a table, for events that the run has
+    /// no object for.
     pub(super) fn has_unseen_presence(&self, source: &Source, table: &str) -> bool {
         let mut effects = source.effects.iter().enumerate();
         effects.any(|(index, effect)| !self.seen.contains(&index) && effect.may_write(table, None))
     }
 
-    /// Lists the effects that may give a column another value than `own` does, for events that the run has no object for.
+    /// Lists the effects that may give a column another value than `own` does, for events that the
+    /// run has no object for.
     pub(super) fn unseen<'s>(
         &'s self,
         source: &'s Source,

@@ -14,7 +14,8 @@ pub(super) struct ReadLimits {
     pub(super) time: Duration,
 }
 
-/// The part of a window that is still to be compared. It is stored as JSON, and its times are in milliseconds UTC.
+/// The part of a window that is still to be compared.
+/// It is stored as JSON, and its times are in milliseconds UTC.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ReconcileCheckpoint {
     pub(super) since: i64,
@@ -28,7 +29,8 @@ pub(super) struct ReconcileCheckpoint {
     pub(super) page: Option<PageCursor>,
     /// Whether the log is known to be this endpoint's.
     pub(super) is_confirmed: bool,
-    /// Whether missing events were passed over, because the log was not yet known to be this endpoint's.
+    /// Whether missing events were passed over, because the log was not yet known to be this
+    /// endpoint's.
     pub(super) has_passed_over: bool,
     /// How many events the earlier runs left missing.
     pub(super) missing: usize,
@@ -43,7 +45,8 @@ impl ReconcileCheckpoint {
         serde_json::to_string(self).ok()
     }
 
-    /// Returns whether a command asks for this window again. With `--since 24h` the window has moved, but has the same length.
+    /// Returns whether a command asks for this window again.
+    /// With `--since 24h` the window has moved, but has the same length.
     pub(super) fn is_asked_for(&self, since: i64, until: i64, options: &RunOptions) -> bool {
         const SLACK_MS: u64 = 60_000;
         let is_as_long = (until - since).abs_diff(self.until - self.since) < SLACK_MS

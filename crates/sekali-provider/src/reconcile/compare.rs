@@ -30,8 +30,8 @@ use crate::reconcile::store::{
     FindStatuses, InboxMatch, KeyInSource, ListTenants, SaveMissing, SourceHasTenants,
 };
 
-/// Logs list the newest events first, so missing ones are collected and filled oldest first. Beyond these limits they
-/// are filled in several rounds.
+/// Logs list the newest events first, so missing ones are collected and filled oldest first.
+/// Beyond these limits they are filled in several rounds.
 const MAX_COLLECTED_EVENTS: usize = 20_000;
 const MAX_COLLECTED_BYTES: usize = 64 << 20;
 /// The most missing events of a run that the metric counts. Each costs a lookup in every scrape.
@@ -63,7 +63,8 @@ pub(super) struct ReconcileRun<'r> {
     refused: BTreeSet<String>,
 }
 
-/// Compares a window, or continues from a checkpoint. If the run reaches a limit, it also returns a new checkpoint.
+/// Compares a window, or continues from a checkpoint.
+/// If the run reaches a limit, it also returns a new checkpoint.
 pub(super) async fn run(
     reconciler: &Reconciler,
     store: &Store,
@@ -147,7 +148,8 @@ pub(super) async fn run(
         )));
     }
 
-    // An objection is final only after the whole window was read. A later page may still show that the log is this endpoint's.
+    // An objection is final only after the whole window was read.
+    // A later page may still show that the log is this endpoint's.
     if let Some(objection) = run.evidence.objection(reconciler)
         && left.is_none()
     {
@@ -166,7 +168,8 @@ pub(super) async fn run(
         ..left
     });
 
-    // If several runs share the window, each adds its part of the missing events, and none replaces those of the others.
+    // If several runs share the window, each adds its part of the missing events, and none replaces
+    // those of the others.
     let has_all_types = options.types.is_empty();
     let is_whole = has_all_types && !is_continued && left.is_none();
     save(reconciler, store, &report, log_start_ms, is_whole).await?;
@@ -176,7 +179,8 @@ pub(super) async fn run(
     Ok((report, left))
 }
 
-/// Returns the start and the end of a run's window, which lies between the start of the log and now.
+/// Returns the start and the end of a run's window, which lies between the start of the log and
+/// now.
 fn window(
     options: &RunOptions,
     checkpoint: Option<&ReconcileCheckpoint>,
@@ -191,7 +195,8 @@ fn window(
     (since, until)
 }
 
-/// Lists the tenants that need their own requests, in order. The empty one is the key's own account.
+/// Lists the tenants that need their own requests, in order.
+/// The empty one is the key's own account.
 pub(crate) async fn tenants(
     api: &ProviderApi,
     named: &[String],
@@ -209,7 +214,8 @@ pub(crate) async fn tenants(
     })
 }
 
-/// Stores the missing events for the metric. `is_whole` says whether the report covers its whole window.
+/// Stores the missing events for the metric.
+/// `is_whole` says whether the report covers its whole window.
 async fn save(
     reconciler: &Reconciler,
     store: &Store,
@@ -252,8 +258,8 @@ async fn save(
         .await
 }
 
-/// Ends the problem of lost deliveries in the window, unless the result is in doubt. An event that is older than the source's first
-/// one does not count as missing, although it may be.
+/// Ends the problem of lost deliveries in the window, unless the result is in doubt. An event that
+/// is older than the source's first one does not count as missing, although it may be.
 async fn settle_outages(store: &Store, report: &Report) -> Result<()> {
     let mut missing = report.missing.iter();
     let has_older = missing.any(|event| event.obstacle == Some(Obstacle::Older));
@@ -270,7 +276,8 @@ async fn settle_outages(store: &Store, report: &Report) -> Result<()> {
 
 /// Returns a warning if the log starts after the window does.
 fn gap(since_ms: i64, log_start_ms: i64) -> Option<String> {
-    /// `--since 3d` on a log of three days is slightly too old by the time it runs. That deserves no warning.
+    /// `--since 3d` on a log of three days is slightly too old by the time it runs.
+    /// That deserves no warning.
     const SLACK_MS: i64 = 60_000;
     let start = Timestamp::from_second(log_start_ms / 1000).unwrap_or_default();
     if since_ms >= log_start_ms - SLACK_MS {
@@ -294,7 +301,8 @@ impl ReconcileRun<'_> {
         let began = Instant::now();
         let mut pages_read = 0;
 
-        // Continue with the checkpoint's tenant. If that one is gone, the next tenant starts at its first page.
+        // Continue with the checkpoint's tenant.
+        // If that one is gone, the next tenant starts at its first page.
         let (first, mut page) = checkpoint
             .map(|checkpoint| (checkpoint.tenant, checkpoint.page))
             .unwrap_or_default();
@@ -344,7 +352,8 @@ impl ReconcileRun<'_> {
                 pages_read += 1;
                 (self.progress)(Progress::Compared(self.seen.len()));
 
-                // Missing events were passed over while the log might have been another endpoint's. Once it is trusted, read it again.
+                // Missing events were passed over while the log might have been another endpoint's.
+                // Once it is trusted, read it again.
                 let is_last = log.pages.cursor().is_none() && index + 1 == tenants.len();
                 if self.has_passed_over
                     && (self.evidence.is_confirmed || is_last)
@@ -377,7 +386,8 @@ impl ReconcileRun<'_> {
 
     /// Looks up the events of one page, and collects the missing ones.
     async fn compare(&mut self, mut listed: Vec<ListedEvent>) -> Result<()> {
-        // An event may be listed once for each attempt. It is compared once, and its earliest entry is remembered.
+        // An event may be listed once for each attempt.
+        // It is compared once, and its earliest entry is remembered.
         listed.retain(|event| {
             let is_new = !self.seen.contains_key(&event.keys[0]);
             let first = self
@@ -417,7 +427,8 @@ impl ReconcileRun<'_> {
         *last_at = Some(event.at_ms).max(*last_at);
     }
 
-    /// Counts the stored events and returns the others. Drops types that the endpoint does not subscribe to.
+    /// Counts the stored events and returns the others.
+    /// Drops types that the endpoint does not subscribe to.
     async fn keep_missing(&mut self, mut listed: Vec<ListedEvent>) -> Result<Vec<ListedEvent>> {
         // With `--type`, events of the endpoint's other types still show that the log is its own.
         listed.retain(|event| {
@@ -476,9 +487,11 @@ impl ReconcileRun<'_> {
         Ok(statuses)
     }
 
-    /// Fetches a payload that the log leaves out. Its mapping may yield another key, so it is looked up again.
+    /// Fetches a payload that the log leaves out.
+    /// Its mapping may yield another key, so it is looked up again.
     async fn with_detail(&mut self, event: ListedEvent) -> Result<Vec<ListedEvent>> {
-        // Whether a redelivery is too old is only known once its first attempt has been searched for, so it is fetched for now.
+        // Whether a redelivery is too old is only known once its first attempt has been searched
+        // for, so it is fetched for now.
         let entry = FirstEntry {
             is_redelivery: false,
             ..event.entry()
@@ -530,13 +543,15 @@ impl ReconcileRun<'_> {
             }
         }
 
-        // This assumes that the log has the newest first. The sort is stable, so the events of one second end up in the reverse of the log's order.
+        // This assumes that the log has the newest first.
+        // The sort is stable, so the events of one second end up in the reverse of the log's order.
         events.reverse();
         events.sort_by_key(|event| event.at_ms);
         self.fill(events).await
     }
 
-    /// Completes the report. `missing_before` is what earlier runs found in the window, if this one continued them.
+    /// Completes the report. `missing_before` is what earlier runs found in the window, if this one
+    /// continued them.
     fn finish(&mut self, continues: bool, missing_before: Option<usize>) -> Report {
         let mut report = std::mem::take(&mut self.report);
         if self.safe_from_ms.is_none()

@@ -1,6 +1,8 @@
-//! Checks that a log belongs to this endpoint. A key of the test mode, or of another account, reads a log that looks just as valid.
+//! Checks that a log belongs to this endpoint.
+//! A key of the test mode, or of another account, reads a log that looks just as valid.
 //!
-//! One listed event that the endpoint has received proves it. Without one, the log must at least not contradict the inbox.
+//! One listed event that the endpoint has received proves it.
+//! Without one, the log must at least not contradict the inbox.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +26,8 @@ use crate::api::item::ResponseItem;
 const SAMPLE_LEN: usize = 20;
 /// How many pages of stored events are searched for them.
 const MAX_PAGES: usize = 20;
-/// The provider's clock differs from ours, so an event this close to an end of the window may be listed outside of it.
+/// The provider's clock differs from ours, so an event this close to an end of the window may be
+/// listed outside of it.
 const EDGE_MS: i64 = 5000;
 /// How long after the window an event that occurred in it is looked for.
 const DELAY_MS: i64 = 3_600_000;
@@ -128,7 +131,8 @@ impl AccountEvidence {
             .zip(event.environment)
             .is_some_and(|(only, listed)| only != listed);
 
-        // A reconciled event proves nothing, since an earlier run may have filled it from the same wrong log.
+        // A reconciled event proves nothing, since an earlier run may have filled it from the same
+        // wrong log.
         self.is_confirmed =
             origin.is_some_and(|origin| origin != EventOrigin::Reconciled) && !is_excluded;
         self.has_unnamed |= !event.has_id && event.delivery.is_some();
@@ -156,8 +160,8 @@ impl AccountEvidence {
             ));
         }
 
-        // Other tenants are a sign of another account only if the source has a single one. A source with several may get more,
-        // and so may the endpoint to which a log of deliveries belongs.
+        // Other tenants are a sign of another account only if the source has a single one. A source
+        // with several may get more, and so may the endpoint to which a log of deliveries belongs.
         let api = &reconciler.api;
         let has_one_account = api.log.kind == LogKind::Events
             && api.tenant_header.is_none()
@@ -189,7 +193,8 @@ impl AccountEvidence {
     }
 }
 
-/// Reads the newest delivered events that match a filter, have a type that is compared, and are wanted.
+/// Reads the newest delivered events that match a filter, have a type that is compared, and are
+/// wanted.
 async fn received(
     reconciler: &Reconciler,
     store: &Store,
@@ -205,8 +210,8 @@ async fn received(
         limit: 200,
     };
 
-    // The type `unknown` marks a body that could not be read. It lacks the provider's id, so it cannot be found in the log.
-    // Nor has the log of thin events any full one.
+    // The type `unknown` marks a body that could not be read. It lacks the provider's id, so it
+    // cannot be found in the log. Nor has the log of thin events any full one.
     let counts = |event: &EventRow| {
         let is_compared = match reconciler.source.thin_events() {
             Some(_) => event.event_type == NOTICE_TYPE,

@@ -1,6 +1,8 @@
-//! Fills in missing events. A signed delivery is the better evidence, so the provider is asked to resend first.
+//! Fills in missing events. A signed delivery is the better evidence, so the provider is asked to
+//! resend first.
 //!
-//! Whatever does not arrive is admitted from the log in the same run. No event is therefore resent again and again.
+//! Whatever does not arrive is admitted from the log in the same run.
+//! No event is therefore resent again and again.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -20,7 +22,8 @@ use super::log::LogReader;
 use super::{MissingEvent, Progress, Recovery};
 use crate::reconcile::store::AdmitListed;
 
-/// How long a run asks for resends. GitLab allows five a minute, so a long outage would take days to fill.
+/// How long a run asks for resends.
+/// GitLab allows five a minute, so a long outage would take days to fill.
 const RESEND_FOR: Duration = Duration::from_mins(5);
 /// The limits of one admission. They are small, so that deliveries barely wait for it.
 const BATCH_LEN: usize = 100;
@@ -54,7 +57,8 @@ impl ReconcileRun<'_> {
         Ok(())
     }
 
-    /// Asks the provider to resend events, and adds the index of each one that it accepts to `asked`.
+    /// Asks the provider to resend events, and adds the index of each one that it accepts to
+    /// `asked`.
     async fn ask_to_resend(
         &mut self,
         resend: &Resend,
@@ -69,7 +73,8 @@ impl ReconcileRun<'_> {
         let mut next_at = began;
         let mut accepted = HashSet::new();
         for (index, event) in events.iter().enumerate() {
-            // A resend would run all effects of an event without an id, and would pass a redacted payload off as signed.
+            // A resend would run all effects of an event without an id, and would pass a redacted
+            // payload off as signed.
             if !event.has_id || event.is_redacted {
                 continue;
             }
@@ -164,7 +169,8 @@ impl ReconcileRun<'_> {
     }
 
     async fn admit(&mut self, events: &[ListedEvent]) -> Result<()> {
-        // The events count as arriving now, not when they were listed. Searches by time rely on rising arrival times.
+        // The events count as arriving now, not when they were listed.
+        // Searches by time rely on rising arrival times.
         let received_at = self.store.clock().now_ms();
         let started = std::time::Instant::now();
         let deliveries = events

@@ -22,14 +22,16 @@ use crate::api::item::{ApiRequest, ResponseItem};
 use crate::fetch::twins::twin_id;
 use crate::reconcile::store::KeyInSource;
 
-/// The prefix for the id of an event that may only write rows. A later delivery of that event then counts as new, and runs all
-/// effects. The parenthesis sorts below letters and digits, so that delivery also wins a tie.
+/// The prefix for the id of an event that may only write rows. A later delivery of that event then
+/// counts as new, and runs all effects. The parenthesis sorts below letters and digits, so that
+/// delivery also wins a tie.
 const ROWS_ONLY_PREFIX: &str = "(reconciled)";
 
 /// An event that the provider listed.
 pub(super) struct ListedEvent {
     pub(super) at_ms: i64,
-    /// The keys that it may be stored under. There is at least one. If it is filled, it gets the first.
+    /// The keys that it may be stored under. There is at least one.
+    /// If it is filled, it gets the first.
     pub(super) keys: Vec<KeyInSource>,
     /// Set for a thin event. It is stored as a notice, but counts as the event that it announces.
     notice: Option<Notice>,
@@ -148,7 +150,8 @@ impl EntryReader<'_> {
                 .and_then(|resend| item.request(&resend.request, values)),
         };
 
-        // If the payload needs a request of its own, it is only fetched for events that turn out to be missing.
+        // If the payload needs a request of its own, it is only fetched for events that turn out to
+        // be missing.
         if self.log.detail.is_some() {
             vec![bare]
         } else {
@@ -267,7 +270,8 @@ impl EntryReader<'_> {
             .ok()
         };
         read(&headers).or_else(|| {
-            // The id may be in a header that the log lacks. Try a placeholder, which `name_by_content` replaces later.
+            // The id may be in a header that the log lacks.
+            // Try a placeholder, which `name_by_content` replaces later.
             for choice in source.mapping.id_places() {
                 if let ValueSource::Header(name) = choice {
                     headers
@@ -279,7 +283,8 @@ impl EntryReader<'_> {
         })
     }
 
-    /// Restores a delivery's headers from those that the log has, and those that its description adds.
+    /// Restores a delivery's headers from those that the log has, and those that its description
+    /// adds.
     fn headers(self, item: ResponseItem<'_>) -> HeaderMap {
         let logged = self
             .log
@@ -332,7 +337,8 @@ impl EntryReader<'_> {
         }
     }
 
-    /// Returns whether the event's id is certainly that of its webhook, and the id from each of the mapping's choices.
+    /// Returns whether the event's id is certainly that of its webhook, and the id from each of the
+    /// mapping's choices.
     fn ids(self, headers: &HeaderMap, body: &Bytes) -> (bool, Vec<String>) {
         let mapping = &self.reconciler.source.mapping;
         // A log has neither the delivered bytes nor the URL, and may lack the headers.
@@ -368,7 +374,8 @@ impl EntryReader<'_> {
         })
     }
 
-    /// Gives an event without a reliable id one that is the same in every run. Without `all_effects`, it may then only write rows.
+    /// Gives an event without a reliable id one that is the same in every run.
+    /// Without `all_effects`, it may then only write rows.
     fn name_by_content(self, event: &mut NewEvent, ids: &mut Vec<String>) {
         let hash = hex::encode(event.payload_hash);
         ids.push(hash.clone());

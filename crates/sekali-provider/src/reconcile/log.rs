@@ -100,8 +100,9 @@ impl<'r> LogReader<'r> {
     }
 }
 
-/// Adds a window's bounds to the template values. They are whole seconds, since PayPal refuses fractions. The window is widened
-/// by a second at each end, since some providers exclude the bounds.
+/// Adds a window's bounds to the template values. They are whole seconds, since PayPal refuses
+/// fractions. The window is widened by a second at each end, since some providers exclude the
+/// bounds.
 pub(super) fn with_window(values: &Settings, window: &TimeWindow) -> Settings {
     let mut values = values.clone();
     for (name, second) in [

@@ -18,12 +18,14 @@ use crate::reconcile::store::{FindOldest, IsChangedSince};
 
 /// Returns the time from which a missing event is safe to fill, in milliseconds UTC.
 ///
-/// An earlier event may have been applied although the inbox lacks it: by the handler that preceded Sekali, or before its key was
-/// pruned. Returns `None` if the source has received no event and has no `reconcile.start`, so that no event is safe.
+/// An earlier event may have been applied although the inbox lacks it: by the handler that preceded
+/// Sekali, or before its key was pruned. Returns `None` if the source has received no event and has
+/// no `reconcile.start`, so that no event is safe.
 ///
 /// The source starts when it received its first webhook, and not at that event's own time.
 ///
-/// Example: a shop switches on Friday, and its first webhook is a retry of Wednesday's event. The old handler has paid Thursday's.
+/// Example: a shop switches on Friday, and its first webhook is a retry of Wednesday's event.
+/// The old handler has paid Thursday's.
 pub(super) async fn safe_from(
     reconciler: &Reconciler,
     store: &Store,
@@ -49,7 +51,8 @@ pub(super) async fn safe_from(
         }
     };
 
-    // An old dead letter outlives the keys around it, so the oldest event does not show what was pruned.
+    // An old dead letter outlives the keys around it, so the oldest event does not show what was
+    // pruned.
     let expired_until = reconciler.keys_kept_ms.map_or(0, |kept| now_ms - kept);
     let pruned_until = pruned_until.map_or(0, |at| at + PRUNED_SKEW_MS);
     // Round down, since most logs have whole seconds.
@@ -57,7 +60,8 @@ pub(super) async fn safe_from(
 }
 
 impl ReconcileRun<'_> {
-    /// Searches a log of deliveries for the first attempts of these events, if one of those may lie before the safe time.
+    /// Searches a log of deliveries for the first attempts of these events, if one of those may lie
+    /// before the safe time.
     ///
     /// An attempt in the window may only repeat an old delivery, which was applied at the time.
     pub(super) async fn find_first_entries(&mut self, events: &[ListedEvent]) -> Result<()> {
@@ -117,9 +121,11 @@ impl ReconcileRun<'_> {
         self.options.include.contains(&obstacle)
     }
 
-    /// Returns whether an event's first attempt may lie before the safe time, unless the operator has allowed that.
+    /// Returns whether an event's first attempt may lie before the safe time, unless the operator
+    /// has allowed that.
     pub(super) fn is_too_old(&self, entry: FirstEntry) -> bool {
-        // A delivery can only be redelivered while it is in the log. That limits how long ago the first attempt can have been.
+        // A delivery can only be redelivered while it is in the log.
+        // That limits how long ago the first attempt can have been.
         let first_ms = if entry.is_redelivery {
             self.log_start_ms - millis(self.reconciler.api.keeps)
         } else {
@@ -130,7 +136,8 @@ impl ReconcileRun<'_> {
 
     /// Returns whether an operator has dismissed an event's loss, and has not asked for it since.
     ///
-    /// Example: the key may not read the log, so the shop credits a lost payment by hand. Then it gets a better key.
+    /// Example: the key may not read the log, so the shop credits a lost payment by hand.
+    /// Then it gets a better key.
     fn is_settled_by_hand(&self, event: &ListedEvent) -> bool {
         let has_lost_it = |object: &UnhandledObject| {
             object.entity.entity_id == event.entity_id()
@@ -142,7 +149,8 @@ impl ReconcileRun<'_> {
         !self.includes(Obstacle::Older) && self.settled_by_hand.iter().any(has_lost_it)
     }
 
-    /// Returns why a missing event must not be filled, if there is a reason that the operator has not overridden.
+    /// Returns why a missing event must not be filled, if there is a reason that the operator has
+    /// not overridden.
     pub(super) async fn obstacle(&self, event: &ListedEvent) -> Result<Option<Obstacle>> {
         if self.is_too_old(self.first_entry(event)) || self.is_settled_by_hand(event) {
             return Ok(Some(Obstacle::Older));
@@ -190,8 +198,8 @@ impl ReconcileRun<'_> {
             })
     }
 
-    /// Returns whether filling an event would overwrite a change made after `listed_at_ms`. An event without a time or
-    /// version is ordered by its arrival, so it would count as the newest.
+    /// Returns whether filling an event would overwrite a change made after `listed_at_ms`. An
+    /// event without a time or version is ordered by its arrival, so it would count as the newest.
     async fn would_overwrite(&self, delivery: &Delivery, listed_at_ms: i64) -> Result<bool> {
         let source = &self.reconciler.source;
         let is_ordered_by_arrival = !delivery.event.position.is_placed()

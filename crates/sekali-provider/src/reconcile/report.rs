@@ -73,11 +73,13 @@ impl std::fmt::Display for Progress {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// It may have been applied already: it is from before the source's start, or an operator has dismissed its loss.
+    /// It may have been applied already: it is from before the source's start, or an operator has
+    /// dismissed its loss.
     Older,
     /// The provider removed a value that an effect reads from its payload.
     Redacted,
-    /// It has no time or version, and its entity has changed since it was listed. It would overwrite that change.
+    /// It has no time or version, and its entity has changed since it was listed.
+    /// It would overwrite that change.
     Overtaken,
     /// The provider has no payload for it, or one that the source refuses.
     NoPayload,
@@ -113,8 +115,8 @@ pub struct MissingEvent {
     pub listed_at: i64,
     /// Whether the id is the provider's. If not, the event may be stored under another one.
     pub has_id: bool,
-    /// Whether no webhook of its type had arrived by its time, and `reconcile.types` does not name that. Another endpoint may
-    /// have handled it, so a schedule does not fill it.
+    /// Whether no webhook of its type had arrived by its time, and `reconcile.types` does not name
+    /// that. Another endpoint may have handled it, so a schedule does not fill it.
     pub is_new_type: bool,
     /// Whether an effect or a handler takes its type.
     #[serde(skip)]
@@ -130,7 +132,8 @@ pub struct MissingEvent {
 impl MissingEvent {
     /// Returns whether the event counts for the metric.
     ///
-    /// One from before the source's start was another receiver's job. So is one that this source neither gets nor needs.
+    /// One from before the source's start was another receiver's job.
+    /// So is one that this source neither gets nor needs.
     #[doc(hidden)]
     pub fn is_open(&self) -> bool {
         let is_foreign = self.is_new_type && !self.is_used;

@@ -69,7 +69,8 @@ impl Reconciler {
         let values = with_window(&provider.values, &(0..=0));
         require_settings(config, templates_of_log(&api.log), &values)?;
 
-        // Resending is optional. If its requests lack a setting, missing events are filled from the log instead.
+        // Resending is optional. If its requests lack a setting, missing events are filled from the
+        // log instead.
         api.resend = api.resend.filter(|resend| {
             let templates = resend
                 .log

@@ -1,4 +1,5 @@
-//! The statements of reconciling: `compare` asks the inbox about listed events, and `missing` records those that it lacks.
+//! The statements of reconciling: `compare` asks the inbox about listed events, and `missing`
+//! records those that it lacks.
 
 mod compare;
 mod missing;

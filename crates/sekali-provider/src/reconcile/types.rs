@@ -1,7 +1,8 @@
 //! Decides which of the log's event types are this endpoint's.
 //!
-//! A log has the events of the whole account. A shop may move to Sekali one type at a time, while its old endpoint handles the rest.
-//! So an event is only known to be lost if `reconcile.types` names its type, or if a webhook of that type had arrived by then.
+//! A log has the events of the whole account. A shop may move to Sekali one type at a time, while
+//! its old endpoint handles the rest. So an event is only known to be lost if `reconcile.types`
+//! names its type, or if a webhook of that type had arrived by then.
 //!
 //! Example: Sekali gets `customer.*` from Monday on, and `invoice.paid` from Wednesday on.
 //!
@@ -31,9 +32,11 @@ use crate::api::used_types::UsedTypes;
 pub(super) struct EndpointTypes {
     /// The patterns of `--type`, or else of `reconcile.types`.
     compared: Vec<String>,
-    /// The patterns of `reconcile.types`. The default `*` is left out if another endpoint may have a share.
+    /// The patterns of `reconcile.types`.
+    /// The default `*` is left out if another endpoint may have a share.
     named: Vec<String>,
-    /// The time of each type's first webhook, in milliseconds UTC. It is `None` until [`Self::look_up`] if an older release counted it.
+    /// The time of each type's first webhook, in milliseconds UTC.
+    /// It is `None` until [`Self::look_up`] if an older release counted it.
     first_webhooks: BTreeMap<String, Option<i64>>,
     /// What earlier runs have found.
     earlier: MissingEvents,
@@ -55,7 +58,8 @@ impl EndpointTypes {
             source.mapping.rules.with_actions(&options.types)
         };
         let mut named = settings.types.clone();
-        // A log of deliveries has only this endpoint's. And a source that only stores its events can apply none twice.
+        // A log of deliveries has only this endpoint's.
+        // And a source that only stores its events can apply none twice.
         let runs_something = !source.effects.is_empty() || source.forward().is_some();
         if reconciler.api.log.kind == LogKind::Events && runs_something {
             named.retain(|pattern| pattern != "*" && pattern != "*.*");
@@ -104,7 +108,8 @@ impl EndpointTypes {
         let first_ms = self.first_webhooks.get(event_type).copied().flatten();
         let had_arrived = first_ms.is_some_and(|first_ms| at_ms >= first_ms / 1000 * 1000);
 
-        // A type's first webhook may be a retry from the old endpoint's days. That does not clear what was in doubt before it came.
+        // A type's first webhook may be a retry from the old endpoint's days.
+        // That does not clear what was in doubt before it came.
         let was_in_doubt = self.earlier.shared_until.get(event_type) >= Some(&at_ms);
         (!had_arrived || was_in_doubt) && !matches_any(&self.named, event_type)
     }

@@ -24,11 +24,14 @@ const STEP: &str = "find a customer's events";
 /// How many events one statement names.
 const SEQS_PER_QUERY: usize = 500;
 
-/// Selects a customer's events, and their entities with all other events. Also returns the events whose bodies are damaged.
+/// Selects a customer's events, and their entities with all other events.
+/// Also returns the events whose bodies are damaged.
 ///
-/// It reads all bodies of the tenant, since an id may have been stored under another `map.customer_id`.
+/// It reads all bodies of the tenant, since an id may have been stored under another
+/// `map.customer_id`.
 ///
-/// Example: a card was Ann's and then Bea's. Erasing Ann removes only her own events of that card, and the card keeps its id.
+/// Example: a card was Ann's and then Bea's.
+/// Erasing Ann removes only her own events of that card, and the card keeps its id.
 pub async fn select_customer(
     store: &Store,
     sources: &Sources,
@@ -52,7 +55,8 @@ pub async fn select_customer(
         ..ErasureSelection::default()
     };
 
-    // An event whose variant names the customer is erased too, unless the event itself is another customer's.
+    // An event whose variant names the customer is erased too, unless the event itself is another
+    // customer's.
     let named = named_by_variants(store, sources, customer).await?;
     let customers = customers_of(store, sources, &named).await?;
     for seq in named {
@@ -162,7 +166,8 @@ impl Transaction for VariantsAfter {
     }
 }
 
-/// Finds the customers of a plan's events, each with the numbers of its events that the plan does not erase. Call it before erasing.
+/// Finds the customers of a plan's events, each with the numbers of its events that the plan does
+/// not erase. Call it before erasing.
 pub async fn other_events(
     store: &Store,
     sources: &Sources,
@@ -176,8 +181,8 @@ pub async fn other_events(
         .filter(|event| known.contains_key(&event.seq));
     let attributed: BTreeSet<EntityKey> = with_customer.filter_map(EventToErase::entity).collect();
 
-    // The entity that stands for a customer outlives its events, so an entity's id may be a customer's. That is not assumed of
-    // a number, since order 301 is not customer 301.
+    // The entity that stands for a customer outlives its events, so an entity's id may be a
+    // customer's. That is not assumed of a number, since order 301 is not customer 301.
     let namesakes = plan
         .entities
         .difference(&attributed)
@@ -194,7 +199,8 @@ pub async fn other_events(
         .collect();
     let customers = Vec::from_iter(BTreeSet::from_iter(known.into_values().chain(namesakes)));
 
-    // Find their events: first those that only the body attributes, and then those with a stored customer id.
+    // Find their events: first those that only the body attributes, and then those with a stored
+    // customer id.
     let mut events = Vec::new();
     for of_tenant in
         customers.chunk_by(|one, next| (&one.source, &one.scope) == (&next.source, &next.scope))
@@ -224,7 +230,8 @@ pub async fn other_events(
     Ok(left)
 }
 
-/// Returns a scan of the events without a stored id in a customer's tenant. It is empty if the source maps no customer.
+/// Returns a scan of the events without a stored id in a customer's tenant.
+/// It is empty if the source maps no customer.
 pub(super) fn scan_tenant(sources: &Sources, customer: &CustomerKey) -> BodyScan {
     let source = sources
         .get(&customer.source)
@@ -253,9 +260,11 @@ impl Transaction for Indexed {
     }
 }
 
-/// Finds the entities that the last erasure of a customer has marked, and that still have their ids.
+/// Finds the entities that the last erasure of a customer has marked, and that still have their
+/// ids.
 ///
-/// If that erasure was interrupted or skipped an event, the events that named the customer may be gone.
+/// If that erasure was interrupted or skipped an event, the events that named the customer may be
+/// gone.
 struct MarkedWith(CustomerKey);
 
 impl Transaction for MarkedWith {
@@ -320,7 +329,8 @@ impl Transaction for HasTenants {
     }
 }
 
-/// Counts the events in a customer's tenant whose customer is unknown, since they have no stored id and their bodies were pruned.
+/// Counts the events in a customer's tenant whose customer is unknown, since they have no stored id
+/// and their bodies were pruned.
 #[derive(Clone, Debug)]
 pub struct CountUnreadable(pub CustomerKey);
 
@@ -344,7 +354,8 @@ impl Transaction for CountUnreadable {
     }
 }
 
-/// Counts the entities in a customer's tenant whose last event was pruned with its key, so that their customer may be unknown.
+/// Counts the entities in a customer's tenant whose last event was pruned with its key, so that
+/// their customer may be unknown.
 #[derive(Clone, Debug)]
 pub struct CountForgotten(pub CustomerKey);
 

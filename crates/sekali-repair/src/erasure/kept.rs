@@ -1,4 +1,5 @@
-//! Finds and deletes a person's kept requests, which are refused requests that were stored for diagnosis.
+//! Finds and deletes a person's kept requests, which are refused requests that were stored for
+//! diagnosis.
 //!
 //! They were never verified, so no entity or customer is stored with them.
 
@@ -26,7 +27,8 @@ pub(super) struct KeptRequests {
     pub(super) shared: Vec<i64>,
 }
 
-/// Finds the kept requests that hold the text that was searched for, or that are about the entities, the customer or the tenant.
+/// Finds the kept requests that hold the text that was searched for, or that are about the
+/// entities, the customer or the tenant.
 pub(super) async fn find_kept(
     store: &Store,
     sources: &Sources,
@@ -123,7 +125,8 @@ impl<'s> SearchTerms<'s> {
             )
     }
 
-    /// Returns whether the content has all parts of a distinctive id. Only ids of this source count, and of this tenant if it is known.
+    /// Returns whether the content has all parts of a distinctive id.
+    /// Only ids of this source count, and of this tenant if it is known.
     fn is_named(&self, source: &str, scope: Option<&str>, content: &[u8]) -> bool {
         let content = readings(content).join("\n").to_ascii_lowercase();
         let found: HashSet<&str> = self

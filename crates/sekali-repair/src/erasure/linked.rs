@@ -1,7 +1,7 @@
 //! Finds the events that name no customer, but refer to something that an erasure removes.
 //!
-//! Stripe's dispute has the id of a charge and the buyer's name, but no customer. A payout's report may have that id too, so
-//! such events are only reported, and not erased.
+//! Stripe's dispute has the id of a charge and the buyer's name, but no customer.
+//! A payout's report may have that id too, so such events are only reported, and not erased.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,8 @@ use super::customer::scan_tenant;
 use super::plan::{ErasurePlan, EventToErase};
 use super::words::{Words, is_distinctive};
 
-/// Returns the events without a customer that have the id of a plan's customers, or of their entities. Call it before erasing.
+/// Returns the events without a customer that have the id of a plan's customers, or of their
+/// entities. Call it before erasing.
 pub async fn linked_events(
     store: &Store,
     sources: &Sources,

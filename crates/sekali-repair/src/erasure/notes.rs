@@ -1,4 +1,5 @@
-//! Removes ids from texts that only mention them: the audit log, replays, and the notes that say why another event was late.
+//! Removes ids from texts that only mention them: the audit log, replays, and the notes that say
+//! why another event was late.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +43,8 @@ static OF_OPERATORS: [NotesTable; 2] = [
     },
 ];
 
-/// The notes on events. That of a late event names the newer event, which may be about another entity.
+/// The notes on events. That of a late event names the newer event, which may be about another
+/// entity.
 static OF_EVENTS: [NotesTable; 2] = [
     NotesTable {
         table: "webhook_attempts",
@@ -60,7 +62,8 @@ static OF_EVENTS: [NotesTable; 2] = [
     },
 ];
 
-/// Replaces `words`, the ids of the entities, and those ids of their events that get a mask, with `[erased]`.
+/// Replaces `words`, the ids of the entities, and those ids of their events that get a mask, with
+/// `[erased]`.
 pub(super) async fn scrub_notes(
     store: &Store,
     key: &ErasureKey,
@@ -85,8 +88,8 @@ pub(super) async fn scrub_notes(
         .chain(event_ids.iter().copied());
     scrub(store, &OF_OPERATORS, all.collect()).await?;
 
-    // In the notes on events, only email addresses and event ids are replaced. Any other text might also be a word of the JSON
-    // in `decisions`.
+    // In the notes on events, only email addresses and event ids are replaced.
+    // Any other text might also be a word of the JSON in `decisions`.
     let addresses = words
         .iter()
         .map(String::as_str)

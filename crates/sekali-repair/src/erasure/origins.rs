@@ -27,13 +27,15 @@ pub(super) enum ListKeyHandling {
 /// The key of an entry of `webhook_origins`: a table and a digest.
 type OriginsKey = (String, String);
 
-/// Finds the entries of `webhook_origins` that may name one of the entities. Fails if one cannot be decoded.
+/// Finds the entries of `webhook_origins` that may name one of the entities.
+/// Fails if one cannot be decoded.
 pub(super) async fn find_origins(
     store: &Store,
     entities: &BTreeSet<EntityKey>,
 ) -> Result<Vec<OriginsKey>> {
-    // The table has to be scanned with `like` patterns, each for the start of an entity's key as a JSON array. If there are many
-    // entities, only their source and tenant are matched, so that the table is read once.
+    // The table has to be scanned with `like` patterns, each for the start of an entity's key as a
+    // JSON array. If there are many entities, only their source and tenant are matched, so that the
+    // table is read once.
     let len = if entities.len() > BATCH_LEN { 2 } else { 4 };
     let pattern = |entity: &EntityKey| {
         let key = serde_json::json!(
@@ -94,7 +96,8 @@ impl Transaction for FindOrigins {
     }
 }
 
-/// Masks the entities in the origins of shared rows and lists. Their events keep their order among those of other entities.
+/// Masks the entities in the origins of shared rows and lists.
+/// Their events keep their order among those of other entities.
 ///
 /// `changed` gets the new JSON of each entry.
 pub(super) async fn mask_origins(
@@ -106,7 +109,8 @@ pub(super) async fn mask_origins(
 ) -> Result<()> {
     let mut entities = entities.clone();
     if lists == ListKeyHandling::Forget {
-        // If `events erase` has hidden an entity before, its lists still have their keys, under its mask.
+        // If `events erase` has hidden an entity before, its lists still have their keys, under its
+        // mask.
         entities.extend(
             entities
                 .iter()

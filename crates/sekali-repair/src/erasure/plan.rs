@@ -35,7 +35,8 @@ pub struct ErasureSelection {
     /// A source and one of its tenants.
     pub(super) tenant: Option<(String, String)>,
     pub(super) customer: Option<CustomerKey>,
-    /// The entities that keep their ids and their other events, because they also have events of another customer.
+    /// The entities that keep their ids and their other events, because they also have events of
+    /// another customer.
     pub shared: BTreeSet<EntityKey>,
     /// The numbers of other customers' events that stay, although a variant names this customer.
     pub shared_variants: Vec<i64>,
@@ -136,7 +137,8 @@ impl EventToErase {
         Ok(events)
     }
 
-    /// Reads the events that have a customer's id stored. That includes those which an earlier release has erased.
+    /// Reads the events that have a customer's id stored.
+    /// That includes those which an earlier release has erased.
     pub(super) async fn of_customer(
         conn: &mut Conn<'_>,
         customer: &CustomerKey,
@@ -194,7 +196,8 @@ pub struct ErasurePlan {
     pub events: Vec<EventToErase>,
     /// The numbers of the kept requests.
     pub kept_requests: Vec<i64>,
-    /// The numbers of the kept requests that stay, because they are batches with other people's events too.
+    /// The numbers of the kept requests that stay, because they are batches with other people's
+    /// events too.
     pub shared_requests: Vec<i64>,
     tenant: Option<(String, String)>,
     customer: Option<CustomerKey>,
@@ -249,8 +252,8 @@ impl ErasurePlan {
     }
 }
 
-/// Finds what erasing a selection would remove. It reads all events of the sources concerned, since queued and imported events
-/// are in no index by entity.
+/// Finds what erasing a selection would remove. It reads all events of the sources concerned, since
+/// queued and imported events are in no index by entity.
 pub async fn plan(
     store: &Store,
     sources: &Sources,
@@ -413,7 +416,8 @@ impl Transaction for FindEntities {
 }
 
 impl FindEntities {
-    /// Finds the entities whose id `events erase` has hidden. New events of those would still be applied.
+    /// Finds the entities whose id `events erase` has hidden.
+    /// New events of those would still be applied.
     async fn hidden(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityKey>> {
         const TYPES: &str =
             "select distinct entity_type from webhook_entities where source = ? and scope = ?";
@@ -474,8 +478,8 @@ impl Transaction for HasOtherEvents {
             format!("{OTHER} and next_attempt_at is not null limit 1"),
         ];
 
-        // An event that no worker has processed yet is not in the index, so the queued events are searched too. Nodes commit out of
-        // order, hence the margin.
+        // An event that no worker has processed yet is not in the index, so the queued events are
+        // searched too. Nodes commit out of order, hence the margin.
         let oldest = conn
             .query_value::<String>(OLDEST_CHUNK, &key[..1])
             .await
@@ -506,7 +510,8 @@ impl Transaction for HasOtherEvents {
 #[derive(Clone)]
 pub(super) struct IndexedEvents {
     pub(super) entity: EntityKey,
-    /// An event that may be missing from the index, because it was erased before a worker processed it.
+    /// An event that may be missing from the index, because it was erased before a worker processed
+    /// it.
     pub(super) also: Option<i64>,
 }
 

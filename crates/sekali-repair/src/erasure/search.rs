@@ -36,7 +36,8 @@ const NO_BODY: &str = "null as body";
 
 /// The tables that are searched.
 ///
-/// The note on an applied or late event is left out: it names the newer event, which may be another person's.
+/// The note on an applied or late event is left out: it names the newer event, which may be another
+/// person's.
 static CONTENT_TABLES: [ContentTable; 6] = [
     ContentTable {
         from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
@@ -125,7 +126,8 @@ struct TextQuery {
 impl TextQuery {
     /// Searches a body and the texts beside it.
     ///
-    /// A hit is widened to its whole word, so a search for `token=f` would reveal a secret. Such words are masked.
+    /// A hit is widened to its whole word, so a search for `token=f` would reveal a secret.
+    /// Such words are masked.
     fn find(&self, body: &[u8], beside: &str) -> SearchHits {
         let find =
             |body: &[u8]| SearchHits::find(&[body, b"\n", beside.as_bytes()].concat(), &self.text);
@@ -141,7 +143,8 @@ impl TextQuery {
     }
 }
 
-/// Reads all stored content, and finds what contains `text`. `progress` gets the number of rows so far.
+/// Reads all stored content, and finds what contains `text`.
+/// `progress` gets the number of rows so far.
 ///
 /// No hit shows the value of one of the `secret_fields`, or of a preset's secret fields.
 pub async fn search(
@@ -233,7 +236,8 @@ impl Transaction for SearchPage {
                 StoredBody::read(row)?
             };
             let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
-            // A damaged body is not searched. The damage may have turned another person's address into this one.
+            // A damaged body is not searched.
+            // The damage may have turned another person's address into this one.
             let body = stored.and_then(StoredBody::intact).unwrap_or_default();
             let mut beside = Vec::new();
             for name in *texts {

@@ -1,4 +1,5 @@
-//! The transactions of an erasure. They store erasure marks, remove content, and replace ids with their masks.
+//! The transactions of an erasure.
+//! They store erasure marks, remove content, and replace ids with their masks.
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use sekali_db::error::{Error, Result, StepContext as _};
@@ -94,7 +95,8 @@ impl Transaction for EraseEvents {
     }
 }
 
-/// Removes what [`Erase`] keeps as evidence: provenance, the ids of variants, operators' notes and sort keys.
+/// Removes what [`Erase`] keeps as evidence: provenance, the ids of variants, operators' notes and
+/// sort keys.
 async fn clear(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
     for sql in [
         "update webhook_inbox set source_url = null, content_hash = null, producer = null, delivered_at = null where seq = ?",
@@ -149,7 +151,8 @@ async fn mask(conn: &mut Conn<'_>, key: &ErasureKey, event: &EventToErase) -> Re
     Ok(())
 }
 
-/// Moves an entity's row to its mask, and masks those of its events that still name it. All of them must be erased.
+/// Moves an entity's row to its mask, and masks those of its events that still name it.
+/// All of them must be erased.
 pub(super) struct HideEntity {
     pub(super) key: ErasureKey,
     pub(super) events: IndexedEvents,

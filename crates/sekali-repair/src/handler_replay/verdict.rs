@@ -35,7 +35,8 @@ pub enum LeftOut {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum ReplayVerdict {
-    /// The handler has to run. `gone` has the unregistered handlers that have had the event. One may be this handler, renamed.
+    /// The handler has to run. `gone` has the unregistered handlers that have had the event.
+    /// One may be this handler, renamed.
     Run {
         gone: BTreeSet<String>,
     },

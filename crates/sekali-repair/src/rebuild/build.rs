@@ -38,7 +38,8 @@ pub(super) struct Build {
     pub(super) keys: Vec<EntityKey>,
     /// Whether it inserts rows that the old table lacks.
     pub(super) adds_rows: bool,
-    /// Whether all entities are rebuilt. A row that several of them write is then rebuilt only once, with its first event's entity.
+    /// Whether all entities are rebuilt.
+    /// A row that several of them write is then rebuilt only once, with its first event's entity.
     pub(super) is_full_pass: bool,
 }
 
@@ -70,7 +71,8 @@ impl Transaction for Build {
             built: BuildResult::default(),
         };
 
-        // Workers take the same locks, so no worker applies an event of these entities while their rows are rewritten.
+        // Workers take the same locks, so no worker applies an event of these entities while their
+        // rows are rewritten.
         if self.job.mode == RebuildMode::InPlace {
             transaction
                 .loader
@@ -129,7 +131,8 @@ impl BuildTransaction<'_> {
             self.advance(key, &events)?;
         }
 
-        // If the newest event cannot be read, or an applied event matches no effect today, the rows may lack its values.
+        // If the newest event cannot be read, or an applied event matches no effect today, the rows
+        // may lack its values.
         let newest_is_unusable = events
             .events
             .last()
@@ -167,7 +170,8 @@ impl BuildTransaction<'_> {
         Ok(())
     }
 
-    /// Records which kind of entity or which list owns the table's rows, unless an earlier write has settled that.
+    /// Records which kind of entity or which list owns the table's rows, unless an earlier write
+    /// has settled that.
     ///
     /// The entity is a candidate only if the effect has `order = "latest_wins"`.
     async fn claim_owner(
@@ -190,10 +194,11 @@ impl BuildTransaction<'_> {
         self.loader.claim(conn, id, candidate).await
     }
 
-    /// Returns whether the first admitted event that writes a row belongs to another entity. A full pass rebuilds the row there.
+    /// Returns whether the first admitted event that writes a row belongs to another entity.
+    /// A full pass rebuilds the row there.
     ///
-    /// Example: event 1 of payment `a` and event 2 of payment `b` both write order 7. The row is folded from both events when
-    /// the pass reaches `a`, and is skipped at `b`.
+    /// Example: event 1 of payment `a` and event 2 of payment `b` both write order 7.
+    /// The row is folded from both events when the pass reaches `a`, and is skipped at `b`.
     async fn is_left_to_another(
         &mut self,
         conn: &mut Conn<'_>,
@@ -226,7 +231,8 @@ impl BuildTransaction<'_> {
     ) -> Result<bool> {
         let job = &*self.build.job;
 
-        // The row's events are those of this entity, and those of other entities that the index has for the row.
+        // The row's events are those of this entity, and those of other entities that the index has
+        // for the row.
         let mut events: BTreeMap<i64, KnownEvent> = entity_events
             .events
             .iter()
@@ -235,7 +241,8 @@ impl BuildTransaction<'_> {
         self.add_events(conn, &mut events, self.build.index.events(id).collect())
             .await?;
 
-        // An own row is covered by its entity's lock. A shared row needs a lock of its own if it is written in place.
+        // An own row is covered by its entity's lock.
+        // A shared row needs a lock of its own if it is written in place.
         let is_own = is_only_row && self.is_own_row(conn, key, id, &events).await?;
         let stored = if job.mode == RebuildMode::InPlace && !is_own {
             self.loader.row(conn, id).await?
@@ -243,13 +250,15 @@ impl BuildTransaction<'_> {
             self.loader.peek(conn, id).await?
         };
 
-        // The stored order may name more events, such as one that a worker applied after the index was read.
+        // The stored order may name more events, such as one that a worker applied after the index
+        // was read.
         let payment_origins = stored.payments.0.iter().map(|update| &update.origin);
         let origins = stored.origins.events().chain(payment_origins);
         let seqs = origins.map(|origin| origin.seq).collect();
         self.add_events(conn, &mut events, seqs).await?;
 
-        // Fold all writes, including those whose values only the table has. `later` has the writes after `--until`.
+        // Fold all writes, including those whose values only the table has.
+        // `later` has the writes after `--until`.
         let (mut writes, later): (Vec<_>, Vec<_>) = events
             .values()
             .flat_map(|known| known.row_events(id, job.keeps_newer))
@@ -298,8 +307,9 @@ impl BuildTransaction<'_> {
             .write(conn, &mut self.loader, &mut self.built.report)
             .await?;
 
-        // Store the new order, so that workers compare late events with the rebuilt row. If a column's origin is only a guess,
-        // `folded.origins()` is `None`, and the stored order stays.
+        // Store the new order, so that workers compare late events with the rebuilt row. If a
+        // column's origin is only a guess, `folded.origins()` is `None`, and the stored order
+        // stays.
         if job.mode == RebuildMode::InPlace
             && written != RowWriteResult::Refused
             && let Some(mut origins) = folded.origins()
@@ -308,7 +318,8 @@ impl BuildTransaction<'_> {
                 origins.set_column(column, stored.origins.of_column(column).cloned());
             }
 
-            // A write that was dropped as a guess may be the true origin, so a newer stored origin is kept.
+            // A write that was dropped as a guess may be the true origin, so a newer stored origin
+            // is kept.
             if had_guesses {
                 origins.merge(&stored.origins, |one, other| {
                     self.history.ranks.is_newer(one, other)
@@ -318,7 +329,8 @@ impl BuildTransaction<'_> {
             if is_own {
                 self.record_own(key, &origins)?;
             } else {
-                // A row that is left over stays in its list, so that the parent's next list deletes it.
+                // A row that is left over stays in its list, so that the parent's next list deletes
+                // it.
                 let list_position = ListPosition {
                     has_left: has_left && written != RowWriteResult::LeftOver,
                     ..folded.list_position.clone()
@@ -344,10 +356,12 @@ impl BuildTransaction<'_> {
         Ok(written != RowWriteResult::Incomplete && !job.written().columns.iter().any(is_lost))
     }
 
-    /// Returns whether a row with these events is the entity's own row, whose origins are stored with the entity.
+    /// Returns whether a row with these events is the entity's own row, whose origins are stored
+    /// with the entity.
     ///
-    /// Example: only events of order 7 write the row with the key 7, so that is its own row. If an event of a refund writes the
-    /// row too, it is a shared row. So is every row of a table with payment states, or with a list that has `delete_unknown`.
+    /// Example: only events of order 7 write the row with the key 7, so that is its own row. If an
+    /// event of a refund writes the row too, it is a shared row. So is every row of a table with
+    /// payment states, or with a list that has `delete_unknown`.
     async fn is_own_row(
         &mut self,
         conn: &mut Conn<'_>,
@@ -371,10 +385,11 @@ impl BuildTransaction<'_> {
         Ok(owner.as_ref() == Some(key) && is_unshared)
     }
 
-    /// Returns the payment updates that a row has recorded from events whose payloads are gone. They still count in the fold.
+    /// Returns the payment updates that a row has recorded from events whose payloads are gone.
+    /// They still count in the fold.
     ///
-    /// Example: attempt `a` is paid, and its event is pruned. Then attempt `b` expires. Without the recorded update of `a`, `b`
-    /// would win, and the rebuild would mark a paid order as expired.
+    /// Example: attempt `a` is paid, and its event is pruned. Then attempt `b` expires. Without the
+    /// recorded update of `a`, `b` would win, and the rebuild would mark a paid order as expired.
     fn unreadable_payment_updates(&self, row: &SharedRow) -> PaymentHistory {
         let job = &self.build.job;
         let mut updates = row.payments.clone();
@@ -386,7 +401,8 @@ impl BuildTransaction<'_> {
         updates
     }
 
-    /// Adds the events `seqs` to `events`, together with the other events of their entities, which may have written the same rows.
+    /// Adds the events `seqs` to `events`, together with the other events of their entities, which
+    /// may have written the same rows.
     async fn add_events(
         &mut self,
         conn: &mut Conn<'_>,
@@ -408,10 +424,12 @@ impl BuildTransaction<'_> {
         Ok(())
     }
 
-    /// Returns a write without values for each stored origin whose event is pruned, erased, pending again or a dead letter.
+    /// Returns a write without values for each stored origin whose event is pruned, erased, pending
+    /// again or a dead letter.
     ///
-    /// Example: an order is written as `paid`, then as `sent`, and the second event is erased. The stored origin still names that
-    /// event, so the column keeps `sent` and does not go back to `paid`.
+    /// Example: an order is written as `paid`, then as `sent`, and the second event is erased. The
+    /// stored origin still names that event, so the column keeps `sent` and does not go back to
+    /// `paid`.
     fn unreadable_origins(
         &self,
         origins: &RowOrigins<Arc<Origin>>,
@@ -464,7 +482,8 @@ impl BuildTransaction<'_> {
             &row.map(|origin| Some(origin.position.clone())),
         );
 
-        // The entity has to be saved only if it had changed before, or if its origins really differ.
+        // The entity has to be saved only if it had changed before, or if its origins really
+        // differ.
         let origins_before = state.origins.clone();
         let had_moved = state.has_moved;
         state.set_origins(origins, source.ordered_tables());
@@ -492,10 +511,12 @@ impl BuildTransaction<'_> {
         Ok(())
     }
 
-    /// Advances an entity's position to its newest event that writes rows, if that event's effects never ran.
+    /// Advances an entity's position to its newest event that writes rows, if that event's effects
+    /// never ran.
     ///
-    /// Example: version 1 is applied, and version 2 is ignored because no effect handles its type. Then an effect is added, and
-    /// the rebuild writes the values of version 2. The entity's position becomes version 2, as if a worker had applied it.
+    /// Example: version 1 is applied, and version 2 is ignored because no effect handles its type.
+    /// Then an effect is added, and the rebuild writes the values of version 2. The entity's
+    /// position becomes version 2, as if a worker had applied it.
     fn advance(&mut self, key: &EntityKey, events: &EntityEvents) -> Result<()> {
         let Some(source) = self.build.job.sources.get(&key.source) else {
             return Ok(());
@@ -530,7 +551,8 @@ impl KnownEvent {
             .is_some_and(|writes| writes.rows.contains_key(id))
     }
 
-    /// Lists the event's writes to a row. Only with `keeps_newer` do they include its statements, transitions and handlers.
+    /// Lists the event's writes to a row.
+    /// Only with `keeps_newer` do they include its statements, transitions and handlers.
     fn row_events(&self, id: &RowId, keeps_newer: bool) -> Vec<StoredRowEvent<'_>> {
         let guess = |write| StoredRowEvent {
             origin: self.origin.clone(),
@@ -558,10 +580,11 @@ impl KnownEvent {
             })
             .collect();
 
-        // A write by other key columns may have found the same row. It gets its values when the row is rebuilt under that key.
-        // Here it only keeps older events from overwriting them.
+        // A write by other key columns may have found the same row. It gets its values when the row
+        // is rebuilt under that key. Here it only keeps older events from overwriting them.
         //
-        // Example: one event writes a user's name by `id`, and a newer one by `email`. Under `id`, the name is left alone.
+        // Example: one event writes a user's name by `id`, and a newer one by `email`.
+        // Under `id`, the name is left alone.
         if all.is_empty() {
             let by_other_key = event
                 .rows
@@ -584,8 +607,8 @@ impl KnownEvent {
             return all;
         }
 
-        // A write without values is certain only if it names this very row. If it names another row by the same key columns, it
-        // has not changed this one.
+        // A write without values is certain only if it names this very row.
+        // If it names another row by the same key columns, it has not changed this one.
         for write in &event.opaque {
             match &write.changed_rows {
                 ChangedRows::Row(row) if row == id => {
@@ -601,9 +624,11 @@ impl KnownEvent {
     }
 }
 
-/// Returns the upsert that creates a row, if only events after `--until` do. As of that time, the row is absent.
+/// Returns the upsert that creates a row, if only events after `--until` do.
+/// As of that time, the row is absent.
 ///
-/// Example: order `b` is created at 10:06. A rebuild until 10:03 takes the key from that upsert, and deletes the row.
+/// Example: order `b` is created at 10:06.
+/// A rebuild until 10:03 takes the key from that upsert, and deletes the row.
 fn later_upsert<'w>(
     folded: &RebuiltRow<'_>,
     later: &[StoredRowEvent<'w>],
@@ -615,7 +640,8 @@ fn later_upsert<'w>(
     computed.find(|(_, write)| write.effect.write.kind().inserts())
 }
 
-/// Describes a statement, transition or handler to the fold. The columns that it wins keep what the table has.
+/// Describes a statement, transition or handler to the fold.
+/// The columns that it wins keep what the table has.
 fn kept(origin: Arc<Origin>, write: &OpaqueWrite, is_certain: bool) -> StoredRowEvent<'static> {
     StoredRowEvent {
         origin,

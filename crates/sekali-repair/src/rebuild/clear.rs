@@ -1,6 +1,7 @@
 //! Deletes the rows of a parent that no event has created, for lists with `delete_unknown`.
 //!
-//! Example: order 7 has the item `old` from before Sekali, and its events list only `a` and `b`. The rebuild deletes `old`.
+//! Example: order 7 has the item `old` from before Sekali, and its events list only `a` and `b`.
+//! The rebuild deletes `old`.
 
 use std::collections::HashSet;
 
@@ -29,7 +30,8 @@ pub(super) struct ListClearer<'c, 's> {
 }
 
 impl ListClearer<'_, '_> {
-    /// Deletes the unknown rows of each list in `events`, unless the list's newest event belongs to another entity.
+    /// Deletes the unknown rows of each list in `events`, unless the list's newest event belongs to
+    /// another entity.
     pub(super) async fn clear(&mut self, conn: &mut Conn<'_>, events: &EntityEvents) -> Result<()> {
         if self.job.scope != RebuildScope::Rows || self.job.until_ns.is_some() {
             return Ok(());
@@ -73,7 +75,8 @@ impl ListClearer<'_, '_> {
         Ok(())
     }
 
-    /// Deletes a parent's rows, except those in `known` (in lower case) and those that any event has created.
+    /// Deletes a parent's rows, except those in `known` (in lower case) and those that any event
+    /// has created.
     async fn clear_list(
         &mut self,
         conn: &mut Conn<'_>,
@@ -113,7 +116,8 @@ impl ListClearer<'_, '_> {
         Ok(())
     }
 
-    /// Returns whether any event has upserted a row. In place, the row is locked, so that no worker writes it meanwhile.
+    /// Returns whether any event has upserted a row.
+    /// In place, the row is locked, so that no worker writes it meanwhile.
     async fn is_created(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<bool> {
         for seq in self.index.events(id) {
             let known = self.history.event(conn, self.loader, seq).await?;
@@ -123,7 +127,8 @@ impl ListClearer<'_, '_> {
             }
         }
 
-        // The stored order also knows events that are pruned, or were applied after the index was read.
+        // The stored order also knows events that are pruned, or were applied after the index was
+        // read.
         let row = if self.job.mode == RebuildMode::InPlace {
             self.loader.row(conn, id).await?
         } else {

@@ -1,6 +1,7 @@
 //! Reads a row before and after its write, so that the report says what has really changed.
 //!
-//! The row before is always that of the original table. A rebuild into another table thus reports what a swap would change.
+//! The row before is always that of the original table.
+//! A rebuild into another table thus reports what a swap would change.
 
 use sekali_db::{Cell, Conn, TableWriter};
 use sekali_engine::apply::side_paths::stored::SnapshotLoader;

@@ -1,7 +1,8 @@
-//! Protects the values that the application wrote into a state's column, as a [guard](sekali_order::Guard) does for workers.
+//! Protects the values that the application wrote into a state's column, as a
+//! [guard](sekali_order::Guard) does for workers.
 //!
-//! Example: an order is paid, and the shop then writes SHIPPED, which is in `states.keep`. The rebuild computes PAID, but
-//! SHIPPED stays.
+//! Example: an order is paid, and the shop then writes SHIPPED, which is in `states.keep`.
+//! The rebuild computes PAID, but SHIPPED stays.
 
 use sekali_db::{Cell, Conn};
 use sekali_engine::apply::side_paths::stored::SnapshotLoader;
@@ -18,12 +19,14 @@ pub(super) struct GuardedColumns {
     pub(super) kept: Vec<String>,
     /// Those of `kept` whose stored origins stay too, because no event has written their values.
     pub(super) unwritten: Vec<String>,
-    /// Whether the row is rebuilt in place and was absent. An absent row cannot be locked, so it may only be inserted.
+    /// Whether the row is rebuilt in place and was absent.
+    /// An absent row cannot be locked, so it may only be inserted.
     pub(super) is_unlocked: bool,
 }
 
 impl RowWriter<'_> {
-    /// Reads the row's guarded columns in the original table. `stored` is the row's order before the rebuild.
+    /// Reads the row's guarded columns in the original table.
+    /// `stored` is the row's order before the rebuild.
     pub(super) async fn guarded_columns(
         &self,
         conn: &mut Conn<'_>,

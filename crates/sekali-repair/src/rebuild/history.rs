@@ -20,9 +20,11 @@ use super::RebuildJob;
 pub(super) struct KnownEvent {
     /// The event, with its position among its entity's events.
     pub(super) origin: Arc<Origin>,
-    /// What it writes under today's effects. `None` if that is unknown, because its body is gone or it lacks a value.
+    /// What it writes under today's effects.
+    /// `None` if that is unknown, because its body is gone or it lacks a value.
     pub(super) writes: Option<Arc<TableEvent>>,
-    /// Whether its effects ran. They did not if the event was ignored, for example because it was late.
+    /// Whether its effects ran. They did not if the event was ignored, for example because it was
+    /// late.
     pub(super) has_run: bool,
     /// Whether it is newer than the position of its entity.
     pub(super) follows_position: bool,
@@ -35,7 +37,8 @@ pub(super) struct EntityEvents {
     pub(super) events: Vec<KnownEvent>,
     /// Whether one of them wrote the table and no longer matches any of its effects.
     pub(super) has_unmatched: bool,
-    /// The `seq` of each event that an earlier release applied, although an unsigned field contradicts a signed one.
+    /// The `seq` of each event that an earlier release applied, although an unsigned field
+    /// contradicts a signed one.
     pub(super) contradicted: Vec<i64>,
 }
 
@@ -43,7 +46,8 @@ pub(super) struct EntityEvents {
 pub(super) struct EntityHistories<'j> {
     job: &'j RebuildJob,
     entities: HashMap<EntityKey, Arc<EntityEvents>>,
-    /// The events that were read. `None` stands for one that is stored, but does not concern the table.
+    /// The events that were read. `None` stands for one that is stored, but does not concern the
+    /// table.
     by_seq: HashMap<i64, Option<KnownEvent>>,
     /// The order of the events that were read.
     pub(super) ranks: EventRanks,
@@ -173,14 +177,16 @@ impl<'j> EntityHistories<'j> {
             .is_some_and(|known| known.as_ref().is_some_and(|known| known.has_run))
     }
 
-    /// Returns whether an event is stored, counts, and can be read. It need not write the table today.
+    /// Returns whether an event is stored, counts, and can be read.
+    /// It need not write the table today.
     pub(super) fn is_readable(&self, seq: i64) -> bool {
         self.by_seq
             .get(&seq)
             .is_some_and(|known| known.as_ref().is_none_or(|known| known.writes.is_some()))
     }
 
-    /// Decides how an event counts, given what it writes today. Returns `None` if it does not concern the table.
+    /// Decides how an event counts, given what it writes today.
+    /// Returns `None` if it does not concern the table.
     async fn classify(
         &self,
         conn: &mut Conn<'_>,
@@ -214,7 +220,8 @@ impl<'j> EntityHistories<'j> {
             None if source.effects_for(&event.event_type).any(may_have_written) => {
                 (loader.ask(conn, stored_origin).await?, None)
             }
-            // The body is gone, and the effect that wrote the table no longer handles the type. The stored origins say which rows.
+            // The body is gone, and the effect that wrote the table no longer handles the type.
+            // The stored origins say which rows.
             None if self.wrote_table(conn, source, event).await? => {
                 has_run = true;
                 (loader.ask(conn, stored_origin).await?, None)
@@ -249,7 +256,8 @@ impl<'j> EntityHistories<'j> {
         .await?;
         let applied = applied.remove(&event.seq).unwrap_or_default();
 
-        // If the attempts are pruned, or the effect had a custom name, we only know that the event had some effect.
+        // If the attempts are pruned, or the effect had a custom name, we only know that the event
+        // had some effect.
         let does_nothing =
             source.forward.is_none() && source.effects_for(&event.event_type).next().is_none();
 

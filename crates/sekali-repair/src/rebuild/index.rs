@@ -1,7 +1,7 @@
 //! Finds the stored events of each row, since events of any entity and source may write it.
 //!
-//! The index lives in memory, and takes 16 bytes for each row that an event writes. Its keys are hashes. If two rows share
-//! one, each only reads a few events too many.
+//! The index lives in memory, and takes 16 bytes for each row that an event writes.
+//! Its keys are hashes. If two rows share one, each only reads a few events too many.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
@@ -26,8 +26,8 @@ const EVENTS_PER_TRANSACTION: i64 = 200;
 pub(super) struct EventIndexByRow {
     /// Sorted pairs of a row's or a list's hash, and an event's number.
     pairs: Vec<(u64, i64)>,
-    /// The SQL statements that name no row, each with the newest event that ran it. That origin's `seq` is replaced by the highest
-    /// `seq` of any event that ran the statement.
+    /// The SQL statements that name no row, each with the newest event that ran it.
+    /// That origin's `seq` is replaced by the highest `seq` of any event that ran the statement.
     pub(super) unnamed: Vec<(Origin, OpaqueWrite)>,
     /// How many events have statements, transitions or handlers that write the table.
     pub(super) opaque_events: u64,
@@ -76,9 +76,11 @@ impl EventIndexByRow {
         Ok(())
     }
 
-    /// Notes that an event ran a statement that names no row. Only the newest such event matters: it holds back all older ones.
+    /// Notes that an event ran a statement that names no row.
+    /// Only the newest such event matters: it holds back all older ones.
     ///
-    /// The highest `seq` is kept too, because a statement without order overwrote every event that was admitted before it.
+    /// The highest `seq` is kept too, because a statement without order overwrote every event that
+    /// was admitted before it.
     fn add_unnamed(&mut self, origin: Origin, write: OpaqueWrite) {
         let same = self
             .unnamed

@@ -1,6 +1,7 @@
 //! Resolves the columns by which a rebuilt row refers to other rows.
 //!
-//! Those rows may have changed since the event was applied, and the database may have changed this row with them:
+//! Those rows may have changed since the event was applied, and the database may have changed this
+//! row with them:
 //!
 //! | the parent                          | a row that exists   | a row that is absent                         |
 //! | ----------------------------------- | ------------------- | -------------------------------------------- |
@@ -30,7 +31,8 @@ pub(super) struct ResolvedValues {
 }
 
 impl RowWriter<'_> {
-    /// Returns the values of the row's columns, with their lookups resolved. The module's table has the rules.
+    /// Returns the values of the row's columns, with their lookups resolved.
+    /// The module's table has the rules.
     pub(super) async fn resolve(
         &self,
         conn: &mut Conn<'_>,
@@ -87,10 +89,12 @@ impl RowWriter<'_> {
         Ok(row)
     }
 
-    /// Returns what a lookup found when its event was applied, if it searches a column that events change.
+    /// Returns what a lookup found when its event was applied, if it searches a column that events
+    /// change.
     ///
-    /// Example: an invoice finds Ann by her email address. She changes it, and Bob takes the old one. A new lookup would give
-    /// the invoice to Bob, so the column keeps the value that the table has.
+    /// Example: an invoice finds Ann by her email address. She changes it, and Bob takes the old
+    /// one. A new lookup would give the invoice to Bob, so the column keeps the value that the
+    /// table has.
     async fn former_result(
         &self,
         conn: &mut Conn<'_>,
@@ -125,7 +129,8 @@ impl RowWriter<'_> {
         }
     }
 
-    /// Returns the cells of the row's key. Fails with [`RowWriteFailure::Orphan`] if the key names a parent that is absent.
+    /// Returns the cells of the row's key.
+    /// Fails with [`RowWriteFailure::Orphan`] if the key names a parent that is absent.
     pub(super) async fn key(
         &self,
         conn: &mut Conn<'_>,
@@ -147,7 +152,8 @@ impl RowWriter<'_> {
         Ok(cells)
     }
 
-    /// Finds the row in the original table, and reads one of its columns. A row that is about to be written is locked.
+    /// Finds the row in the original table, and reads one of its columns.
+    /// A row that is about to be written is locked.
     pub(super) async fn read_original(
         &self,
         conn: &mut Conn<'_>,
@@ -182,8 +188,8 @@ impl RowWriter<'_> {
         Ok(found.ok().and_then(|mut found| found.pop()?))
     }
 
-    /// Runs a lookup. If it finds nothing, the row is an orphan if events wrote the parent, which was then deleted. Otherwise
-    /// the row is refused.
+    /// Runs a lookup. If it finds nothing, the row is an orphan if events wrote the parent, which
+    /// was then deleted. Otherwise the row is refused.
     async fn look_up(
         &self,
         conn: &mut Conn<'_>,
@@ -212,10 +218,11 @@ impl RowWriter<'_> {
         })
     }
 
-    /// Returns whether a parent was deleted after the event that wrote a column. The parent may have been created again since.
+    /// Returns whether a parent was deleted after the event that wrote a column.
+    /// The parent may have been created again since.
     ///
-    /// Example: an invoice refers to Ann, who is then deleted and created again. The foreign key deleted the invoice or emptied
-    /// the column at that time, and the rebuild does not undo that.
+    /// Example: an invoice refers to Ann, who is then deleted and created again. The foreign key
+    /// deleted the invoice or emptied the column at that time, and the rebuild does not undo that.
     async fn was_parent_deleted_later(
         &self,
         conn: &mut Conn<'_>,
@@ -236,7 +243,8 @@ impl RowWriter<'_> {
         }))
     }
 
-    /// Marks the columns whose parent has been deleted as kept. The database has emptied them, or has deleted the whole row.
+    /// Marks the columns whose parent has been deleted as kept.
+    /// The database has emptied them, or has deleted the whole row.
     async fn follow_foreign_keys(
         &self,
         conn: &mut Conn<'_>,
@@ -289,7 +297,8 @@ fn is_given(cell: &Cell) -> bool {
     cell.is_value() && *cell != Cell::Null
 }
 
-/// Returns the id under which the order of a foreign key's parent row is stored. Its columns are sorted by name.
+/// Returns the id under which the order of a foreign key's parent row is stored.
+/// Its columns are sorted by name.
 async fn parent_id(
     conn: &mut Conn<'_>,
     key: &ForeignKey,

@@ -1,4 +1,5 @@
-//! What a rebuild has found: the rows that the database refuses, and what it has changed or, in a dry run, would change.
+//! What a rebuild has found: the rows that the database refuses, and what it has changed or, in a
+//! dry run, would change.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +87,8 @@ impl RebuildReport {
         self.refused.add(|| row);
     }
 
-    /// Notes the changes of one row. Each column comes with whether it is private, and with its texts before and after.
+    /// Notes the changes of one row. Each column comes with whether it is private, and with its
+    /// texts before and after.
     pub(super) fn change<'c>(
         &mut self,
         describe: impl Fn() -> String,

@@ -19,7 +19,8 @@ pub enum RebuildScope {
     Rows,
     /// These columns of the rows that exist.
     Columns(Vec<String>),
-    /// Nothing in the user's table. Only the order is stored, as `rebuild --order-only` does after a rename.
+    /// Nothing in the user's table. Only the order is stored, as `rebuild --order-only` does after
+    /// a rename.
     Order,
 }
 
@@ -33,7 +34,8 @@ impl RebuildScope {
         }
     }
 
-    /// Fails if the table cannot be rebuilt in this scope. `effects` are those that may write the table.
+    /// Fails if the table cannot be rebuilt in this scope.
+    /// `effects` are those that may write the table.
     pub(super) async fn check(
         &self,
         store: &Store,
@@ -58,7 +60,8 @@ impl RebuildScope {
         }
     }
 
-    /// Lists the rows that an event's SQL statements name, if only the order is rebuilt. The values of statements never are.
+    /// Lists the rows that an event's SQL statements name, if only the order is rebuilt.
+    /// The values of statements never are.
     pub(super) fn rows_of_statements<'e>(&self, event: &'e TableEvent) -> Vec<&'e RowId> {
         if *self != Self::Order {
             return Vec::new();
@@ -72,10 +75,12 @@ impl RebuildScope {
             .collect()
     }
 
-    /// Removes the writes that are only guessed, if only the order is rebuilt. Returns whether there were any.
+    /// Removes the writes that are only guessed, if only the order is rebuilt.
+    /// Returns whether there were any.
     ///
-    /// A guess protects a value, but it keeps the row's order from being stored. `--order-only` writes no value, so it needs no
-    /// such protection. The remaining writes still give a lower bound for how new the row is.
+    /// A guess protects a value, but it keeps the row's order from being stored. `--order-only`
+    /// writes no value, so it needs no such protection. The remaining writes still give a lower
+    /// bound for how new the row is.
     pub(super) fn drop_guesses(&self, writes: &mut Vec<StoredRowEvent<'_>>) -> bool {
         let len_before = writes.len();
         if *self == Self::Order {

@@ -18,7 +18,8 @@ pub(crate) struct NextEntities {
     pub(crate) limit: i64,
 }
 
-// "After this key", split into three index ranges so that no database reads more rows than it returns.
+// "After this key", split into three index ranges so that no database reads more rows than it
+// returns.
 const AFTER_KEY: [&str; 3] = [
     "scope = ? and entity_type = ? and entity_id > ?",
     "scope = ? and entity_type > ? and entity_id > ?",
@@ -87,7 +88,8 @@ impl Transaction for CheckSwap {
     }
 }
 
-/// Fails if other tables refer to a table. After a swap, their foreign keys would refer to the old one.
+/// Fails if other tables refer to a table.
+/// After a swap, their foreign keys would refer to the old one.
 async fn refuse_referrers(conn: &mut Conn<'_>, table: &str) -> Result<()> {
     let mut referrers = read_referrers(conn, table)
         .await

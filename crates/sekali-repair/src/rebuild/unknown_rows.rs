@@ -1,7 +1,8 @@
-//! Finds unknown rows: those that belong to the parent of a list, but that no list contains, such as rows from before Sekali.
-//! A list deletes them only if it has `delete_unknown`.
+//! Finds unknown rows: those that belong to the parent of a list, but that no list contains, such
+//! as rows from before Sekali. A list deletes them only if it has `delete_unknown`.
 //!
-//! Only parents for which a stored event has a list are searched. The rows of other parents are never reported.
+//! Only parents for which a stored event has a list are searched.
+//! The rows of other parents are never reported.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -26,7 +27,8 @@ use super::report::{MAX_NAMED, RowTally};
 
 /// How many events one transaction reads.
 const EVENTS_PER_TRANSACTION: i64 = 50;
-/// A sample ends after this many of a source's newest events, or after this many rows, for each list.
+/// A sample ends after this many of a source's newest events, or after this many rows, for each
+/// list.
 const SAMPLE: SearchBudget = SearchBudget {
     events: 1_000,
     rows: 2_000,
@@ -78,7 +80,8 @@ struct SearchBudget {
     rows: usize,
 }
 
-/// Finds unknown rows among those of the parents of the newest events. It reads a bounded number of events and rows.
+/// Finds unknown rows among those of the parents of the newest events.
+/// It reads a bounded number of events and rows.
 pub async fn sample_unknown_rows(store: &Store, sources: &Sources) -> Result<Vec<UnknownRows>> {
     let search = UnknownRowSearch {
         sources: sources.clone(),
@@ -88,7 +91,8 @@ pub async fn sample_unknown_rows(store: &Store, sources: &Sources) -> Result<Vec
     search.run(store, None, Some(SAMPLE)).await
 }
 
-/// Finds all unknown rows of a rebuild's table. A row that the list of any stored event contains is not unknown.
+/// Finds all unknown rows of a rebuild's table.
+/// A row that the list of any stored event contains is not unknown.
 pub(super) async fn find_all(
     job: &RebuildJob,
     index: Arc<EventIndexByRow>,
@@ -126,7 +130,8 @@ impl UnknownRowSearch {
                 let Some(list) = effect.list() else { continue };
                 let list_table = list.parent.table();
 
-                // A rebuild skips the lists with `delete_unknown`, because it reports their unknown rows as deleted.
+                // A rebuild skips the lists with `delete_unknown`, because it reports their unknown
+                // rows as deleted.
                 let is_cleared = list.deletes_unknown();
                 if let Some(table) = table
                     && (is_cleared || table_identity(table) != table_identity(list_table))
@@ -151,7 +156,8 @@ impl UnknownRowSearch {
         Ok(all)
     }
 
-    /// Searches the parents of one list, from the newest event back, until the events or the budget run out.
+    /// Searches the parents of one list, from the newest event back, until the events or the budget
+    /// run out.
     async fn of_list(
         &self,
         store: &Store,
@@ -255,7 +261,8 @@ struct ReadParents {
 }
 
 impl Transaction for ReadParents {
-    /// The `seq` of each event that was read, and the parents of the list in those events that have had their turn.
+    /// The `seq` of each event that was read, and the parents of the list in those events that have
+    /// had their turn.
     type Output = (Vec<i64>, Vec<Vec<Cell>>);
     const STEP: &'static str = "find the parents of lists";
 

@@ -21,7 +21,8 @@ pub(super) enum RowWriteResult {
     Done,
     /// It is absent, and its events lack a value that a new row needs.
     Incomplete,
-    /// It has left its list, and is still there because the rebuild deletes no row. Its list has to remember it.
+    /// It has left its list, and is still there because the rebuild deletes no row.
+    /// Its list has to remember it.
     LeftOver,
     /// The database refuses the row.
     Refused,
@@ -80,7 +81,8 @@ impl<'r> RowWriter<'r> {
         self.folded.presence()?.values.computed()
     }
 
-    /// Chooses the write that supplies the row's key. Returns `None` if no write can be computed, so there is nothing to do.
+    /// Chooses the write that supplies the row's key.
+    /// Returns `None` if no write can be computed, so there is nothing to do.
     pub(super) fn base(&self) -> Option<BaseWrite<'r>> {
         let any = self.folded.computed().last();
         let (event, write) = self.decided().or(self.later_upsert).or(any)?;
@@ -102,7 +104,8 @@ impl<'r> RowWriter<'r> {
             return Ok(RowWriteResult::Done);
         };
 
-        // A savepoint undoes a refused row, and every write of a dry run, without ending the transaction.
+        // A savepoint undoes a refused row, and every write of a dry run, without ending the
+        // transaction.
         conn.savepoint(std::mem::replace(&mut report.is_before_savepoint, false))
             .await
             .step(STEP)?;
@@ -129,7 +132,8 @@ impl<'r> RowWriter<'r> {
         }
     }
 
-    /// Writes as much as the scope allows. `change` is that of the event which decides whether the row exists.
+    /// Writes as much as the scope allows.
+    /// `change` is that of the event which decides whether the row exists.
     async fn write_in_scope(
         &self,
         conn: &mut Conn<'_>,
@@ -142,7 +146,8 @@ impl<'r> RowWriter<'r> {
         let is_absent =
             self.has_left || self.later_upsert.is_some() || change == Some(RowChange::Delete);
 
-        // Only a rebuild of whole rows deletes any. In the other scopes, a row that has left its list is only reported.
+        // Only a rebuild of whole rows deletes any.
+        // In the other scopes, a row that has left its list is only reported.
         if *scope == RebuildScope::Order || (is_absent && *scope != RebuildScope::Rows) {
             if self.has_left
                 && self
@@ -207,8 +212,9 @@ impl<'r> RowWriter<'r> {
             is_orphan,
         } = self.resolve(conn, loader, base).await?;
 
-        // If events may not create the row, only the original table knows whether it exists. The original may have lost the row
-        // since an earlier pass copied it, and then the copy must lose it too.
+        // If events may not create the row, only the original table knows whether it exists. The
+        // original may have lost the row since an earlier pass copied it, and then the copy must
+        // lose it too.
         if self.job.copy.is_some()
             && (is_orphan || !may_create)
             && self
@@ -243,7 +249,8 @@ impl<'r> RowWriter<'r> {
             return Ok(RowWriteResult::Done);
         }
 
-        // The row is absent. Do not create it without a state that a state machine or a statement had given it.
+        // The row is absent. Do not create it without a state that a state machine or a statement
+        // had given it.
         let is_kept = |column: &String| {
             self.folded.of_column(column).is_some_and(
                 |write| matches!(&write.values, RebuiltValues::Kept(kept) if kept.is_certain),
@@ -266,8 +273,8 @@ impl<'r> RowWriter<'r> {
             });
         }
 
-        // A row that was absent when its guards were read is not locked. If someone has created it since, it may have a guarded
-        // value, so it must not be overwritten.
+        // A row that was absent when its guards were read is not locked. If someone has created it
+        // since, it may have a guarded value, so it must not be overwritten.
         let mut is_created = Ok(false);
         if self.guarded.is_unlocked {
             is_created = write.insert_absent(conn, &[&row]).await;
@@ -296,7 +303,8 @@ impl<'r> RowWriter<'r> {
         }
     }
 
-    /// Returns the value that the events give a column, before its lookup, and the write that has it.
+    /// Returns the value that the events give a column, before its lookup, and the write that has
+    /// it.
     pub(super) fn value<'b>(
         &'b self,
         base: &BaseWrite<'b>,
@@ -307,9 +315,10 @@ impl<'r> RowWriter<'r> {
             return self.unordered_value(base, name);
         }
 
-        // A column that no event gives a value usually keeps the one that it has. There are two exceptions, in which it gets its
-        // default. With `--until`, the table's value may be from a later time. And a value that only a losing payment attempt
-        // had must not stay beside those of the winning attempt.
+        // A column that no event gives a value usually keeps the one that it has. There are two
+        // exceptions, in which it gets its default. With `--until`, the table's value may be from a
+        // later time. And a value that only a losing payment attempt had must not stay beside those
+        // of the winning attempt.
         let is_hidden =
             self.folded.hidden_columns.contains(name) && self.folded.of_column(name).is_none();
         let otherwise = if self.job.until_ns.is_some() || is_hidden {
@@ -327,7 +336,8 @@ impl<'r> RowWriter<'r> {
         }
     }
 
-    /// Returns the value of a key, of a column that is written only once, or of a version column. A version is the newest event's.
+    /// Returns the value of a key, of a column that is written only once, or of a version column.
+    /// A version is the newest event's.
     fn unordered_value<'b>(&self, base: &BaseWrite<'b>, name: &str) -> (&'b ComputedWrite, Cell) {
         let is_version = self
             .job

@@ -1,4 +1,5 @@
-//! Identifies the user of a command for the audit log, and prints a note if the command could not be logged.
+//! Identifies the user of a command for the audit log, and prints a note if the command could not
+//! be logged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +9,8 @@ use sekali_model::error::chain;
 use sekali_node::config::environment;
 use sekali_terminal::output;
 
-/// Whether the database refused an audit entry for lack of a privilege. A command may write many entries, but prints one note.
+/// Whether the database refused an audit entry for lack of a privilege.
+/// A command may write many entries, but prints one note.
 static WAS_REFUSED: AtomicBool = AtomicBool::new(false);
 
 /// Returns the user who runs this command, by login name or else by user id.

@@ -68,7 +68,8 @@ impl RestoreArgs {
             ));
         }
 
-        // Suggest a time shortly before the backup's newest event: rounded down to the minute, and one minute earlier.
+        // Suggest a time shortly before the backup's newest event: rounded down to the minute, and
+        // one minute earlier.
         let since = backup.last_event_at.map_or_else(
             || "TIME".to_owned(),
             |time_ms| time(time_ms / 60_000 * 60_000 - 60_000),

@@ -1,4 +1,5 @@
-//! Parses captured requests: raw HTTP, `curl -v` output, HAR, and the JSON of `sekali send --print`.
+//! Parses captured requests: raw HTTP, `curl -v` output, HAR, and the JSON of
+//! `sekali send --print`.
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
@@ -71,7 +72,8 @@ fn from_fields(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<
         body,
     };
 
-    // Headers are an object, a list of `{ "name": …, "value": … }` as in HAR, or a list of `[name, value]`.
+    // Headers are an object, a list of `{ "name": …, "value": … }` as in HAR, or a list of
+    // `[name, value]`.
     match headers {
         Value::Object(pairs) => {
             for (name, value) in pairs {
@@ -99,7 +101,8 @@ fn from_fields(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<
     Ok(captured)
 }
 
-/// Parses the lines that `curl -v` marks with `>`. They do not include the body, which comes from `--body`.
+/// Parses the lines that `curl -v` marks with `>`.
+/// They do not include the body, which comes from `--body`.
 fn from_curl(text: &[u8]) -> anyhow::Result<CapturedRequest> {
     let text = String::from_utf8_lossy(text);
     let lines = text.lines().filter_map(|line| line.strip_prefix("> "));

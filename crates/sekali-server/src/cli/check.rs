@@ -65,7 +65,8 @@ fn parse_edition(text: &str) -> Result<Edition, String> {
 impl CheckArgs {
     /// Validates a configuration: its sources, its secrets, and its effects against the database.
     ///
-    /// Changes nothing. If the SQLite file does not exist yet, a temporary database is used instead.
+    /// Changes nothing. If the SQLite file does not exist yet, a temporary database is used
+    /// instead.
     pub(crate) async fn run(&self) -> anyhow::Result<u8> {
         let mut report = CheckReport {
             is_json: self.json,
@@ -89,7 +90,8 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         .try_for_each(|provider| provider.check())?;
     check_server(&config, report).await?;
 
-    // `check` must change nothing, so a temporary database takes the place of a SQLite file that does not exist yet.
+    // `check` must change nothing, so a temporary database takes the place of a SQLite file that
+    // does not exist yet.
     let database = config.database()?;
     let scratch = match &database {
         Database::Sqlite(path) if !path.exists() => Some(scratch_folder(path)?),
@@ -117,7 +119,8 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     let warnings = check_effects(&config, &store, &sources, setup, report).await?;
     report.warn(warnings);
 
-    // Failed searches are ignored, because a database that still needs migrating cannot run them all.
+    // Failed searches are ignored, because a database that still needs migrating cannot run them
+    // all.
     let searches = search_database(WarningCommand::Check, &store, &sources).await;
     report.warn(
         searches
@@ -249,7 +252,8 @@ impl CheckReport {
         }
     }
 
-    /// Enforces `--strict`: fails if the file has a guess, or a warning of a strict kind that `check.accept` does not list.
+    /// Enforces `--strict`: fails if the file has a guess, or a warning of a strict kind that
+    /// `check.accept` does not list.
     fn require_accepted(&self, strict: StrictLevel, edition: Edition) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.shown
@@ -280,7 +284,8 @@ impl CheckReport {
     }
 }
 
-/// Checks the remaining settings that would keep `serve` from starting, and notes addresses that are in use.
+/// Checks the remaining settings that would keep `serve` from starting, and notes addresses that
+/// are in use.
 async fn check_server(config: &Config, report: &mut CheckReport) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
     // Validates only the settings. An unreachable Redis is not an error.
@@ -326,7 +331,8 @@ async fn check_effects(
     let mut checked = store.write(all.with_codes()).await;
     let is_inconclusive = |error: &Error| error.is_forbidden() || run::is_interrupted(error);
     if tries_setup && checked.as_ref().is_err_and(is_inconclusive) {
-        // Neither error stops `serve`: it continues without the privilege, and lets slow setup SQL finish.
+        // Neither error stops `serve`: it continues without the privilege, and lets slow setup SQL
+        // finish.
         tries_setup = false;
         checked = store.write(checks(None).with_codes()).await;
     }
@@ -354,7 +360,8 @@ async fn check_effects(
         checked => checked?,
     };
 
-    // The check returns one list of warnings for each effect, in the order of the effects. Label each with its effect and source.
+    // The check returns one list of warnings for each effect, in the order of the effects.
+    // Label each with its effect and source.
     let named = sources
         .iter()
         .flat_map(|source| {

@@ -1,4 +1,5 @@
-//! `sekali completions`: generates a shell completion script that includes the configured sources and destinations.
+//! `sekali completions`: generates a shell completion script that includes the configured sources
+//! and destinations.
 
 use std::io::Write as _;
 

@@ -1,4 +1,5 @@
-//! `sekali destinations`: lists, pauses, resumes and tests destinations, and dismisses the problems of their handlers.
+//! `sekali destinations`: lists, pauses, resumes and tests destinations, and dismisses the problems
+//! of their handlers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -76,13 +77,15 @@ struct DestinationLine {
     oldest_at: Option<i64>,
     paused_at: Option<i64>,
     reason: Option<String>,
-    /// Since when the destination has accepted no message. The relay then pauses delivery, except for single tries.
+    /// Since when the destination has accepted no message.
+    /// The relay then pauses delivery, except for single tries.
     unavailable_since: Option<i64>,
     /// Why the destination accepts no message, if that is known.
     cause: Option<String>,
 }
 
-/// A destination's state as operators and the config file have set it, regardless of whether it is reachable.
+/// A destination's state as operators and the config file have set it, regardless of whether it is
+/// reachable.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum DestinationSwitches {
@@ -111,7 +114,8 @@ impl ListDestinationsArgs {
         let depths = &health.facts.depth.destinations;
         let pauses = &health.facts.paused;
 
-        // A destination that is not in the config file is listed too, if it still has messages or is paused.
+        // A destination that is not in the config file is listed too, if it still has messages or
+        // is paused.
         let ids: BTreeSet<&str> = config
             .destination
             .iter()

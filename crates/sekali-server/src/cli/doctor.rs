@@ -1,8 +1,9 @@
 //! `sekali doctor`: checks the receiver's environment and suggests a fix for each problem.
 //!
-//! While `check` validates the configuration, `doctor` probes what it refers to. It tests the database's clock and a
-//! write, the size of the tables, free disk space, connections to destinations and Redis, the handlers of applications, and whether Sekali answers at the
-//! public URL.
+//! While `check` validates the configuration, `doctor` probes what it refers to. It tests the
+//! database's clock and a write, the size of the tables, free disk space, connections to
+//! destinations and Redis, the handlers of applications, and whether Sekali answers at the public
+//! URL.
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -85,7 +86,8 @@ fn failed(text: String, remedy: &str) -> DoctorFinding {
     }
 }
 
-/// Runs all checks and prints each finding as soon as it is known, or all of them as JSON at the end.
+/// Runs all checks and prints each finding as soon as it is known, or all of them as JSON at the
+/// end.
 pub(crate) async fn doctor(config: &ConfigArgs, is_json: bool) -> anyhow::Result<u8> {
     let mut findings = Vec::new();
     let mut is_healthy = true;
@@ -144,7 +146,8 @@ async fn run_checks(
     let mut tests = TestResults::run(&config, &sources).await;
     match run::open_store(&config).await {
         Ok(store) => {
-            // Record the handlers first, so that the verdict below is based on what the applications have just listed.
+            // Record the handlers first, so that the verdict below is based on what the
+            // applications have just listed.
             tests
                 .record_listings(&store)
                 .await
@@ -336,7 +339,8 @@ async fn check_database(
     match Health::read_all(store, &config.health()).await {
         Ok(health) => {
             if health.has(ProblemKind::StoreUnavailable, ALERTS) {
-                // One small write does not disprove this problem, so drop the finding "accepts writes".
+                // One small write does not disprove this problem, so drop the finding "accepts
+                // writes".
                 findings.remove(0);
             }
             findings.extend(verdict_findings(&health, tests));
@@ -408,7 +412,8 @@ fn verdict_findings(health: &Health, tests: &TestResults) -> Vec<DoctorFinding> 
     findings
 }
 
-/// Reports the warnings that only the database or the events can show, unless `check.accept` lists them.
+/// Reports the warnings that only the database or the events can show, unless `check.accept` lists
+/// them.
 async fn check_stored(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for found in search_database(WarningCommand::Doctor, store, sources).await {
@@ -486,10 +491,12 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
         Err(error) => return failed(format!("{url}: {error:#}"), REMEDY),
     };
 
-    // The probe must not be stored as an event. A signed source rejects it for its missing signature.
+    // The probe must not be stored as an event.
+    // A signed source rejects it for its missing signature.
     let mut headers = HeaderMap::new();
     if !source.is_signed() {
-        // An unsigned source would store the probe, but it refuses a compressed body without reading it.
+        // An unsigned source would store the probe, but it refuses a compressed body without
+        // reading it.
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
 

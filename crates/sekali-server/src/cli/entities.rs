@@ -1,4 +1,5 @@
-//! `sekali entities`: shows entities with their positions, events and gaps, resets positions, and erases entities.
+//! `sekali entities`: shows entities with their positions, events and gaps, resets positions, and
+//! erases entities.
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -37,7 +38,8 @@ pub(crate) enum EntitiesCommand {
     Show(ShowEntityArgs),
     /// List entities whose events are waiting for earlier versions
     Gaps(GapsArgs),
-    /// Reset an entity's position, so that a sender restored from backup can restart at a lower version
+    /// Reset an entity's position, so that a sender restored from backup can restart at a lower
+    /// version
     Reset(ResetArgs),
     /// List the entities and customers whose events contain a text, such as an email address
     Search(search::SearchArgs),

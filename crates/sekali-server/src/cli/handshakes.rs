@@ -1,4 +1,5 @@
-//! `sekali handshakes`: lists providers' setup requests, newest first, with their outcomes and tokens.
+//! `sekali handshakes`: lists providers' setup requests, newest first, with their outcomes and
+//! tokens.
 
 use clap::Args;
 use sekali_model::text::{or_dash, time};

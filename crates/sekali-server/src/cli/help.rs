@@ -1,6 +1,8 @@
-//! The lists of commands: a short one in `sekali --help`, and a complete one in `sekali help --all`.
+//! The lists of commands: a short one in `sekali --help`, and a complete one in
+//! `sekali help --all`.
 //!
-//! No command is hidden from clap, so each keeps its own help, its completion and the suggestions after a typo.
+//! No command is hidden from clap, so each keeps its own help, its completion and the suggestions
+//! after a typo.
 
 use std::fmt::Write as _;
 
@@ -32,7 +34,8 @@ Exit codes:
   3  not found
   4  conflict, such as a database that is already served, or an event that is already finished";
 
-/// Each heading with its commands, as in `docs/reference/commands.md`. A test keeps the list complete.
+/// Each heading with its commands, as in `docs/reference/commands.md`.
+/// A test keeps the list complete.
 const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Set up",
@@ -80,7 +83,8 @@ pub(crate) struct HelpArgs {
 }
 
 impl HelpArgs {
-    /// Prints what `sekali COMMAND --help` prints, which is a usage error if there is no such command.
+    /// Prints what `sekali COMMAND --help` prints, which is a usage error if there is no such
+    /// command.
     pub(super) fn run(self, cli: Command) -> u8 {
         let cli = if self.all { complete(cli) } else { short(cli) };
         let words = self.command.iter().map(String::as_str);

@@ -1,4 +1,5 @@
-//! `sekali import`: compares a provider's objects with the user's rows, and writes those that differ.
+//! `sekali import`: compares a provider's objects with the user's rows, and writes those that
+//! differ.
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +34,8 @@ pub(crate) struct ImportArgs {
     /// Write the rows that are missing or differ, and protect the right ones from older webhooks
     #[arg(long, short)]
     yes: bool,
-    /// Read the objects from JSON lines, a JSON array or a saved list, and not from the API; - is standard input
+    /// Read the objects from JSON lines, a JSON array or a saved list, and not from the API; - is
+    /// standard input
     #[arg(long, value_name = "PATH", conflicts_with_all = ["unfinished", "trust_key", "max_pages", "max_time"])]
     file: Option<PathBuf>,
     /// When the file was exported: a time, or an age such as 2h [default: before every event]
@@ -158,7 +160,8 @@ impl ImportArgs {
     }
 }
 
-/// Asks each application of a source for the types of its `latest` handlers. Fails if one would not take imported objects.
+/// Asks each application of a source for the types of its `latest` handlers.
+/// Fails if one would not take imported objects.
 async fn latest_handler_types(
     config: &Config,
     sources: &Sources,

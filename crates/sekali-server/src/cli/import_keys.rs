@@ -46,7 +46,8 @@ pub(crate) struct ImportKeysArgs {
     /// The tenant of rows that name none
     #[arg(long)]
     tenant: Option<String>,
-    /// The values of the status column that mean completed [default: completed, processed, done and the like]
+    /// The values of the status column that mean completed [default: completed, processed, done and
+    /// the like]
     #[arg(long, value_name = "STATUS,…", value_delimiter = ',')]
     completed: Vec<String>,
     /// Count the rows and check that the import would work, but store nothing
@@ -145,7 +146,8 @@ impl ImportKeysArgs {
 
                 summary.lacks_tenants =
                     maps_tenant && self.tenant.is_none() && !row.has_tenant_column();
-                // Fail only if the source sets `map.scope` itself. A preset's tenant is optional, and most installations have none.
+                // Fail only if the source sets `map.scope` itself.
+                // A preset's tenant is optional, and most installations have none.
                 ensure!(
                     !summary.lacks_tenants || source.map.scope.is_none(),
                     "source {} has tenants (map.scope), but the rows name none; select a column as tenant, or add --tenant",
@@ -178,7 +180,8 @@ impl ImportKeysArgs {
 
     /// Stores a batch of keys, and returns how many were new.
     ///
-    /// Only the first batch gets an audit entry. A dry run writes only that batch, and rolls it back.
+    /// Only the first batch gets an audit entry.
+    /// A dry run writes only that batch, and rolls it back.
     async fn store(
         &self,
         store: &Store,

@@ -72,7 +72,8 @@ impl MessageSelection {
         Ok(())
     }
 
-    /// Returns the destination in `--to`, or all destinations. Fails on an unknown id, which is probably a typo.
+    /// Returns the destination in `--to`, or all destinations.
+    /// Fails on an unknown id, which is probably a typo.
     fn destinations(&self, config: &Config) -> anyhow::Result<Vec<String>> {
         Ok(match &self.to {
             Some(id) if !destination_ids(config).any(|known| known == id) => {
@@ -234,7 +235,8 @@ impl ChangeMessagesArgs {
         } else {
             let mut seqs = Vec::new();
             for text in &self.numbers {
-                // A derived message id does not contain the message's number, so look the id up before parsing it.
+                // A derived message id does not contain the message's number, so look the id up
+                // before parsing it.
                 let found = store.read(FindMessages(text.clone())).await?;
                 let same = found.iter().rfind(|message| message.id == *text);
                 seqs.push(same.map_or_else(|| parse_number(text), |message| Ok(message.seq))?);

@@ -1,4 +1,5 @@
-//! `sekali rebuild`: rebuilds a table from stored events, either in place or in a second table that then replaces it.
+//! `sekali rebuild`: rebuilds a table from stored events, either in place or in a second table that
+//! then replaces it.
 
 use std::io::{IsTerminal as _, stderr, stdin};
 
@@ -25,7 +26,8 @@ mod summary;
 
 use summary::RebuildSummary;
 
-/// The maximum number of passes before the swap. One more pass after the swap picks up the remaining changes.
+/// The maximum number of passes before the swap.
+/// One more pass after the swap picks up the remaining changes.
 const MAX_PASSES: usize = 5;
 /// Catching up stops once a pass finds at most this many changed entities.
 const MAX_CHANGES_BEFORE_SWAP: u64 = 200;
@@ -52,7 +54,8 @@ pub(crate) struct RebuildArgs {
     /// Print what would change, and ask before changing it. It needs a terminal
     #[arg(long, conflicts_with = "dry_run")]
     ask: bool,
-    /// Write to this table instead. It must exist and have the columns and keys that the effects need
+    /// Write to this table instead. It must exist and have the columns and keys that the effects
+    /// need
     #[arg(long, value_name = "TABLE")]
     into: Option<String>,
     /// Replace the original table with the --into table. The original is renamed to TABLE_old
@@ -177,7 +180,8 @@ impl RebuildArgs {
         }
     }
 
-    /// Prints a line of text. With `--json` it goes to standard error, so that standard output has only the summary.
+    /// Prints a line of text. With `--json` it goes to standard error, so that standard output has
+    /// only the summary.
     fn say(&self, text: &str) {
         if self.json {
             output::note(text);
@@ -194,7 +198,8 @@ impl RebuildArgs {
         Ok(())
     }
 
-    /// Prints what a rebuild in place would change. Fails if that is more than allowed, or if the operator declines it.
+    /// Prints what a rebuild in place would change.
+    /// Fails if that is more than allowed, or if the operator declines it.
     async fn preview(&self, store: &Store, sources: &Sources) -> anyhow::Result<()> {
         let mut rebuild = Rebuild::of(store, sources, &self.table, &self.table, self.scope())
             .await?
@@ -278,8 +283,9 @@ impl RebuildArgs {
         Ok(())
     }
 
-    /// Fills the table, then runs catch-up passes until few entities have changed. Returns the counts of the first pass
-    /// and the start time of the last, from which the pass after the swap continues.
+    /// Fills the table, then runs catch-up passes until few entities have changed. Returns the
+    /// counts of the first pass and the start time of the last, from which the pass after the swap
+    /// continues.
     async fn fill(&self, store: &Store, rebuild: &Rebuild, into: &str) -> anyhow::Result<Rebuilt> {
         let subject = if into == self.table {
             into.to_owned()
@@ -325,7 +331,8 @@ impl RebuildArgs {
         Ok(all)
     }
 
-    /// Returns the views, triggers and the like that would stay with the old table. Any of them stops a swap without `--leave-behind`.
+    /// Returns the views, triggers and the like that would stay with the old table.
+    /// Any of them stops a swap without `--leave-behind`.
     async fn check_swap(&self, store: &Store, fresh: &str) -> anyhow::Result<Vec<String>> {
         let table = &self.table;
         let check = CheckSwap {

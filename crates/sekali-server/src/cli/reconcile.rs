@@ -36,7 +36,8 @@ pub(crate) struct ReconcileArgs {
     /// Store the missing events, so that the server applies them
     #[arg(long)]
     fill: bool,
-    /// Also fill events from before the source's first webhook, which an earlier handler may have applied
+    /// Also fill events from before the source's first webhook, which an earlier handler may have
+    /// applied
     #[arg(long, requires = "fill")]
     include_older: bool,
     /// Also fill events from which the provider removed values that an effect reads

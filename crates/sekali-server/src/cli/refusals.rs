@@ -145,7 +145,8 @@ impl AdmitArgs {
         let public_url = config.public_url()?.map(|url| url.to_string());
         let actor = audit::actor().with_reason(self.because);
 
-        // Admit the requests in the order in which they arrived, because events without a time are ordered by their arrival.
+        // Admit the requests in the order in which they arrived, because events without a time are
+        // ordered by their arrival.
         self.ids.sort_unstable();
         self.ids.dedup();
         for id in self.ids {

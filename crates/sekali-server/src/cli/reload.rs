@@ -106,7 +106,8 @@ impl ReloadArgs {
         })
     }
 
-    /// Returns the asked nodes once all have answered, or at the timeout. A node that has stopped or crashed is left out.
+    /// Returns the asked nodes once all have answered, or at the timeout.
+    /// A node that has stopped or crashed is left out.
     async fn wait(
         &self,
         store: &Store,

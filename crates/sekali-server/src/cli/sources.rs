@@ -1,4 +1,5 @@
-//! `sekali sources`: lists the event types of sources, and dismisses problems with what their senders send.
+//! `sekali sources`: lists the event types of sources, and dismisses problems with what their
+//! senders send.
 
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;

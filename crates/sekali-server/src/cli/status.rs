@@ -60,7 +60,8 @@ impl StatusArgs {
     }
 }
 
-/// Returns whether the database failed. Other errors are about this command's own settings or privileges.
+/// Returns whether the database failed.
+/// Other errors are about this command's own settings or privileges.
 fn is_outage(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(error @ (Error::Store { .. } | Error::Unreachable { .. })) if !error.is_forbidden())
 }

@@ -20,10 +20,12 @@ pub(crate) struct MigrateArgs {
     /// store.compression, fetch and `import --yes` wait for this
     #[arg(long)]
     finish: bool,
-    /// Move Sekali's tables from this PostgreSQL schema to store.schema, or without that key to the default schema. Stop the nodes first
+    /// Move Sekali's tables from this PostgreSQL schema to store.schema, or without that key to the
+    /// default schema. Stop the nodes first
     #[arg(long, value_name = "SCHEMA")]
     move_from: Option<String>,
-    /// Create empty tables although another PostgreSQL schema has Sekali's tables. Events stored there will not count as duplicates
+    /// Create empty tables although another PostgreSQL schema has Sekali's tables.
+    /// Events stored there will not count as duplicates
     #[arg(long, conflicts_with = "move_from")]
     second_set: bool,
 }
@@ -39,7 +41,8 @@ impl MigrateArgs {
             None => OtherTables::Refuse,
         };
         if self.finish {
-            // No body is stored here, and opening would warn that compression waits for this very command.
+            // No body is stored here, and opening would warn that compression waits for this very
+            // command.
             settings.compression = Compression::None;
         }
 

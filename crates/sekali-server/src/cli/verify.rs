@@ -1,4 +1,5 @@
-//! `sekali verify`: verifies a captured request and explains any failure. Never prints the correct signature.
+//! `sekali verify`: verifies a captured request and explains any failure.
+//! Never prints the correct signature.
 
 use std::path::{Path, PathBuf};
 
@@ -51,7 +52,8 @@ pub(crate) struct VerifyArgs {
     /// URL that the sender called
     #[arg(long)]
     url: Option<String>,
-    /// When the request was received, in RFC 3339 [default: now, or the arrival time with --rejected]
+    /// When the request was received, in RFC 3339 [default: now, or the arrival time with
+    /// --rejected]
     #[arg(long, value_name = "TIME")]
     at: Option<jiff::Timestamp>,
     /// Verify a stored rejected request: the one with this id, or the newest
@@ -288,7 +290,8 @@ async fn source_setup(
         format!("source {id} is not signed, so there is no signature to verify")
     })?;
 
-    // With `secrets_query`, the URL chooses the secrets. A source's `public_url` has no tenant, so that is appended.
+    // With `secrets_query`, the URL chooses the secrets.
+    // A source's `public_url` has no tenant, so that is appended.
     let mut public_url = source.public_url.clone();
     if source.secrets_query().is_some() {
         let own_tail = public_url

@@ -1,6 +1,7 @@
 //! Searches the database for warnings, without writing to it.
 //!
-//! The declarations of the warnings in `sekali_model::warning` decide which searches a command runs, and which warnings it shows.
+//! The declarations of the warnings in `sekali_model::warning` decide which searches a command
+//! runs, and which warnings it shows.
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
@@ -25,7 +26,8 @@ pub(super) struct FailedSearch {
     pub(super) advice: &'static str,
 }
 
-/// Returns the warnings that a command shows, and the searches that failed. A failed search does not stop the others.
+/// Returns the warnings that a command shows, and the searches that failed.
+/// A failed search does not stop the others.
 pub(super) async fn search_database(
     command: WarningCommand,
     store: &Store,

@@ -43,8 +43,8 @@ fn canary_sources() -> String {
 
 /// Waits until a node has checked all conditions once more.
 ///
-/// The first canary's alert shows that a check has begun, but that check may still raise other alerts. The second canary fails only
-/// afterwards, so its alert comes from a later check.
+/// The first canary's alert shows that a check has begun, but that check may still raise other
+/// alerts. The second canary fails only afterwards, so its alert comes from a later check.
 fn wait_for_another_check(server: &Server) {
     for canary in CANARIES {
         let reply = hook("e-1", "{}").to(canary).send(server);

@@ -1,4 +1,5 @@
-//! Each application in `examples/handing-on` credits a payment once, despite duplicates and crashes.
+//! Each application in `examples/handing-on` credits a payment once, despite duplicates and
+//! crashes.
 
 use std::net::TcpStream;
 use std::path::Path;

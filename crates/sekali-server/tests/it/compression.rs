@@ -1,4 +1,5 @@
-//! With `store.compression`, bodies take less space, and everything that reads one still gets its exact bytes.
+//! With `store.compression`, bodies take less space, and everything that reads one still gets its
+//! exact bytes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -22,7 +22,8 @@ fn with_jane(store: &TestStore, more: &str) -> Server {
     server
 }
 
-/// Damages an order, sends a late event with one of another shop, and follows the error's advice. `other` is that one's status.
+/// Damages an order, sends a late event with one of another shop, and follows the error's advice.
+/// `other` is that one's status.
 fn a_late_event_fails_until_the_repair(store: &TestStore, damage: &str, table: &str, other: &str) {
     drop(with_jane(store, ""));
     store.run(damage);

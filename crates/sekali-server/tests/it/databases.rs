@@ -1,4 +1,5 @@
-//! Database servers as they are deployed: behind poolers, with default logins, or managed by a cloud provider.
+//! Database servers as they are deployed: behind poolers, with default logins, or managed by a
+//! cloud provider.
 
 mod costs;
 mod fillfactor;

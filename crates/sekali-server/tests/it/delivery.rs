@@ -110,7 +110,8 @@ fn an_application_gets_signed_messages_and_the_same_one_after_a_crash() {
 
 #[test]
 fn operators_can_inspect_and_resolve_pending_messages() {
-    // A retry that came due before the pause could leave the message queued, and then it cannot be discarded.
+    // A retry that came due before the pause could leave the message queued, and then it cannot be
+    // discarded.
     let start = receiver(&http(free_port()));
     let config = start.read("sekali.toml");
     let config = config.replace("\"200ms\", cap = \"500ms\"", "\"1h\", cap = \"1h\"");
@@ -267,7 +268,8 @@ async fn take(url: &str) -> Vec<(String, String)> {
     taken
 }
 
-/// Takes messages until the queue is empty, or until this client misses an answer, which it does now and then.
+/// Takes messages until the queue is empty, or until this client misses an answer, which it does
+/// now and then.
 async fn take_some(url: &str, taken: &mut Vec<(String, String)>) -> bool {
     let broker = Broker::open(&OpenConnectionArguments::try_from(url).unwrap())
         .await

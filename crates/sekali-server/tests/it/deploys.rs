@@ -1,4 +1,5 @@
-//! A migration and a new configuration arrive in either order. The guide's walkthrough, with Django, is in `guide`.
+//! A migration and a new configuration arrive in either order.
+//! The guide's walkthrough, with Django, is in `guide`.
 
 use std::io::Write as _;
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! Compares the reference pages with the program. `links` follows all links, and `guide` runs the walkthroughs.
+//! Compares the reference pages with the program.
+//! `links` follows all links, and `guide` runs the walkthroughs.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -65,7 +65,8 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
     answers_are_stored(&application, &serve("response-caching"));
 }
 
-/// Lists the authors and the citations' URLs that the documents' own JSON has, as the two tables should.
+/// Lists the authors and the citations' URLs that the documents' own JSON has, as the two tables
+/// should.
 fn lists_in_documents(store: &TestStore) -> String {
     let mut rows = Vec::new();
     for (column, path) in [("authors", ""), ("citations", "/reference_url")] {

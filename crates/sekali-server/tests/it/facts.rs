@@ -1,4 +1,5 @@
-//! The facts that have had columns since 0.1.2, and their markers. `released::databases` has the rows that 0.1.1 wrote.
+//! The facts that have had columns since 0.1.2, and their markers.
+//! `released::databases` has the rows that 0.1.1 wrote.
 
 use std::time::Duration;
 

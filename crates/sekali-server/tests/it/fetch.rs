@@ -1,4 +1,5 @@
-//! `fetch = true`, unfinished rows and the check of endpoints, against a stand-in for any provider's API.
+//! `fetch = true`, unfinished rows and the check of endpoints, against a stand-in for any
+//! provider's API.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -32,7 +33,8 @@ create table if not exists ledger (id varchar(64) not null);
 create table if not exists unfinished (id varchar(64) not null);
 ";
 
-/// Returns an effect that keeps a row of `objects`. `when` is a TOML array, and the others are pointers.
+/// Returns an effect that keeps a row of `objects`.
+/// `when` is a TOML array, and the others are pointers.
 fn upsert(when: &str, id: &str, state: &str) -> String {
     format!(
         "[[source.effect]]\nkind = 'upsert'\nwhen = {when}\ntable = 'objects'\nkey.id = '{id}'\n\

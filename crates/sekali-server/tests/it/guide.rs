@@ -1,5 +1,5 @@
-//! Runs the walkthroughs of the manual. Writes a page's files, runs its commands in one shell, and checks the output
-//! that the page shows.
+//! Runs the walkthroughs of the manual. Writes a page's files, runs its commands in one shell, and
+//! checks the output that the page shows.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -64,7 +64,8 @@ impl Page {
             })
     }
 
-    /// Writes a file. A config file gets its own ports, since another test may be using the defaults.
+    /// Writes a file. A config file gets its own ports, since another test may be using the
+    /// defaults.
     pub(crate) fn write(&self, name: &str, text: &str) {
         let mut text = self.placed(text);
         if name.ends_with("sekali.toml") {
@@ -94,7 +95,8 @@ impl Page {
         self.play_with(page, |_| {});
     }
 
-    /// Runs all code blocks, and calls `after_block` with each. It does what the page describes only in prose.
+    /// Runs all code blocks, and calls `after_block` with each.
+    /// It does what the page describes only in prose.
     pub(crate) fn play_with(&self, page: &str, mut after_block: impl FnMut(&str)) {
         let folder = self.folder.path();
         let (programs, said) = (folder.join("bin"), folder.join("said"));
@@ -190,7 +192,8 @@ fn blocks(page: &str) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
-/// Plays a page on a new server. The shared one has `fsync` off, which the files of the guides do not allow.
+/// Plays a page on a new server. The shared one has `fsync` off, which the files of the guides do
+/// not allow.
 fn play_on_postgres(text: &str) {
     let server = Postgres::start(&[]);
     let mut page = Page::new(APPLICATION, free_port());

@@ -1,4 +1,5 @@
-//! Handlers in the application's own language: `kind = "app"`, `format = "app"`, and the libraries in `libraries/`.
+//! Handlers in the application's own language: `kind = "app"`, `format = "app"`, and the libraries
+//! in `libraries/`.
 
 use serde_json::Value;
 

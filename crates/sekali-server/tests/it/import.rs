@@ -125,7 +125,8 @@ impl<'s> Deref for StripeShop<'s> {
 }
 
 impl<'s> StripeShop<'s> {
-    /// Each of the `customers` has a subscription and an invoice. `parts` continue the source's table.
+    /// Each of the `customers` has a subscription and an invoice.
+    /// `parts` continue the source's table.
     fn start(store: &'s TestStore, customers: usize, parts: &[&str]) -> Self {
         let stripe = Stripe::with_customers(customers);
         let start = prepare(store, &stripe.source(&parts.concat()), SCHEMA);

@@ -1,4 +1,5 @@
-//! Ten incidents under load. `status`, `doctor`, the console, the gauge and an alert name each cause, and return to healthy.
+//! Ten incidents under load. `status`, `doctor`, the console, the gauge and an alert name each
+//! cause, and return to healthy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -90,7 +90,8 @@ fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::R
         }
         wait_for_commit(server);
         std::thread::sleep(delay);
-        // Every other round waits for the next commit, since its answers follow within a fraction of a millisecond.
+        // Every other round waits for the next commit, since its answers follow within a fraction
+        // of a millisecond.
         if round % 2 == 1 {
             wait_for_commit(server);
         }

@@ -1,4 +1,5 @@
-//! Enforces the order of crates in ARCHITECTURE.md, and the layers in their `lib.rs`, so that there are no cycles.
+//! Enforces the order of crates in ARCHITECTURE.md, and the layers in their `lib.rs`, so that there
+//! are no cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -120,7 +121,8 @@ type Module = Vec<String>;
 /// The modules that each module uses.
 type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
-/// Returns the module of `known` in which a path such as `super::gate::Gate` ends, if the path is written in `from`.
+/// Returns the module of `known` in which a path such as `super::gate::Gate` ends, if the path is
+/// written in `from`.
 fn resolve(path: &str, from: &Module, known: &BTreeMap<Module, String>) -> Option<Module> {
     let mut module = from.clone();
     for name in path.split("::") {
@@ -137,7 +139,8 @@ fn resolve(path: &str, from: &Module, known: &BTreeMap<Module, String>) -> Optio
     Some(module)
 }
 
-/// Lists the paths in some code. A group such as `super::{a, b::C}` gives `super::a` and `super::b::C`.
+/// Lists the paths in some code. A group such as `super::{a, b::C}` gives `super::a` and
+/// `super::b::C`.
 fn paths(code: &str) -> Vec<String> {
     let is_in_path = |character: char| character.is_alphanumeric() || "_:".contains(character);
     let mut found = Vec::new();
@@ -204,7 +207,8 @@ fn reachable<'i>(imports: &'i Imports, from: &Module) -> BTreeSet<&'i Module> {
     reached
 }
 
-/// Asserts that exactly the `allowed` groups of modules use each other. Groups and names are sorted.
+/// Asserts that exactly the `allowed` groups of modules use each other.
+/// Groups and names are sorted.
 fn assert_cycles(imports: &Imports, allowed: &[&[&str]]) {
     let uses: usize = imports.values().map(BTreeSet::len).sum();
     assert!(uses > 50, "only {uses} uses were found");

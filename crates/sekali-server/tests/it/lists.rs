@@ -16,7 +16,8 @@ const MOST: i64 = 50_000;
 /// The rows among which a forward's refusals are looked for.
 const REFUSALS: i64 = 20_000;
 
-/// One in 30 000 events is a dead letter, one in 40 000 of a rare source, and each tenth has a tenant.
+/// One in 30 000 events is a dead letter, one in 40 000 of a rare source, and each tenth has a
+/// tenant.
 const FILL: &str = "insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, \
     payload_hash, fingerprint, received_at, processing_status, status_reason, next_attempt_at) \
     select case when i % 40000 = 7 then 'rare' else 'orders' end, \

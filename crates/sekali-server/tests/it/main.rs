@@ -1,6 +1,7 @@
 //! Starts the real binary, sends it webhooks, and inspects its database.
 //!
-//! The engine's tests (`crates/sekali/tests`) cover rules; these cover wiring, processes and real servers.
+//! The engine's tests (`crates/sekali/tests`) cover rules; these cover wiring, processes and real
+//! servers.
 
 #![expect(clippy::unwrap_used, reason = "a failed step of a test may end it")]
 #![expect(clippy::print_stdout, reason = "tests print their figures and seeds")]

@@ -1,8 +1,9 @@
-//! Three nodes share a database under faults, and neither lose an acknowledged event nor apply one twice. One node's
-//! clock is ten minutes fast, and another's ten minutes slow.
+//! Three nodes share a database under faults, and neither lose an acknowledged event nor apply one
+//! twice. One node's clock is ten minutes fast, and another's ten minutes slow.
 //!
-//! A test runs rounds of one [`Fault`]. Meanwhile, a simulated provider sends duplicates, some to two nodes at once,
-//! and retries failures. Every event increments its own counter regardless of ordering, so a second run would show.
+//! A test runs rounds of one [`Fault`]. Meanwhile, a simulated provider sends duplicates, some to
+//! two nodes at once, and retries failures. Every event increments its own counter regardless of
+//! ordering, so a second run would show.
 
 use sekali_testkit::redis::Redis;
 
@@ -21,9 +22,11 @@ use provider::Provider;
 enum Fault {
     /// A node is killed, in the middle of an apply transaction or at any moment, and started again.
     Kill,
-    /// A node is stopped in the middle of an apply transaction, and goes on after another one applied its event.
+    /// A node is stopped in the middle of an apply transaction, and goes on after another one
+    /// applied its event.
     Stop,
-    /// A node is stopped in an apply transaction, and resumes while another node is applying its event.
+    /// A node is stopped in an apply transaction, and resumes while another node is applying its
+    /// event.
     StopShortly,
     /// The database is taken down, and started again.
     Database,
@@ -155,7 +158,8 @@ fn kill_in_transaction(fleet: &mut Fleet, provider: &Provider) {
     fleet.restart(node);
 }
 
-/// Stops the node that is in the middle of applying an event, and wakes it once another one has applied it.
+/// Stops the node that is in the middle of applying an event, and wakes it once another one has
+/// applied it.
 fn stop(fleet: &mut Fleet, provider: &Provider) {
     let stopped = Stopped::in_transaction(fleet, provider);
     let user = Fleet::user(stopped.node);

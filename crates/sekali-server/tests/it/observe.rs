@@ -208,7 +208,8 @@ fn every_line_about_an_event_names_event_entity_and_type() {
     });
     for line in lines(&server) {
         let message = line["message"].as_str().unwrap();
-        // A refused delivery is not an event, but its line may name the event that it claimed to be.
+        // A refused delivery is not an event, but its line may name the event that it claimed to
+        // be.
         let is_refused = matches!(
             line["outcome"].as_str(),
             Some("rejected_signature" | "rejected_malformed")

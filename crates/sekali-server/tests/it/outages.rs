@@ -1,5 +1,6 @@
-//! Database and network outages. A sender always gets an answer in time: 503 with `Retry-After`, unless the event is
-//! stored. The process recovers without a restart, loses no acknowledged event and applies none twice.
+//! Database and network outages. A sender always gets an answer in time: 503 with `Retry-After`,
+//! unless the event is stored. The process recovers without a restart, loses no acknowledged event
+//! and applies none twice.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Query plans. The pages or rows read per event do not grow with the queue's history.
 //!
-//! PostgreSQL caches plans made while the tables are empty, and gathers no statistics for a minute. Such a plan could
-//! scan a growing table for every batch. The tests read the plans from the server's log.
+//! PostgreSQL caches plans made while the tables are empty, and gathers no statistics for a minute.
+//! Such a plan could scan a growing table for every batch. The tests read the plans from the
+//! server's log.
 
 use super::support::{
     Connection, Database, Kind, Server, Start, at_once, counted, eventually, hook, order,
@@ -112,7 +113,8 @@ fn counting(mode: &str) -> (Database, Server) {
     (database, server)
 }
 
-/// Returns what was touched so far: pages of PostgreSQL by the receiver, or the rows that MariaDB read.
+/// Returns what was touched so far: pages of PostgreSQL by the receiver, or the rows that MariaDB
+/// read.
 fn touched(database: &Database) -> i64 {
     database.count(database.pick(
         "select coalesce(sum(shared_blks_hit + shared_blks_read), 0)::bigint from pg_stat_statements s \
@@ -146,7 +148,8 @@ fn the_backlog_of_one_source_costs_another_nothing_on_postgres() {
     let before = for_an_event(&server, &database, 0);
     database.sql(ANOTHER);
 
-    // If that took long, the watchdog has found a stall. It counts the backlog every few seconds, until an event has been applied.
+    // If that took long, the watchdog has found a stall.
+    // It counts the backlog every few seconds, until an event has been applied.
     let reply = hook("between", order("o-0", 0, "paid")).send(&server);
     assert_eq!(reply.says(), "202 accepted");
     eventually("the watchdog sees no stall", || {

@@ -1,4 +1,5 @@
-//! The queue on database servers, with slow effects, backlogs, late commits, contention and a node that dies.
+//! The queue on database servers, with slow effects, backlogs, late commits, contention and a node
+//! that dies.
 
 mod leases;
 
@@ -141,8 +142,8 @@ fn commit_late(kind: Kind, seed: usize) {
     pair.assert_first_attempts(SENDERS * EACH);
 }
 
-/// Returns SQL for the delay of a chunk's commit: usually none, sometimes 0.1 s, rarely up to 1.5 s. It depends on the
-/// seed and the chunk's number.
+/// Returns SQL for the delay of a chunk's commit: usually none, sometimes 0.1 s, rarely up to 1.5
+/// s. It depends on the seed and the chunk's number.
 fn commit_delay(kind: Kind, seed: usize) -> String {
     let dice = match kind {
         Kind::Postgres => {
@@ -155,8 +156,8 @@ fn commit_delay(kind: Kind, seed: usize) -> String {
     )
 }
 
-/// A worker reads the clock when its transaction begins. After waiting for a lock, it makes other events due at that
-/// past time.
+/// A worker reads the clock when its transaction begins.
+/// After waiting for a lock, it makes other events due at that past time.
 fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
     let ordered = |config: &str| {
         let order = "order = { contiguous = true, gap_wait = \"1h\", first_version = 1 }";
@@ -178,7 +179,8 @@ fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
     });
     let lock = pair.database.lock("webhook_entities");
     send("held", 2);
-    // Meanwhile, the other workers may advance the queue's low-water mark, which is only in their memory.
+    // Meanwhile, the other workers may advance the queue's low-water mark, which is only in their
+    // memory.
     for node in &pair.nodes {
         node.steps.wait_for_next(POLL);
     }
@@ -253,8 +255,8 @@ fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
 }
 
 fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
-    // MySQL shows a row to locking reads a moment before plain reads. This prolongs that moment for each of the two
-    // rows.
+    // MySQL shows a row to locking reads a moment before plain reads.
+    // This prolongs that moment for each of the two rows.
     for table in ["webhook_payloads", "webhook_inbox"] {
         let mut pair = without_workers(kind, counted::with_short_lease);
         send(&pair, "e", 4);

@@ -7,7 +7,8 @@ use sekali_status::health::{DismissalRule, DoctorLevel, ProblemKind};
 
 use crate::support::asked;
 
-/// Compares a page with what `table` writes below each line `<!-- NAME -->`. A name without a table is left alone.
+/// Compares a page with what `table` writes below each line `<!-- NAME -->`.
+/// A name without a table is left alone.
 fn assert_generated(name: &str, tables: usize, table: impl Fn(&str) -> Option<String>) {
     let path = format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(&path).unwrap();

@@ -30,7 +30,8 @@ pub(crate) fn released(release: &str, file: &str) -> String {
     text
 }
 
-/// Lists the releases that have a recording of their own. The others lacked that interface, or left it as it was.
+/// Lists the releases that have a recording of their own.
+/// The others lacked that interface, or left it as it was.
 pub(crate) fn releases_with(file: &str) -> Vec<&'static str> {
     let mut releases = RELEASES.to_vec();
     releases.retain(|release| Path::new(FOLDER).join(release).join(file).exists());
@@ -65,7 +66,8 @@ fn the_version_tells_this_build_from_the_releases() {
 #[test]
 fn commands_and_flags_are_still_accepted() {
     let start = Start::new("");
-    // The parser is asked, not the help text: that may hide an old name. `--help` keeps the command from running.
+    // The parser is asked, not the help text: that may hide an old name.
+    // `--help` keeps the command from running.
     let is_accepted = |command: &str, flag: &str| {
         let line = format!("{command} {flag} --help");
         let output = start
@@ -145,7 +147,8 @@ fn the_api_has_its_routes_and_fields() {
     assert_kept("api.txt", &lines);
 }
 
-/// Adds a line for each field of a JSON schema. The names of schemas are left out, since no request or answer has them.
+/// Adds a line for each field of a JSON schema.
+/// The names of schemas are left out, since no request or answer has them.
 fn schema_fields(api: &Value, schema: &Value, at: &str, lines: &mut Lines) {
     for (keyword, value) in schema.as_object().into_iter().flatten() {
         match (keyword.as_str(), value) {

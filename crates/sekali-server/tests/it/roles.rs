@@ -234,7 +234,8 @@ fn keeps(db: &RoleDatabase) {
     }
 }
 
-/// Has an event overtaken, skipped and erased. `marked` is the number of rows in which `overtaken_at` is then set.
+/// Has an event overtaken, skipped and erased.
+/// `marked` is the number of rows in which `overtaken_at` is then set.
 fn skips_an_overtaken_event(db: &RoleDatabase) {
     db.owned(overtaken::TABLE);
     db.owned(&format!(
@@ -266,11 +267,13 @@ fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
     skips_an_overtaken_event(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
-/// An unusable event gets its entity only with the optional grants, and the keeper records which keys it prunes.
+/// An unusable event gets its entity only with the optional grants, and the keeper records which
+/// keys it prunes.
 fn redrives_and_prunes_keys(db: &RoleDatabase) {
     let edited = |url: &str, retention: &str, entity: &str| {
         let start = configured(url, retention);
-        // Keys are kept for longer than the tolerance. Only the keeper gets a short one, since a request may be slow.
+        // Keys are kept for longer than the tolerance.
+        // Only the keeper gets a short one, since a request may be slow.
         let tolerance = if retention.is_empty() { "5m" } else { "2s" };
         let config = start.read("sekali.toml").replacen(
             "id = \"orders\"\n",
@@ -536,7 +539,8 @@ fn erases_a_person(db: &RoleDatabase) {
     );
 }
 
-/// The grants of 0.1.2 store a customer's id and cannot clear it. The command says so, and a second run with the grant does.
+/// The grants of 0.1.2 store a customer's id and cannot clear it.
+/// The command says so, and a second run with the grant does.
 fn erases_a_customer(db: &RoleDatabase) {
     let with_stripe = |url: &str| {
         let start = configured(url, "");

@@ -1,6 +1,7 @@
 //! A first setup is right, or Sekali says that it may not be.
 //!
-//! Each TOML file in `setups` has cases: a table, the options of `init`, some events, and the rows that they must leave.
+//! Each TOML file in `setups` has cases: a table, the options of `init`, some events, and the rows
+//! that they must leave.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -95,7 +96,8 @@ pub(crate) fn assert_no_mistake(printed: &str) {
     }
 }
 
-/// Runs a function for each item, several at a time, since `sekali test` mostly waits for the next second.
+/// Runs a function for each item, several at a time, since `sekali test` mostly waits for the next
+/// second.
 fn for_each<T: Sync>(items: &[T], run: impl Fn(&T) + Sync) {
     const THREADS: usize = 4;
     at_once(THREADS, |first| {

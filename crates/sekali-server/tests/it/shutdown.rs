@@ -1,4 +1,5 @@
-//! Graceful shutdown, and what can block a process: a second process, a slow effect or a client that does not read.
+//! Graceful shutdown, and what can block a process: a second process, a slow effect or a client
+//! that does not read.
 
 mod mid_event;
 
@@ -59,7 +60,8 @@ fn a_stop_finishes_requests_in_flight_and_answers_new_ones_with_503() {
     );
 }
 
-/// Stops the server while a request is arriving, and returns its answer. A new connection might come too late.
+/// Stops the server while a request is arriving, and returns its answer.
+/// A new connection might come too late.
 fn stop_during(server: &Server, request: &[u8]) -> Reply {
     let (start, rest) = request.split_at(5);
     let mut connection = Connection::open(server.address());
@@ -78,7 +80,8 @@ fn send_until_ended(address: &str, lane: usize, stopped: &AtomicBool) -> Vec<Str
     let mut accepted = Vec::new();
     for number in 0.. {
         let id = format!("l{lane}-{number}");
-        // Like most senders, connect for each request. Some connections then arrive during the shutdown.
+        // Like most senders, connect for each request.
+        // Some connections then arrive during the shutdown.
         let Ok(stream) = std::net::TcpStream::connect(address) else {
             break;
         };
@@ -150,7 +153,8 @@ fn a_slow_effect_does_not_slow_the_answers_of_others() {
     for id in ["slow-1", "slow-2", "slow-3", "slow-4"] {
         assert_eq!(hook(id, order(id, 1, "paid")).send(&server).status, 202);
     }
-    // An effect is only preempted for a delivery that waits. One that made deliveries wait would end as `effect_timeout`.
+    // An effect is only preempted for a delivery that waits.
+    // One that made deliveries wait would end as `effect_timeout`.
     let preempted = "select count(distinct inbox_seq) from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
         where a.reason = 'preempted' and i.source = 'orders'";
     let mut sent = 0;

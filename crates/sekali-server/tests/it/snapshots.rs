@@ -1,7 +1,8 @@
 //! The whole output and the exit code of the commands that people read, as text and as JSON.
 //!
-//! Each test plays a folder of `snapshots/cases`, and compares what was printed with a file of `snapshots/expected`. After an
-//! intended change, run the test with `INSTA_UPDATE=always`, and read the difference with git.
+//! Each test plays a folder of `snapshots/cases`, and compares what was printed with a file of
+//! `snapshots/expected`. After an intended change, run the test with `INSTA_UPDATE=always`, and
+//! read the difference with git.
 
 use std::collections::BTreeSet;
 

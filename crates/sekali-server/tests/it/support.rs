@@ -1,8 +1,8 @@
 //! Shared test helpers.
 //!
-//! [`Start`] prepares a folder and starts a [`Server`]. [`Hook`] signs and sends deliveries, and [`Connection`] sends
-//! raw HTTP. [`TestStore`] is a database on a shared server, and [`Database`] is a server that a test may stop.
-//! [`Shop`] is a receiver with its store.
+//! [`Start`] prepares a folder and starts a [`Server`]. [`Hook`] signs and sends deliveries, and
+//! [`Connection`] sends raw HTTP. [`TestStore`] is a database on a shared server, and [`Database`]
+//! is a server that a test may stop. [`Shop`] is a receiver with its store.
 
 use std::time::{Duration, Instant};
 
@@ -77,7 +77,8 @@ pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
     within(PATIENCE, what, holds);
 }
 
-/// Waits until nothing is pending. A busy machine may take as long as it needs, provided that the count keeps falling.
+/// Waits until nothing is pending.
+/// A busy machine may take as long as it needs, provided that the count keeps falling.
 fn until_drained(pending: impl Fn() -> i64, wait: impl Fn(&str, &mut dyn FnMut() -> bool)) {
     let mut left = pending();
     while left > 0 {

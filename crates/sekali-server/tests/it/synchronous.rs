@@ -1,5 +1,5 @@
-//! Synchronous sources, which apply an event before they answer. Ordering and deduplication work as for other sources,
-//! and a late or duplicate event is not an error.
+//! Synchronous sources, which apply an event before they answer. Ordering and deduplication work as
+//! for other sources, and a late or duplicate event is not an error.
 
 mod races;
 

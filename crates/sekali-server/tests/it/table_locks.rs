@@ -1,4 +1,5 @@
-//! Another session's lock holds up only the events that need it, uses up no attempt, and is named by the verdict.
+//! Another session's lock holds up only the events that need it, uses up no attempt, and is named
+//! by the verdict.
 
 use crate::support::steps::APPLY;
 use crate::support::{

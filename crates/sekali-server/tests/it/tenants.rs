@@ -1,4 +1,5 @@
-//! A source with `secrets_query`: each tenant has a secret of its own, which is read from the application's table.
+//! A source with `secrets_query`: each tenant has a secret of its own, which is read from the
+//! application's table.
 
 use crate::support::{Hook, Server, Shop, Start, TestStore, hook};
 
@@ -70,7 +71,8 @@ fn platform<'s>(store: &'s TestStore, shops: &[&str], settings: &str) -> Shop<'s
     Shop::serve(store, receiver(store, shops, settings))
 }
 
-/// Creates a payment for one of `shop`'s orders, which `signer` has signed. The body says who that is.
+/// Creates a payment for one of `shop`'s orders, which `signer` has signed.
+/// The body says who that is.
 pub(crate) fn payment(shop: &str, signer: &str, order: &str) -> Hook {
     let body = serde_json::json!({ "order": order, "by": signer, "version": 1 });
     hook(order, body.to_string())

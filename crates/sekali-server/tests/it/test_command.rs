@@ -1,4 +1,5 @@
-//! `sekali test` finds what depends on the order of events, passes what does not, and leaves the database as it was.
+//! `sekali test` finds what depends on the order of events, passes what does not, and leaves the
+//! database as it was.
 
 use serde_json::Value;
 
@@ -20,7 +21,8 @@ secrets = ["env:NOT_SET"]
 map = { event_id = "/e", event_type = "/type", entity_id = "/id", version = "/v" }
 "#;
 
-/// Writes events with the ids `e1`, `e2`, … Each is given as its type, entity, version and further members.
+/// Writes events with the ids `e1`, `e2`, … Each is given as its type, entity, version and further
+/// members.
 fn events(all: &[(&str, &str, u32, &str)]) -> String {
     let line = |(number, (kind, id, version, rest)): (usize, &(&str, &str, u32, &str))| {
         let comma = if rest.is_empty() { "" } else { "," };

@@ -1,4 +1,5 @@
-//! An event that has finished without doing its job is a problem, and an event that is merely late or repeated is not.
+//! An event that has finished without doing its job is a problem, and an event that is merely late
+//! or repeated is not.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Decides when the demo gives up. A slow machine may take as long as it needs, provided that it keeps making progress.
+//! Decides when the demo gives up.
+//! A slow machine may take as long as it needs, provided that it keeps making progress.
 
 use std::time::{Duration, Instant};
 

@@ -15,7 +15,8 @@ use crate::objects::ObjectApi;
 
 /// How every library starts its refusal of a version or an action that it does not know.
 const NEWER_FORM: &str = "it has a newer form";
-/// The message with which a library of 0.1.2 refuses an expired signature. Later libraries also say how far off the clock is.
+/// The message with which a library of 0.1.2 refuses an expired signature.
+/// Later libraries also say how far off the clock is.
 const EXPIRED: &str = "the signature has expired; compare the clocks of Sekali and the application";
 /// How the only `reject` starts that a library gives for a handler's fault without naming it.
 const ROLLED_BACK: &str = "a handler has rolled back";
@@ -89,14 +90,16 @@ struct ResponseJson {
 }
 
 impl AppReply {
-    /// Returns why the result is not `done`. With the reason `destination_unavailable`, other events would fail too.
+    /// Returns why the result is not `done`.
+    /// With the reason `destination_unavailable`, other events would fail too.
     pub fn failure(&self) -> Option<&Failure> {
         self.result.as_ref().err()
     }
 
     /// Fails the message permanently if a fetched object was withheld from a handler.
     ///
-    /// The message then becomes a dead letter, which the operator can redrive once the effect has `accept_fetched`.
+    /// The message then becomes a dead letter, which the operator can redrive once the effect has
+    /// `accept_fetched`.
     pub(super) fn unless_withheld(mut self) -> Self {
         if !self.report.withheld.is_empty() {
             let problem = format!(
@@ -127,7 +130,8 @@ impl AppReply {
         self
     }
 
-    /// Reads the answer to the request with the receipt `key`. Anything but a library's answer to that request is a failure.
+    /// Reads the answer to the request with the receipt `key`.
+    /// Anything but a library's answer to that request is a failure.
     pub(crate) fn read(
         answer: Result<StoredAnswer, String>,
         key: &str,
@@ -168,7 +172,8 @@ fn foreign_answer_failure(answer: &StoredAnswer) -> Failure {
             Reason::HandlerFailed,
             "raise the size limit of its web server",
         ),
-        // This one event may have crashed the process. It must not hold up the other events, so the destination counts as available.
+        // This one event may have crashed the process.
+        // It must not hold up the other events, so the destination counts as available.
         500 => (Reason::HandlerFailed, "see the application's log"),
         408 | 429 | 501.. => (
             Reason::DestinationUnavailable,

@@ -1,11 +1,13 @@
-//! Summarizes in one line what an application's handlers did with an event. The line is stored with the event's message.
+//! Summarizes in one line what an application's handlers did with an event.
+//! The line is stored with the event's message.
 
 use sekali_model::error::storable;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::Reason;
 use sekali_model::text::spelling;
 
-/// How many edits still count as a typo. Most real event types differ more: `customer.created` and `customer.updated` by three.
+/// How many edits still count as a typo.
+/// Most real event types differ more: `customer.created` and `customer.updated` by three.
 const MAX_TYPOS: usize = 2;
 /// The words with which the parts of a summary begin. They are stored, so they never change.
 const HANDLED_BEFORE: &str = "handled before";
@@ -17,7 +19,8 @@ const NO_HANDLER: &str = "no handler matched";
 /// The words before the handlers that a receipt lacks. They are the last part of a summary.
 const NOT_RUN: &str = "not run, because they were added since:";
 
-/// Returns the summary of an event that the handlers have finished, and a reason if none of them ran.
+/// Returns the summary of an event that the handlers have finished, and a reason if none of them
+/// ran.
 pub fn summarize(report: &HandlerReport, event_type: &str) -> (Option<Reason>, String) {
     let parts: Vec<String> = [
         report.duplicate.then(|| HANDLED_BEFORE.to_owned()),
@@ -71,9 +74,11 @@ fn begins(part: &str, words: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
 }
 
-/// Recovers the result of [`summarize`] from the note of a forwarded event. Returns `None` if the note does not begin with a summary.
+/// Recovers the result of [`summarize`] from the note of a forwarded event.
+/// Returns `None` if the note does not begin with a summary.
 ///
-/// A forwarded event has no message in which the reason could be stored, so the reason is derived from the text again.
+/// A forwarded event has no message in which the reason could be stored, so the reason is derived
+/// from the text again.
 pub fn read_summary(note: &str) -> Option<(Option<Reason>, String)> {
     let is_summary = |part: &&str| {
         let known = [
@@ -91,8 +96,8 @@ pub fn read_summary(note: &str) -> Option<(Option<Reason>, String)> {
     (!parts.is_empty()).then(|| (reason_of(&parts), parts.join("; ")))
 }
 
-/// Splits a summary into its parts. Leaves out "handled before", unless that is the only part, so that the result is the same
-/// whether the handlers ran in this request or in an earlier one.
+/// Splits a summary into its parts. Leaves out "handled before", unless that is the only part, so
+/// that the result is the same whether the handlers ran in this request or in an earlier one.
 pub fn summary_parts(summary: &str) -> impl Iterator<Item = &str> {
     let is_alone = summary == HANDLED_BEFORE;
     let parts = summary.split("; ");
@@ -113,9 +118,11 @@ pub fn late_in(summary: &str) -> impl Iterator<Item = &str> {
         .flat_map(|names| names.trim().split(", "))
 }
 
-/// Finds the pattern that is closest to an event's type without matching it, at most `MAX_TYPOS` edits away.
+/// Finds the pattern that is closest to an event's type without matching it, at most `MAX_TYPOS`
+/// edits away.
 ///
-/// If a pattern has a `*`, only the part before it is compared: `checkout.sesion.*` is compared with `checkout.session.`.
+/// If a pattern has a `*`, only the part before it is compared: `checkout.sesion.*` is compared
+/// with `checkout.session.`.
 pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&'p String> {
     let typos = |pattern: &'p String| {
         let (written, meant) = match pattern.split_once('*') {

@@ -15,8 +15,8 @@ use crate::effect::{
 };
 
 impl Effect {
-    /// Validates the settings and creates the effect. The caller prefixes the error with the effect's configuration
-    /// path.
+    /// Validates the settings and creates the effect.
+    /// The caller prefixes the error with the effect's configuration path.
     pub fn new(config: &EffectSettings) -> Result<Self, String> {
         Self::from_settings(config, Edition::First)
     }
@@ -121,7 +121,8 @@ pub struct EffectSettings {
     pub on: BTreeMap<String, Vec<String>>,
     /// The column that holds the state, in the row that `table` and `key` name.
     pub column: Option<String>,
-    /// Whether the effect runs for stale events. By default, upserts and deletes do not, and all other kinds do.
+    /// Whether the effect runs for stale events.
+    /// By default, upserts and deletes do not, and all other kinds do.
     pub order: Option<EffectOrder>,
     /// The statement timeout. Defaults to `worker.effect_timeout`.
     pub timeout: Option<Span>,
@@ -161,7 +162,8 @@ predecessor! {
 pub struct ColumnConfig {
     /// The value sources, tried in order.
     pub from: FieldRefs,
-    /// Whether the column becomes NULL if no source has a value. Otherwise the event becomes a dead letter.
+    /// Whether the column becomes NULL if no source has a value.
+    /// Otherwise the event becomes a dead letter.
     pub optional: bool,
 }
 
@@ -254,8 +256,9 @@ fn value(ColumnConfig { from, optional }: ColumnConfig) -> ValueDefinition {
     ValueDefinition::new(from.into(), optional)
 }
 
-// A released type is deserialized as the engine's type, and then converted. It cannot hold the settings that were added
-// after its release. The patterns below name every field, so a new field does not compile until it is refused here.
+// A released type is deserialized as the engine's type, and then converted. It cannot hold the
+// settings that were added after its release. The patterns below name every field, so a new field
+// does not compile until it is refused here.
 
 fn column_config<E: de::Error>(value: ValueDefinition) -> Result<ColumnConfig, E> {
     let ValueDefinition {

@@ -1,9 +1,10 @@
-//! Declares the settings types of earlier releases. Programs may build them with struct literals, so they never get another field.
+//! Declares the settings types of earlier releases.
+//! Programs may build them with struct literals, so they never get another field.
 
 /// Declares a struct and its conversion into its successor.
 ///
-/// `without` lists the fields that only the successor has, which become `None`. If the type of a field differs in the successor,
-/// `=>` gives the expression that converts it.
+/// `without` lists the fields that only the successor has, which become `None`.
+/// If the type of a field differs in the successor, `=>` gives the expression that converts it.
 macro_rules! predecessor {
     (
         $name:ident of $successor:ident, without [$($added:ident),*] {

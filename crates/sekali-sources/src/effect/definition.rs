@@ -1,8 +1,9 @@
 //! An effect as written in the config file.
 //!
-//! [`EffectDefinition`] accepts the keys of all kinds. Serde's own tagged enums would buffer the table until they find
-//! `kind`, and an error would then lose its line number. Each kind takes its keys out of a copy of the definition. Any key that
-//! is left over does not apply to that kind, and is an error.
+//! [`EffectDefinition`] accepts the keys of all kinds. Serde's own tagged enums would buffer the
+//! table until they find `kind`, and an error would then lose its line number. Each kind takes its
+//! keys out of a copy of the definition. Any key that is left over does not apply to that kind, and
+//! is an error.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use super::kind::row::NoRow;
 use super::states::StatesDefinition;
 use super::value::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
 
-/// Declares [`EffectDefinition`] with the keys that only some kinds have. It also generates `leftover`, so that cannot miss a key.
+/// Declares [`EffectDefinition`] with the keys that only some kinds have.
+/// It also generates `leftover`, so that cannot miss a key.
 macro_rules! effect_definition {
     ($($key:ident: $type:ty,)*) => {
         /// One `[[source.effect]]`. The settings of each kind document the keys that it takes.
@@ -25,14 +27,16 @@ macro_rules! effect_definition {
         #[non_exhaustive]
         pub struct EffectDefinition {
             pub(crate) kind: EffectKindName,
-            /// The name in decisions and logs. By default it is derived from the action and its target.
+            /// The name in decisions and logs.
+            /// By default it is derived from the action and its target.
             pub(crate) name: Option<String>,
             /// The event types that the effect applies to (all by default). `*` matches any text.
             #[serde(default)]
             pub when: Vec<String>,
             /// A jq filter on the payload. The effect runs only if it is true.
             pub(crate) condition: Option<String>,
-            /// Whether the effect runs for stale events. By default, upserts, updates and deletes do not, and all other kinds do.
+            /// Whether the effect runs for stale events.
+            /// By default, upserts, updates and deletes do not, and all other kinds do.
             pub(crate) order: Option<EffectOrder>,
             /// The statement timeout. Defaults to `worker.effect_timeout`.
             pub(crate) timeout: Option<Span>,
@@ -53,7 +57,8 @@ macro_rules! effect_definition {
                 }
             }
 
-            /// Returns the first key that no kind has taken. An empty list or table, or `false`, counts as absent.
+            /// Returns the first key that no kind has taken.
+            /// An empty list or table, or `false`, counts as absent.
             fn leftover(&self) -> Option<&'static str> {
                 [$((stringify!($key), self.$key != <$type>::default())),*]
                     .into_iter()
@@ -135,7 +140,8 @@ impl EffectDefinition {
         Ok(settings)
     }
 
-    /// Derives a name from the effect's action and target, such as `upsert orders`. Attempt rows store it.
+    /// Derives a name from the effect's action and target, such as `upsert orders`.
+    /// Attempt rows store it.
     pub(super) fn default_name(&self) -> String {
         let kind = self.kind.name();
         if let Some(target) = self

@@ -1,10 +1,13 @@
-//! The `follow_states` of a message effect, which orders the events for an application's `latest` handlers by their states.
+//! The `follow_states` of a message effect, which orders the events for an application's `latest`
+//! handlers by their states.
 //!
-//! The source's preset says which objects have states and payment attempts, and where an event has them. This module reads those
-//! values from each event. `sekali_order` then decides which event the handlers end with, by the same rules as for a row with `states`.
+//! The source's preset says which objects have states and payment attempts, and where an event has
+//! them. This module reads those values from each event. `sekali_order` then decides which event
+//! the handlers end with, by the same rules as for a row with `states`.
 //!
-//! Example: attempt `a` of an order is paid, and a day later its attempt `b` expires. By time alone, a `latest` handler would end with
-//! the expiry. With `follow_states`, the paid attempt wins, so the handler ends with the payment.
+//! Example: attempt `a` of an order is paid, and a day later its attempt `b` expires. By time
+//! alone, a `latest` handler would end with the expiry. With `follow_states`, the paid attempt
+//! wins, so the handler ends with the payment.
 
 use std::sync::Arc;
 
@@ -29,9 +32,11 @@ use crate::mapping::Mapping;
     expecting = "write true, false, or { order_id = \"/path/of/the/id\" }"
 )]
 pub(crate) enum FollowDefinition {
-    /// `true` follows states, with the preset's id of the order. `false` does not, and silences the warning of `check`.
+    /// `true` follows states, with the preset's id of the order.
+    /// `false` does not, and silences the warning of `check`.
     Switch(bool),
-    /// Follows states, and says where events have the id of the order that their payment attempt belongs to.
+    /// Follows states, and says where events have the id of the order that their payment attempt
+    /// belongs to.
     ByOrder { order_id: ValueDefinition },
 }
 
@@ -43,7 +48,8 @@ pub(crate) struct FollowedObject {
     changed: Vec<String>,
     /// The patterns of the event types that delete the object.
     ended: Vec<String>,
-    /// Distinguishes the object from others that the same event types carry. It has a value only for this object.
+    /// Distinguishes the object from others that the same event types carry.
+    /// It has a value only for this object.
     condition: Option<ValueDefinition>,
     state: ValueDefinition,
     attempt: Option<ValueDefinition>,
@@ -53,7 +59,8 @@ pub(crate) struct FollowedObject {
 }
 
 impl FollowDefinition {
-    /// Lists the objects to follow. `is_sent` returns whether the effect sends any of an object's events.
+    /// Lists the objects to follow. `is_sent` returns whether the effect sends any of an object's
+    /// events.
     pub(super) fn objects(
         &self,
         payloads: &Payloads,
@@ -99,7 +106,8 @@ impl FollowDefinition {
     }
 }
 
-/// Creates an optional value from paths as a preset writes them. There, a path that starts with a dot is a jq filter.
+/// Creates an optional value from paths as a preset writes them.
+/// There, a path that starts with a dot is a jq filter.
 fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
     let parse = |path: &String| {
         if path.starts_with('.') {
@@ -125,11 +133,12 @@ impl FollowedObject {
         states: &PayloadStates,
         configured_order_id: Option<&ValueDefinition>,
     ) -> Result<Self, String> {
-        // The user's `order_id` says which payment attempts belong together, so it replaces the preset's only for an object that
-        // has attempts.
+        // The user's `order_id` says which payment attempts belong together, so it replaces the
+        // preset's only for an object that has attempts.
         //
-        // Example: with `{ order_id = "/metadata/order" }`, two payments that have the same value there are attempts at one order.
-        // If one is paid and the other fails later, the handlers end with the paid one.
+        // Example: with `{ order_id = "/metadata/order" }`, two payments that have the same value
+        // there are attempts at one order. If one is paid and the other fails later, the handlers
+        // end with the paid one.
         let entity_id = [ValuePath::Field(FieldRef::Event(EventField::EntityId))];
         let order_id = match configured_order_id {
             Some(configured) if states.attempt.is_some() => {
@@ -143,7 +152,8 @@ impl FollowedObject {
             _ => optional_preset_value(states.order_id.as_ref().or(object.key.as_ref()))?,
         };
 
-        // `select` has no output if the condition is false, so the value is missing for any other object.
+        // `select` has no output if the condition is false, so the value is missing for any other
+        // object.
         let condition = object
             .condition
             .as_ref()
@@ -166,10 +176,11 @@ impl FollowedObject {
         })
     }
 
-    /// Like [`Self::build`], for the event types that report the object in another form, with their own paths.
+    /// Like [`Self::build`], for the event types that report the object in another form, with their
+    /// own paths.
     ///
-    /// Returns `None` if the form is another object, or lacks the id of the order. Its events would then not reach the same
-    /// handlers and the same order.
+    /// Returns `None` if the form is another object, or lacks the id of the order.
+    /// Its events would then not reach the same handlers and the same order.
     fn of_form(
         name: &str,
         object: &PayloadObject,
@@ -199,7 +210,8 @@ impl FollowedObject {
 
     /// Returns whether the object's events need more than their usual sort keys.
     ///
-    /// They do not if there are no payment attempts to choose from, and the source already breaks ties by the object's state.
+    /// They do not if there are no payment attempts to choose from, and the source already breaks
+    /// ties by the object's state.
     pub(super) fn is_needed(&self, mapping: &Mapping) -> bool {
         self.attempt.is_some() || !mapping.orders_ties_by_state(&self.name)
     }
@@ -212,7 +224,8 @@ impl FollowedObject {
             .chain([&self.state])
     }
 
-    /// Reads the payment update that an event has for the destination `to`. Returns `None` if the event does not carry this object.
+    /// Reads the payment update that an event has for the destination `to`.
+    /// Returns `None` if the event does not carry this object.
     pub(super) fn plan(
         &self,
         reader: &ValueReader<'_, '_>,
@@ -240,10 +253,11 @@ impl FollowedObject {
             return Ok(None);
         }
 
-        // A deletion is ordered by its time alone, as for a row, so the state in its payload is not read.
+        // A deletion is ordered by its time alone, as for a row, so the state in its payload is not
+        // read.
         //
-        // Example: a subscription is deleted at 10:05, and its update of 10:00 arrives afterwards. The handlers end with the
-        // deletion, whichever states the two payloads have.
+        // Example: a subscription is deleted at 10:05, and its update of 10:00 arrives afterwards.
+        // The handlers end with the deletion, whichever states the two payloads have.
         let state = if is_deletion {
             None
         } else {
@@ -271,11 +285,12 @@ impl FollowedObject {
             entity_id: event.entity_id.clone(),
         };
 
-        // An empty id counts as none, and the event's entity is then the order. Otherwise all events without an id would be
-        // attempts at one order.
+        // An empty id counts as none, and the event's entity is then the order.
+        // Otherwise all events without an id would be attempts at one order.
         //
-        // Example: two buyers' payments both have "" as their order's id. One is paid, and the other fails. As one order, the paid
-        // one would win, and the `latest` handlers would skip the failure.
+        // Example: two buyers' payments both have "" as their order's id. One is paid, and the
+        // other fails. As one order, the paid one would win, and the `latest` handlers would skip
+        // the failure.
         let order_id = order_id.as_deref().filter(|id| !id.is_empty());
         Ok(HandlerStateUpdate::new(
             to.clone(),

@@ -1,4 +1,5 @@
-//! Finds the tables and columns that an effect writes, as far as its configuration shows. Triggers and functions are not followed.
+//! Finds the tables and columns that an effect writes, as far as its configuration shows.
+//! Triggers and functions are not followed.
 
 use sekali_db::{ChangeKind, is_same_table};
 
@@ -42,7 +43,8 @@ impl Effect {
             .chain(changes.map(|change| &*change.qualified))
     }
 
-    /// Returns whether the effect may write a column. If `column` is `None`, returns whether it may create or delete a row.
+    /// Returns whether the effect may write a column.
+    /// If `column` is `None`, returns whether it may create or delete a row.
     #[doc(hidden)]
     pub fn may_write(&self, table: &str, column: Option<&str>) -> bool {
         let is_column = |name: &str| column.is_some_and(|column| column.eq_ignore_ascii_case(name));
@@ -73,7 +75,8 @@ impl Effect {
         by_row || by_transition || by_statement
     }
 
-    /// Returns whether one of the effect's statements may give a value to the column that has this name and position in its table.
+    /// Returns whether one of the effect's statements may give a value to the column that has this
+    /// name and position in its table.
     #[doc(hidden)]
     pub fn sets_by_statement(&self, table: &str, column: &str, position: usize) -> bool {
         let mut statements = self.all_statements().flat_map(Statements::all);
@@ -85,7 +88,8 @@ impl Effect {
         })
     }
 
-    /// Lists the columns that the effect maps, and those that its `insert` statements fill with a parameter.
+    /// Lists the columns that the effect maps, and those that its `insert` statements fill with a
+    /// parameter.
     #[doc(hidden)]
     pub fn given_columns(&self) -> Vec<GivenColumn<'_>> {
         let mut given = Vec::new();

@@ -1,7 +1,9 @@
-//! Decides what an effect does with an imported object: whether it runs, and which of its columns describe that object.
+//! Decides what an effect does with an imported object: whether it runs, and which of its columns
+//! describe that object.
 //!
-//! `sekali import` reads an object from the provider's API, and wraps it in an envelope so that it looks like a webhook. Some values
-//! in that envelope are made up, and say nothing about the object.
+//! `sekali import` reads an object from the provider's API, and wraps it in an envelope so that it
+//! looks like a webhook. Some values in that envelope are made up, and say nothing about the
+//! object.
 
 use std::collections::BTreeSet;
 
@@ -18,30 +20,37 @@ use crate::mapping::Mapping;
 
 /// The tables and columns that an imported object must not write.
 ///
-/// The mask is stored as the context of the object's event, so that replays and rebuilds write the same.
+/// The mask is stored as the context of the object's event, so that replays and rebuilds write the
+/// same.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImportWriteMask {
     /// The tables that the object does not write.
     pub skipped_tables: BTreeSet<String>,
     /// The columns that keep their values, as `(table, column)`.
     pub kept_columns: BTreeSet<(String, String)>,
-    /// The tables in which the object only creates rows. A missing field has no stored value to clear there.
+    /// The tables in which the object only creates rows.
+    /// A missing field has no stored value to clear there.
     pub new_tables: BTreeSet<String>,
-    /// The tables whose rows were found right. The object becomes their origin, and does not write them.
+    /// The tables whose rows were found right.
+    /// The object becomes their origin, and does not write them.
     ///
-    /// A replay does not write them either, even if a column has been mapped since. The next import or a rebuild fills that.
+    /// A replay does not write them either, even if a column has been mapped since.
+    /// The next import or a rebuild fills that.
     ///
-    /// Nodes up to 0.1.4 ignore this field. That matters only if an import is killed between storing and applying the event, and such
-    /// a node takes it over. The node then writes the values that the rows already have, and records the same origins.
+    /// Nodes up to 0.1.4 ignore this field. That matters only if an import is killed between
+    /// storing and applying the event, and such a node takes it over. The node then writes the
+    /// values that the rows already have, and records the same origins.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub right_tables: BTreeSet<String>,
-    /// Whether the object had no difference to write. In a table that is mapped later, it then writes only its own rows.
+    /// Whether the object had no difference to write.
+    /// In a table that is mapped later, it then writes only its own rows.
     ///
-    /// Example: a customer's old, cancelled subscription is recorded today, and the active one came by webhook yesterday. If a table
-    /// of customers is mapped and rebuilt tomorrow, the cancelled one must not count as the latest.
+    /// Example: a customer's old, cancelled subscription is recorded today, and the active one came
+    /// by webhook yesterday. If a table of customers is mapped and rebuilt tomorrow, the cancelled
+    /// one must not count as the latest.
     ///
-    /// A renamed table counts as mapped later. So if other objects name its rows too, a rebuild lets a late webhook win there, until
-    /// the next import.
+    /// A renamed table counts as mapped later. So if other objects name its rows too, a rebuild
+    /// lets a late webhook win there, until the next import.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_only_recorded: bool,
 }
@@ -75,23 +84,27 @@ impl ImportWriteMask {
     }
 }
 
-/// Says which part of an imported event's body is the object, and which is the envelope that Sekali has put around it.
+/// Says which part of an imported event's body is the object, and which is the envelope that Sekali
+/// has put around it.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectForm {
     /// The pointer to the object.
     pub at: String,
     /// The pointers of the fields that may differ between two reads of the same state.
     pub volatile: Vec<String>,
-    /// The pointers of the envelope's other members. Those that are not volatile are derived from the object, such as its tenant.
+    /// The pointers of the envelope's other members.
+    /// Those that are not volatile are derived from the object, such as its tenant.
     pub members: Vec<String>,
-    /// Whether the event's type is derived from the object: from one of its fields, or from its deletion.
+    /// Whether the event's type is derived from the object: from one of its fields, or from its
+    /// deletion.
     pub has_type: bool,
 }
 
 impl ObjectForm {
     /// Returns whether a value would be the same in a webhook about the same state.
     ///
-    /// The whole object counts too, since it is compared without its [volatile fields](Self::volatile_fields).
+    /// The whole object counts too, since it is compared without its [volatile
+    /// fields](Self::volatile_fields).
     pub fn determines(&self, value: &ValueDefinition) -> bool {
         if value.is_whole_object(&self.at) {
             return true;
@@ -151,13 +164,15 @@ impl ObjectForm {
 impl ValueDefinition {
     /// Returns whether the value is the whole object, which events have at the pointer `at`.
     ///
-    /// That is never so if `at` is empty. The body of such a provider is a notification, and has other members than its API returns.
+    /// That is never so if `at` is empty.
+    /// The body of such a provider is a notification, and has other members than its API returns.
     pub fn is_whole_object(&self, at: &str) -> bool {
         let is_at = |path: &ValuePath| matches!(path.place(), Some(ValueSource::Body(own)) if own.to_string() == at);
         !at.is_empty() && self.lookup.is_none() && matches!(&self.from.0[..], [path] if is_at(path))
     }
 
-    /// Returns whether the value is a literal. Only an event's type then decides whether it is written.
+    /// Returns whether the value is a literal.
+    /// Only an event's type then decides whether it is written.
     pub fn is_constant(&self) -> bool {
         matches!(
             self.from.0.first().and_then(ValuePath::place),
@@ -167,9 +182,11 @@ impl ValueDefinition {
 }
 
 impl ValueReader<'_, '_> {
-    /// Returns whether the event is an imported object that has none of the fields that the value's jq filter reads.
+    /// Returns whether the event is an imported object that has none of the fields that the value's
+    /// jq filter reads.
     ///
-    /// For jq, a missing field is null. So the filter's output cannot show whether the field was cleared, or is not in the object.
+    /// For jq, a missing field is null.
+    /// So the filter's output cannot show whether the field was cleared, or is not in the object.
     pub(super) fn lacks_input(&self, value: &ValueDefinition) -> bool {
         let [ValuePath::Jq(filter)] = &value.from.0[..] else {
             return false;
@@ -220,7 +237,8 @@ fn reads_member(filter: &str, name: &str) -> bool {
     leading_paths(filter).any(|path| path.strip_prefix('.') == Some(name))
 }
 
-/// Lists a filter's paths into the body or into `$item`, each up to its first index. After a pipe, a path may start anywhere.
+/// Lists a filter's paths into the body or into `$item`, each up to its first index.
+/// After a pipe, a path may start anywhere.
 fn leading_paths(filter: &str) -> impl Iterator<Item = &str> {
     let start = filter.split('|').next().unwrap_or_default();
     start
@@ -246,7 +264,8 @@ impl Effect {
     /// Returns whether the effect runs for an imported object.
     ///
     /// Only an ordered row effect counts here.
-    /// [`Self::is_allowed`] decides about messages to an application's `latest` handlers. If its key names the event, the table is a log with a row for each event, and is not written.
+    /// [`Self::is_allowed`] decides about messages to an application's `latest` handlers. If its
+    /// key names the event, the table is a log with a row for each event, and is not written.
     ///
     /// `event_id` has the paths of an event's id.
     #[doc(hidden)]
@@ -262,7 +281,8 @@ impl Effect {
             .chain(parent)
             .flat_map(|key| key.values());
 
-        // An object shows only its present state, so it cannot meet a condition on what has changed.
+        // An object shows only its present state, so it cannot meet a condition on what has
+        // changed.
         let asks_for_change = self
             .condition()
             .is_some_and(|text| text.contains("previous_attributes"));
@@ -271,9 +291,11 @@ impl Effect {
             && !values.any(|value| value.paths().any(names_event))
     }
 
-    /// Returns whether the effect writes a table of a mirror: it has a row for each object, with the whole object in `data`.
+    /// Returns whether the effect writes a table of a mirror: it has a row for each object, with
+    /// the whole object in `data`.
     ///
-    /// Events have the object at the pointer `at`. A table that needs a lookup belongs to the application.
+    /// Events have the object at the pointer `at`.
+    /// A table that needs a lookup belongs to the application.
     #[doc(hidden)]
     pub fn writes_mirror(&self, at: &str) -> bool {
         let Some(row) = self.row().filter(|row| row.change() == RowChange::Upsert) else {
@@ -284,7 +306,8 @@ impl Effect {
         has_object && row.columns().all(|value| value.lookup.is_none())
     }
 
-    /// Returns whether the effect acts only if it changes a row itself. If an import has made that change, the effect does nothing.
+    /// Returns whether the effect acts only if it changes a row itself.
+    /// If an import has made that change, the effect does nothing.
     #[doc(hidden)]
     pub fn acts_on_change(&self) -> bool {
         self.transition().is_some()
@@ -293,7 +316,8 @@ impl Effect {
                 .is_some_and(|statements| statements.all().len() > 1)
     }
 
-    /// Finds the column that gets an object's id, which is at `path`. `is_entity` says whether that id is also the entity's id.
+    /// Finds the column that gets an object's id, which is at `path`.
+    /// `is_entity` says whether that id is also the entity's id.
     ///
     /// Returns a finder for the object's row, and the literals of the effect's key.
     /// The finder takes those literals, followed by the id.
@@ -333,7 +357,8 @@ impl Effect {
         ))
     }
 
-    /// Returns whether the event's `allowed_effects` let this effect run. It does not check the event's type.
+    /// Returns whether the event's `allowed_effects` let this effect run.
+    /// It does not check the event's type.
     #[doc(hidden)]
     pub fn is_allowed(&self, event: &ClaimedEvent, mapping: &Mapping) -> bool {
         let is_skipped = || {

@@ -1,6 +1,7 @@
 //! Keys and lookups, by which an effect identifies a row.
 //!
-//! A row's identity is its table and the values that the event has for the key. So it is known before any lookup has run.
+//! A row's identity is its table and the values that the event has for the key.
+//! So it is known before any lookup has run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +66,8 @@ impl ColumnLookup {
         })
     }
 
-    /// Returns the canonical text of a value that is looked up, so that two spellings of one value identify the same row.
+    /// Returns the canonical text of a value that is looked up, so that two spellings of one value
+    /// identify the same row.
     pub(super) async fn spell(
         &self,
         conn: &mut Conn<'_>,
@@ -89,7 +91,8 @@ impl ColumnLookup {
 /// For each value of a row or a statement, its lookup if it has one.
 pub type ColumnLookups = [Option<Arc<ColumnLookup>>];
 
-/// Lists the schema checks of lookups, each with the path of its setting. `names` has the setting of each value.
+/// Lists the schema checks of lookups, each with the path of its setting.
+/// `names` has the setting of each value.
 pub(super) fn lookup_checks(
     names: impl Iterator<Item = String>,
     lookups: &ColumnLookups,
@@ -151,7 +154,8 @@ impl RowKey {
             .map(|(_, value)| ColumnLookup::of(value))
             .collect::<Result<_, _>>()?;
 
-        // The shape sorts the columns by name, so that two effects with the same columns have the same shape.
+        // The shape sorts the columns by name, so that two effects with the same columns have the
+        // same shape.
         let mut sorted: Vec<usize> = (0..columns.len()).collect();
         sorted.sort_by_key(|index| columns[*index].0.to_ascii_lowercase());
         let names = sorted
@@ -175,7 +179,8 @@ impl RowKey {
         })
     }
 
-    /// Validates the `table` and `key` of an effect that generates no write, such as `sql`. Also returns a finder for the row.
+    /// Validates the `table` and `key` of an effect that generates no write, such as `sql`.
+    /// Also returns a finder for the row.
     pub(super) fn with_finder(
         table: &str,
         key: &BTreeMap<String, ValueDefinition>,
@@ -216,7 +221,8 @@ impl RowKey {
         )
     }
 
-    /// Identifies the row whose key is at the start of `cells`. Returns `None` if the whole key is null, since that names no row.
+    /// Identifies the row whose key is at the start of `cells`.
+    /// Returns `None` if the whole key is null, since that names no row.
     pub async fn identify(
         &self,
         conn: &mut Conn<'_>,
@@ -264,7 +270,8 @@ impl RowKey {
 
     /// Returns whether the key has one column, which is read from the same path as `value`.
     ///
-    /// `entity_id` lists the paths of the entity's id. Each of them counts as the same path as `event:entity_id`.
+    /// `entity_id` lists the paths of the entity's id.
+    /// Each of them counts as the same path as `event:entity_id`.
     pub(crate) fn is_read_like(&self, value: &ValueDefinition, entity_id: &[ValueSource]) -> bool {
         let [(_, key)] = &self.columns[..] else {
             return false;
@@ -272,7 +279,8 @@ impl RowKey {
         key.from == value.from || (is_entity_id(key, entity_id) && is_entity_id(value, entity_id))
     }
 
-    /// Returns whether a column of the key is the entity's id, so that no other entity names the row.
+    /// Returns whether a column of the key is the entity's id, so that no other entity names the
+    /// row.
     pub(super) fn names_entity(&self, entity_id: &[ValueSource]) -> bool {
         let mut values = self.columns.iter().map(|(_, value)| value);
         values.any(|value| is_entity_id(value, entity_id))

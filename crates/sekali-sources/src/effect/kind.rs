@@ -184,7 +184,8 @@ impl EffectAction {
     }
 }
 
-/// An effect with its values, ready to run. Each plan holds its own action, so the values cannot be used with another effect.
+/// An effect with its values, ready to run.
+/// Each plan holds its own action, so the values cannot be used with another effect.
 #[derive(Clone, Debug)]
 pub enum EffectPlan {
     /// One row.
@@ -202,7 +203,8 @@ pub enum EffectPlan {
 }
 
 impl EffectPlan {
-    /// Returns the key of the single row that the plan names, and cells that start with the values of that key.
+    /// Returns the key of the single row that the plan names, and cells that start with the values
+    /// of that key.
     pub fn named_row(&self) -> Option<(&RowKey, &[Cell])> {
         match self {
             Self::Row(row) => Some((&row.effect.key, &row.cells)),

@@ -1,7 +1,9 @@
-//! Detects a *mismatch*: an event that lacks the fields that its upserts and updates read, although none of them fails.
+//! Detects a *mismatch*: an event that lacks the fields that its upserts and updates read, although
+//! none of them fails.
 //!
-//! That usually means that the payload has another form than the effect expects. But a partial update lacks fields too, so the words
-//! in the event's type decide between the two. No jq filter runs here.
+//! That usually means that the payload has another form than the effect expects. But a partial
+//! update lacks fields too, so the words in the event's type decide between the two. No jq filter
+//! runs here.
 
 use sekali_db::Cell;
 use sekali_model::event::ClaimedEvent;
@@ -21,7 +23,8 @@ const BARE: [&str; 7] = [
 /// The rows that one event writes, each with its effect.
 type EventRows<'r> = [(&'r Effect, &'r PlannedRow)];
 
-/// Returns whether the planned values alone show that the event matches, so that its body need not be read again.
+/// Returns whether the planned values alone show that the event matches, so that its body need not
+/// be read again.
 pub fn clearly_matches(rows: &EventRows<'_>) -> bool {
     let deletes = rows
         .iter()
@@ -30,7 +33,8 @@ pub fn clearly_matches(rows: &EventRows<'_>) -> bool {
         || (!lacks_time(rows) && lacking_states(rows).is_empty() && lacking_fields(rows).is_empty())
 }
 
-/// Returns what the event lacks, if anything. If the source has no event types (`has_types`), any event may be a partial update.
+/// Returns what the event lacks, if anything.
+/// If the source has no event types (`has_types`), any event may be a partial update.
 pub fn row_mismatch(
     rows: &EventRows<'_>,
     event: &ClaimedEvent,
@@ -39,7 +43,8 @@ pub fn row_mismatch(
 ) -> Option<Detail> {
     let may_be_partial = !has_types || has_word(&event.event_type, &PARTIAL);
     let is_missing = |value: &ValueDefinition| {
-        // A partial update may omit a field, but it still has the object that would contain the field.
+        // A partial update may omit a field, but it still has the object that would contain the
+        // field.
         !(value.is_present(event, lookup) || (may_be_partial && has_parent(value, lookup)))
     };
     let all_missing =
@@ -85,7 +90,8 @@ fn lacks_time(rows: &EventRows<'_>) -> bool {
     })
 }
 
-/// Lists the fields that should have had a payment's state. The list is empty if any row got a state.
+/// Lists the fields that should have had a payment's state.
+/// The list is empty if any row got a state.
 fn lacking_states<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
     if rows
         .iter()
@@ -100,7 +106,8 @@ fn lacking_states<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
         .collect()
 }
 
-/// Lists the fields that the columns read. The list is empty if any column got information from the event.
+/// Lists the fields that the columns read.
+/// The list is empty if any column got information from the event.
 fn lacking_fields<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
     let has_information = |(effect, row): &(&Effect, &PlannedRow)| {
         columns(row).any(|(value, cell)| is_informative(effect, value, cell))
@@ -117,10 +124,12 @@ fn lacking_fields<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
 /// Returns whether a planned value shows that the event is one that the effect was written for.
 fn is_informative(effect: &Effect, value: &ValueDefinition, cell: &Cell) -> bool {
     match (&value.from.0[..], cell) {
-        // `false` from a filter shows nothing, because a comparison is also false if the payload lacks the field.
+        // `false` from a filter shows nothing, because a comparison is also false if the payload
+        // lacks the field.
         (_, Cell::Keep | Cell::Null) | ([ValuePath::Jq(_)], Cell::Bool(false)) => false,
         ([ValuePath::Jq(_)], _) => true,
-        // With `when = ["order.paid"]`, the event's type is the information, even if the column only gets a literal.
+        // With `when = ["order.paid"]`, the event's type is the information, even if the column
+        // only gets a literal.
         (
             [
                 ValuePath::Field(
@@ -133,7 +142,8 @@ fn is_informative(effect: &Effect, value: &ValueDefinition, cell: &Cell) -> bool
     }
 }
 
-/// Returns whether a value is a part of the body. The whole body does not count, because every event has it.
+/// Returns whether a value is a part of the body.
+/// The whole body does not count, because every event has it.
 fn is_field(value: &ValueDefinition) -> bool {
     value.reads_body() && !pointers(value).any(|pointer| pointer.tokens().is_empty())
 }
@@ -145,7 +155,8 @@ fn pointers(value: &ValueDefinition) -> impl Iterator<Item = &Pointer> {
     })
 }
 
-/// Returns whether the event has the object that would contain a field. Assumes so if the field's path is no JSON pointer.
+/// Returns whether the event has the object that would contain a field.
+/// Assumes so if the field's path is no JSON pointer.
 fn has_parent(value: &ValueDefinition, lookup: &FieldReader<'_>) -> bool {
     let parent = |pointer: &Pointer| {
         let parent = pointer.as_str().rsplit_once('/')?.0.parse().ok()?;
@@ -154,7 +165,8 @@ fn has_parent(value: &ValueDefinition, lookup: &FieldReader<'_>) -> bool {
     pointers(value).next().is_none() || pointers(value).any(|pointer| parent(pointer).is_some())
 }
 
-/// Returns whether a word of a type begins with one of these stems. `propertyChange` has "chang", but `credit` has no "edit".
+/// Returns whether a word of a type begins with one of these stems.
+/// `propertyChange` has "chang", but `credit` has no "edit".
 fn has_word(event_type: &str, stems: &[&str]) -> bool {
     let (bytes, lower) = (event_type.as_bytes(), event_type.to_ascii_lowercase());
     let mut found = stems.iter().flat_map(|stem| lower.match_indices(stem));

@@ -13,8 +13,8 @@ use super::kind::transition::PlannedTransition;
 use super::value::column::ValueDefinition;
 
 impl EffectPlan {
-    /// Returns the key by which the plan finds its rows, and cells that start with the values of that key. The rows of a list are
-    /// found by their parent.
+    /// Returns the key by which the plan finds its rows, and cells that start with the values of
+    /// that key. The rows of a list are found by their parent.
     fn key(&self) -> Option<(&RowKey, &[Cell])> {
         match self.list() {
             Some(list) => Some((&list.effect.parent, &list.parent)),
@@ -27,7 +27,8 @@ impl EffectPlan {
         Some(self.key()?.0.table())
     }
 
-    /// Lists the values by which the plan finds rows, each with the name of its column or parameter, and with its definition.
+    /// Lists the values by which the plan finds rows, each with the name of its column or
+    /// parameter, and with its definition.
     pub fn key_values(&self) -> Vec<(&str, &ValueDefinition, &Cell)> {
         let Some((key, cells)) = self.key() else {
             let compared = self.statements().map(PlannedStatements::compared);
@@ -67,7 +68,8 @@ impl EffectPlan {
         }
     }
 
-    /// Returns the effect and the cells of the plan's row, or of one element of its list. `shape` selects the list's form of key.
+    /// Returns the effect and the cells of the plan's row, or of one element of its list.
+    /// `shape` selects the list's form of key.
     pub fn row_values(&self, shape: &KeyShape, element: usize) -> Option<(&RowEffect, &[Cell])> {
         if let Some(list) = self.list() {
             return Some((

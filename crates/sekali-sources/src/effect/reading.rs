@@ -1,4 +1,5 @@
-//! Inspects what an effect finds in one event, without running the effect. `sekali test` and `sekali init` use this.
+//! Inspects what an effect finds in one event, without running the effect.
+//! `sekali test` and `sekali init` use this.
 
 use sekali_db::Cell;
 use sekali_model::event::ClaimedEvent;
@@ -52,7 +53,8 @@ impl Effect {
             Some((value.from.to_string(), is_found(value, &reader, &elements)?))
         };
         EffectValues {
-            // If the condition fails, the event becomes a dead letter. That is reported elsewhere, so it does not count as skipped.
+            // If the condition fails, the event becomes a dead letter.
+            // That is reported elsewhere, so it does not count as skipped.
             is_taken: self.matches_condition(&lookup.view).unwrap_or(true),
             values: self
                 .configured_values()
@@ -91,7 +93,8 @@ impl Effect {
         needed
     }
 
-    /// Returns whether the effect writes the newest state of something, so that running it again changes nothing.
+    /// Returns whether the effect writes the newest state of something, so that running it again
+    /// changes nothing.
     #[doc(hidden)]
     pub fn mirrors_state(&self) -> bool {
         let only_sets = self.statements().is_some_and(|statements| {
@@ -101,8 +104,8 @@ impl Effect {
         self.is_ordered() && (self.any_row().is_some() || only_sets)
     }
 
-    /// Returns whether the effect may write something other than the object's state to a column: the event's time,
-    /// its source, or a UUID.
+    /// Returns whether the effect may write something other than the object's state to a column:
+    /// the event's time, its source, or a UUID.
     #[doc(hidden)]
     pub fn gives_circumstance(&self, column: &str) -> bool {
         let varies = |path: &ValuePath| {
@@ -134,7 +137,8 @@ impl Effect {
             .chain(version)
     }
 
-    /// Returns whether a value is one of the sender's states, and is not in `paid`, `refunded` or `keep`. It then never guards a row.
+    /// Returns whether a value is one of the sender's states, and is not in `paid`, `refunded` or
+    /// `keep`. It then never guards a row.
     #[doc(hidden)]
     pub fn is_unpaid_state(&self, value: &str) -> bool {
         let is_in = |patterns: &[String]| {
@@ -163,7 +167,8 @@ impl Effect {
     }
 }
 
-/// Returns whether the event has a value. Returns `None` if that cannot be known, as for the field of an element of an empty list.
+/// Returns whether the event has a value.
+/// Returns `None` if that cannot be known, as for the field of an element of an empty list.
 fn is_found(
     value: &ValueDefinition,
     reader: &ValueReader<'_, '_>,
@@ -191,7 +196,8 @@ fn is_found(
 }
 
 impl EffectDefinition {
-    /// Returns a copy of the effect without the settings that could stop an event of its types from writing.
+    /// Returns a copy of the effect without the settings that could stop an event of its types from
+    /// writing.
     #[doc(hidden)]
     #[must_use]
     pub fn forced(&self) -> Self {

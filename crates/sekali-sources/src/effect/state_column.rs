@@ -1,12 +1,14 @@
 //! Finds the columns that an effect fills from its state.
 //!
-//! The application may write such a column too, so Sekali reads it before it writes the row. That is the column's guard.
+//! The application may write such a column too, so Sekali reads it before it writes the row.
+//! That is the column's guard.
 //!
-//! Example: the shop's return page has set `status` to PAID. Then an abandoned payment attempt expires. The guard sees PAID, and the
-//! row stays paid. Had `status` not been recognized here, the expiry would overwrite it.
+//! Example: the shop's return page has set `status` to PAID. Then an abandoned payment attempt
+//! expires. The guard sees PAID, and the row stays paid. Had `status` not been recognized here, the
+//! expiry would overwrite it.
 //!
-//! The configuration does not name these columns, so they are guessed from their paths, filters and names. [`blind_spot`] warns
-//! if the guess may be wrong.
+//! The configuration does not name these columns, so they are guessed from their paths, filters and
+//! names. [`blind_spot`] warns if the guess may be wrong.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,8 @@ pub(super) fn columns_of(
 ) -> Vec<String> {
     let mut names = Vec::new();
     for (name, column) in columns {
-        // Events never update an `insert_only` column, and a lookup stores a value of another table.
+        // Events never update an `insert_only` column, and a lookup stores a value of another
+        // table.
         let stores_each_value = column.policy.follows_order() && column.value.lookup.is_none();
         if stores_each_value && is_filled_from(name, &column.value.from.0, &state.from.0) {
             names.push(name.clone());
@@ -32,7 +35,8 @@ pub(super) fn columns_of(
     names
 }
 
-/// Returns whether the column `name` gets the state or a part of it. `column` and `state` are the paths of the two values.
+/// Returns whether the column `name` gets the state or a part of it.
+/// `column` and `state` are the paths of the two values.
 fn is_filled_from(name: &str, column: &[ValuePath], state: &[ValuePath]) -> bool {
     if column.iter().any(|path| state.contains(path)) {
         return true;
@@ -40,16 +44,18 @@ fn is_filled_from(name: &str, column: &[ValuePath], state: &[ValuePath]) -> bool
 
     // A filter can read the state without returning it, so the column's name has to decide.
     //
-    // Example: `.status == 1` in `is_paid` holds the state. `select(.status == 1).at` in `paid_at` does not.
+    // Example: `.status == 1` in `is_paid` holds the state.
+    // `select(.status == 1).at` in `paid_at` does not.
     if let [ValuePath::Jq(filter)] = column {
         return is_named_like_state(name) && reads_state(filter.text(), state);
     }
 
-    // The column may have one part of the state. But if the state has a fallback, only the fallback is essential, and that was
-    // compared above.
+    // The column may have one part of the state.
+    // But if the state has a fallback, only the fallback is essential, and that was compared above.
     //
     // Example: for the state `{/status}:{/payment_status}`, a column with either field counts. For
-    // `["{/transaction_status}:{/fraud_status}", "/transaction_status"]`, a column with `/fraud_status` does not.
+    // `["{/transaction_status}:{/fraud_status}", "/transaction_status"]`, a column with
+    // `/fraud_status` does not.
     match (column, state) {
         ([first_path, ..], [only_state_path]) => is_part_of(first_path, only_state_path),
         _ => false,
@@ -76,7 +82,8 @@ fn reads_state(filter: &str, state: &[ValuePath]) -> bool {
 const OVERWRITE_RISK: &str =
     "so a pending or failed attempt can overwrite a payment that your application has recorded";
 
-/// Describes why the guard may miss a payment that the application has recorded, or why the row may not show a refund.
+/// Describes why the guard may miss a payment that the application has recorded, or why the row may
+/// not show a refund.
 ///
 /// The text follows the effect's name in a warning. Returns `None` if no such risk is known.
 pub(super) fn blind_spot(
@@ -106,10 +113,12 @@ pub(super) fn blind_spot(
         }
 
         if let [path @ ValuePath::Jq(filter)] = column_paths {
-            // The guard knows a payment only by the values of `states.paid`, by the word "paid", or by true in a flag like `is_paid`.
+            // The guard knows a payment only by the values of `states.paid`, by the word "paid", or
+            // by true in a flag like `is_paid`.
             //
-            // Example: the filter turns "settlement" into "LUNAS", and the shop's return page writes LUNAS too. Unless that is
-            // in `states.paid`, an attempt that expires overwrites it.
+            // Example: the filter turns "settlement" into "LUNAS", and the shop's return page
+            // writes LUNAS too. Unless that is in `states.paid`, an attempt that expires overwrites
+            // it.
             let is_flag = name.to_ascii_lowercase().ends_with("paid");
             let returns_state = state_paths
                 .iter()
@@ -123,8 +132,8 @@ pub(super) fn blind_spot(
         } else if state_is_filter && !is_stored_whole && !states.refunded.is_empty() {
             // The state's filter may detect a refund from a field that this column does not get.
             //
-            // Example: a refunded Stripe charge has `refunded: true`, but its `status` is still "succeeded". A column with only
-            // `status` looks paid after the refund.
+            // Example: a refunded Stripe charge has `refunded: true`, but its `status` is still
+            // "succeeded". A column with only `status` looks paid after the refund.
             return Some(format!(
                 "fills {name} from only a part of the state, so a refund may read like a payment \
                  there; fill that column with the same jq filter as states.state"
@@ -134,7 +143,8 @@ pub(super) fn blind_spot(
     None
 }
 
-/// Describes a column that may hold the state, although [`columns_of`] has recognized none. Such a column has no guard.
+/// Describes a column that may hold the state, although [`columns_of`] has recognized none.
+/// Such a column has no guard.
 ///
 /// Example: the state is `/status`, and the column `status` is filled from `/other/status`.
 fn unrecognized_column(
@@ -158,16 +168,19 @@ fn unrecognized_column(
 
 /// Returns whether a filter seems to turn a paid state into a value that is not known to mean paid.
 ///
-/// `returns_state` says whether the filter passes on the states that it does not name, as with `else .status`.
+/// `returns_state` says whether the filter passes on the states that it does not name, as with
+/// `else .status`.
 fn hides_paid(filter: &str, returns_state: bool, states: &States) -> bool {
-    // If the filter names no paid state and passes on the rest, paid states reach the column unchanged.
+    // If the filter names no paid state and passes on the rest, paid states reach the column
+    // unchanged.
     let is_paid = |word: &str| states.paid.iter().any(|paid| matches_pattern(paid, word));
     if returns_state && !words(filter).any(is_paid) {
         return false;
     }
 
-    // A filter that names the sender's states seems to translate them. That is safe if the guard knows the result: either
-    // `states.paid` has a value that is not the sender's, or the filter has the word "paid", which the guard always knows.
+    // A filter that names the sender's states seems to translate them. That is safe if the guard
+    // knows the result: either `states.paid` has a value that is not the sender's, or the filter
+    // has the word "paid", which the guard always knows.
     let is_sender_state = |word: &str| {
         states
             .order
@@ -185,13 +198,15 @@ fn words(filter: &str) -> impl Iterator<Item = &str> {
     filter.split(|character: char| !character.is_alphanumeric() && character != '_')
 }
 
-/// Returns whether `part` is a field that the filter `whole` may return, or a field of the template `whole`.
+/// Returns whether `part` is a field that the filter `whole` may return, or a field of the template
+/// `whole`.
 fn is_part_of(part: &ValuePath, whole: &ValuePath) -> bool {
     let Some(place) = part.place() else {
         return false;
     };
 
-    // A filter is not parsed. It counts as returning a field if that directly follows `then`, `else` or `//`.
+    // A filter is not parsed. It counts as returning a field if that directly follows `then`,
+    // `else` or `//`.
     if let ValuePath::Jq(filter) = whole {
         let Some(field) = field_name(place) else {
             return false;

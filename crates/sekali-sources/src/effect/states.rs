@@ -1,6 +1,7 @@
 //! Validates the `states` of an upsert or update, and reads an event's payment attempt and state.
 //!
-//! The rules that choose between attempts and states are not here. They are in `sekali_order`, starting at [`States`].
+//! The rules that choose between attempts and states are not here.
+//! They are in `sekali_order`, starting at [`States`].
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,12 @@ use super::state_column::{blind_spot, columns_of};
 use super::value::ValueReader;
 use super::{ColumnDefinition, ValueDefinition};
 
-/// A longer text does not count as a state. This bounds what a sender can get stored with the row's origins.
+/// A longer text does not count as a state.
+/// This bounds what a sender can get stored with the row's origins.
 const MAX_STATE_BYTES: usize = 64;
 
-/// The `states` table in the config file. [`States`] documents `order`, `paid`, `refunded` and `failed`.
+/// The `states` table in the config file.
+/// [`States`] documents `order`, `paid`, `refunded` and `failed`.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StatesDefinition {
@@ -44,7 +47,8 @@ pub struct StateRule {
     attempt: Option<ValueDefinition>,
     /// The sender's states.
     pub states: States,
-    /// The columns that the effect fills from the state, and whose stored values can stop a write. See [`super::state_column`].
+    /// The columns that the effect fills from the state, and whose stored values can stop a write.
+    /// See [`super::state_column`].
     pub(super) guarded_columns: Vec<String>,
     pub(super) keep: Vec<String>,
     /// `None` if the file does not say, which acts like `false`.
@@ -54,7 +58,8 @@ pub struct StateRule {
 }
 
 impl StatesDefinition {
-    /// Validates the settings. `state_columns` are the columns that the effect fills from the state.
+    /// Validates the settings. `state_columns` are the columns that the effect fills from the
+    /// state.
     fn validate(&self, state_columns: &[String]) -> Result<(), String> {
         if self.order.is_empty() {
             return Err(
@@ -64,9 +69,11 @@ impl StatesDefinition {
             );
         }
 
-        // Without paid states, nothing would rank a payment above a newer attempt that is still pending.
+        // Without paid states, nothing would rank a payment above a newer attempt that is still
+        // pending.
         //
-        // Example: `a` is paid, and then `b` is opened. Both would count as pending, and the row would show the newer `b`.
+        // Example: `a` is paid, and then `b` is opened.
+        // Both would count as pending, and the row would show the newer `b`.
         if self.attempt.is_some() && self.paid.is_empty() {
             return Err(
                 "states.attempt needs states.paid, which says which payment attempt the row shows"
@@ -135,7 +142,8 @@ impl StateRule {
 
         // A guard costs a read of the row, and protects only payments and the values of `keep`.
         //
-        // Example: with only `order = ["sent", "delivered"]`, no stored value can stop a write, so the column is not read.
+        // Example: with only `order = ["sent", "delivered"]`, no stored value can stop a write, so
+        // the column is not read.
         let has_values_to_protect = !states.paid.is_empty() || !keep.is_empty();
         let guarded_columns = if has_values_to_protect {
             state_columns
@@ -163,9 +171,11 @@ impl StateRule {
         self.attempt.is_some()
     }
 
-    /// Describes an order's column in which a second payment event would replace what the shop has written after the first.
+    /// Describes an order's column in which a second payment event would replace what the shop has
+    /// written after the first.
     ///
-    /// `is_update` says whether the application creates the rows. Such rows are orders, and so are rows with payment attempts.
+    /// `is_update` says whether the application creates the rows.
+    /// Such rows are orders, and so are rows with payment attempts.
     pub(super) fn overwritten_value(&self, is_update: bool) -> Option<String> {
         let column = self.guarded_columns.first()?;
         let holds_orders = is_update || self.has_attempts();
@@ -184,7 +194,8 @@ impl StateRule {
         self.attempt.iter().chain([&self.state])
     }
 
-    /// Reads an event's state and payment attempt. Without `states.attempt`, all events of a row belong to one attempt.
+    /// Reads an event's state and payment attempt.
+    /// Without `states.attempt`, all events of a row belong to one attempt.
     pub(super) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedState, Failure> {
         let state = reader.setting("states.state", &self.state)?.into_text();
         let attempt = match &self.attempt {
@@ -198,16 +209,20 @@ impl StateRule {
     }
 }
 
-/// Returns a short digest that identifies a payment attempt among those of all sources. It is stored, so it must never change.
+/// Returns a short digest that identifies a payment attempt among those of all sources.
+/// It is stored, so it must never change.
 ///
-/// The digest covers the source, because two providers may use the same id for attempts at one order.
+/// The digest covers the source, because two providers may use the same id for attempts at one
+/// order.
 ///
-/// Example: attempt 1 at one provider is paid, and attempt 1 at another expires later. They are two attempts, so the row stays paid.
+/// Example: attempt 1 at one provider is paid, and attempt 1 at another expires later.
+/// They are two attempts, so the row stays paid.
 pub(super) fn attempt_digest(reader: &ValueReader<'_, '_>, id: Option<&str>) -> String {
     digest([Some(&*reader.event.source), id])[..16].to_owned()
 }
 
-/// Combines an attempt's digest with its state and the payment rank of that state. A text that is too long counts as no state.
+/// Combines an attempt's digest with its state and the payment rank of that state.
+/// A text that is too long counts as no state.
 pub(super) fn planned_state(
     states: &States,
     attempt: String,

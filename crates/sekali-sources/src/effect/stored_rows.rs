@@ -1,7 +1,9 @@
-//! Reads the rows that a user's table really has, and identifies them as effects do. It locks nothing.
+//! Reads the rows that a user's table really has, and identifies them as effects do.
+//! It locks nothing.
 //!
-//! If a key column has a lookup, the two differ: an effect identifies a row by the event's value, such as an email address, while the
-//! table stores the lookup's result, such as a customer's id. This module translates in both directions.
+//! If a key column has a lookup, the two differ: an effect identifies a row by the event's value,
+//! such as an email address, while the table stores the lookup's result, such as a customer's id.
+//! This module translates in both directions.
 
 use std::sync::Arc;
 
@@ -12,7 +14,8 @@ use sekali_verify::ValueSource;
 
 use super::{ColumnLookup, FieldRef, RowEffect, RowKey, ValuePath};
 
-/// Finds the rows that a table has for the parents of one list, including those that Sekali did not write.
+/// Finds the rows that a table has for the parents of one list, including those that Sekali did not
+/// write.
 #[derive(Debug)]
 pub struct ListReader {
     /// The list's upsert, in the form that suits the table.
@@ -22,7 +25,8 @@ pub struct ListReader {
     literals: Vec<Cell>,
     /// The lookups of the parent's columns, and then of the literals.
     lookups: Vec<Option<Arc<ColumnLookup>>>,
-    /// For each key column with a lookup, the reverse lookup, which finds the event's value from the stored one.
+    /// For each key column with a lookup, the reverse lookup, which finds the event's value from
+    /// the stored one.
     reversed: Vec<Option<RowFinder>>,
 }
 
@@ -95,7 +99,8 @@ impl ListReader {
 
     /// Returns the rows of `parents`, or at most `limit` rows. The parents must be distinct.
     ///
-    /// Each parent is given as the values that an event has for the parent's columns, before any lookup.
+    /// Each parent is given as the values that an event has for the parent's columns, before any
+    /// lookup.
     pub async fn rows(
         &self,
         conn: &mut Conn<'_>,
@@ -128,7 +133,8 @@ impl ListReader {
 }
 
 impl RowKey {
-    /// Reads `column` of a stored row. Returns `None` if the row does not exist, and null if it does and no column is given.
+    /// Reads `column` of a stored row.
+    /// Returns `None` if the row does not exist, and null if it does and no column is given.
     pub async fn read_stored(
         &self,
         conn: &mut Conn<'_>,
@@ -159,7 +165,8 @@ fn finders(lookups: &[Option<Arc<ColumnLookup>>]) -> Vec<Option<&RowFinder>> {
         .collect()
 }
 
-/// Replaces each value that has a finder with the finder's result. Returns `None` if any finder finds no row.
+/// Replaces each value that has a finder with the finder's result.
+/// Returns `None` if any finder finds no row.
 async fn translate(
     conn: &mut Conn<'_>,
     mut cells: Vec<Cell>,

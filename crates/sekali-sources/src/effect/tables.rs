@@ -41,7 +41,8 @@ fn ordered_table(name: &str, effects: &[Effect]) -> OrderedTable {
                 .any(|statements| statements.write_to(name).is_some())
     };
 
-    // Lists are not counted. Their key may gain the parent's columns, and then be the same as another effect's key.
+    // Lists are not counted. Their key may gain the parent's columns, and then be the same as
+    // another effect's key.
     let keys = effects
         .iter()
         .filter(|effect| effect.list().is_none())
@@ -102,13 +103,16 @@ pub struct WrittenTable {
     pub lists: Vec<Arc<ListEffect>>,
     /// Whether an effect may delete one of its rows.
     has_deletes: bool,
-    /// Whether an effect has `states`. Its rows then have stored origins, even if one entity writes them all.
+    /// Whether an effect has `states`.
+    /// Its rows then have stored origins, even if one entity writes them all.
     pub has_states: bool,
     /// Whether an upsert may lack a column that another event has.
     pub has_partial_upserts: bool,
-    /// For each row effect on the table, an upsert with that effect's key and the columns of all effects.
+    /// For each row effect on the table, an upsert with that effect's key and the columns of all
+    /// effects.
     widened: Vec<(Arc<RowEffect>, TableWriter)>,
-    /// For each single-row effect and each guarded column that it writes, the query that locks the row and reads that column.
+    /// For each single-row effect and each guarded column that it writes, the query that locks the
+    /// row and reads that column.
     guard_readers: Vec<(Arc<RowEffect>, RowFinder)>,
 }
 
@@ -133,7 +137,8 @@ impl WrittenTables {
         self.written.get(identity)
     }
 
-    /// Lists the guards of the columns that an effect writes, each with the query that locks the effect's row and reads that column.
+    /// Lists the guards of the columns that an effect writes, each with the query that locks the
+    /// effect's row and reads that column.
     pub fn guards<'t>(
         &'t self,
         row: &RowEffect,
@@ -257,7 +262,8 @@ impl WrittenTable {
             }
         }
 
-        // `keep_after_payment` needs the states of every effect on the column. Otherwise it would keep another provider's state.
+        // `keep_after_payment` needs the states of every effect on the column.
+        // Otherwise it would keep another provider's state.
         for rule in self.rows().filter_map(|row| row.states.as_ref()) {
             for column in &rule.guarded_columns {
                 let known = guards
@@ -280,8 +286,8 @@ impl WrittenTable {
 
     /// Returns an upsert with an effect's key and the columns of all effects.
     ///
-    /// Two writes need columns that the effect does not map: a late delete, which resets columns, and the insert of a row that also
-    /// gets the values of other events.
+    /// Two writes need columns that the effect does not map: a late delete, which resets columns,
+    /// and the insert of a row that also gets the values of other events.
     pub fn widened<'t>(&'t self, row: &'t RowEffect) -> &'t TableWriter {
         let found = self
             .widened
@@ -301,7 +307,8 @@ impl WrittenTable {
     }
 }
 
-/// Builds a reader for each column that an effect writes, and that the `states` of any effect guard.
+/// Builds a reader for each column that an effect writes, and that the `states` of any effect
+/// guard.
 fn guard_readers(
     row: &Arc<RowEffect>,
     all: &[&Arc<RowEffect>],
@@ -340,7 +347,8 @@ fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) ->
         .chain(base.version.clone())
         .collect();
 
-    // Messages say where a column's value comes from. The effect's own path is preferred to that of another effect.
+    // Messages say where a column's value comes from.
+    // The effect's own path is preferred to that of another effect.
     let value_source = |name: &String| {
         let writes = [base]
             .into_iter()

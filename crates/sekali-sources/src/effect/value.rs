@@ -54,8 +54,8 @@ pub(super) enum FoundValue<T> {
     Null,
     /// Nothing, because the object that would contain the field is null, or the list is too short.
     Cleared,
-    /// An `event:` field without a value, such as the version of an event that has none. It is null, but does not clear a column
-    /// that keeps its value if a field is missing.
+    /// An `event:` field without a value, such as the version of an event that has none.
+    /// It is null, but does not clear a column that keeps its value if a field is missing.
     Unset,
     /// The event does not have the field.
     Missing,
@@ -105,7 +105,8 @@ impl ValueProblem {
         }
     }
 
-    /// Converts the problem into the failure of its event. `subject` says what was read, such as `column email`.
+    /// Converts the problem into the failure of its event.
+    /// `subject` says what was read, such as `column email`.
     pub(crate) fn of(self, subject: &str, paths: &ValuePaths) -> Failure {
         let Self { reason, detail } = self;
         Failure {
@@ -182,7 +183,8 @@ impl<'r, 'a> ValueReader<'r, 'a> {
         }
     }
 
-    /// Reads a column's value. Returns [`Cell::Keep`] if `keep_if_missing` is set and the event omits an optional value.
+    /// Reads a column's value. Returns [`Cell::Keep`] if `keep_if_missing` is set and the event
+    /// omits an optional value.
     pub(super) fn column(
         &self,
         name: &str,
@@ -240,7 +242,8 @@ impl<'r, 'a> ValueReader<'r, 'a> {
 
     /// Reads the first path that has a value.
     ///
-    /// If none has, it returns the most definite finding of any path, in this order: `Null`, `Unset`, `Cleared`, `Missing`.
+    /// If none has, it returns the most definite finding of any path, in this order: `Null`,
+    /// `Unset`, `Cleared`, `Missing`.
     pub(super) fn first<T>(
         &self,
         paths: &ValuePaths,
@@ -301,7 +304,8 @@ impl<'r, 'a> ValueReader<'r, 'a> {
             return in_document(document, path, converter);
         }
 
-        // Headers that the source does not keep, and fields outside of a batch element, are stored in the event's context.
+        // Headers that the source does not keep, and fields outside of a batch element, are stored
+        // in the event's context.
         let context = self
             .event
             .context
@@ -360,7 +364,8 @@ impl<'r, 'a> ValueReader<'r, 'a> {
         }
     }
 
-    /// Returns what a filter sees: the inner message if there is one, and otherwise the event's document.
+    /// Returns what a filter sees: the inner message if there is one, and otherwise the event's
+    /// document.
     pub(super) fn document(&self) -> Cow<'a, [u8]> {
         match self.lookup.view.inner() {
             Some(inner) => inner.to_string().into_bytes().into(),
@@ -407,7 +412,8 @@ impl ValueDefinition {
         places.any(|place| matches!(place, Body(_) | Form(_) | Inner(_) | Key(_) | Xml(_)))
     }
 
-    /// Returns whether the event has the field or one of its fallbacks. A null or an unusable value counts.
+    /// Returns whether the event has the field or one of its fallbacks.
+    /// A null or an unusable value counts.
     pub fn is_present(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> bool {
         !matches!(
             ValueReader::new(event, lookup).first(&self.from, AsCell),
@@ -416,7 +422,8 @@ impl ValueDefinition {
     }
 }
 
-/// Collects values. If several cannot be read, the failure names them all, so that the user can fix them at once.
+/// Collects values. If several cannot be read, the failure names them all, so that the user can fix
+/// them at once.
 pub(super) fn read_all(
     values: impl Iterator<Item = Result<Cell, Failure>>,
 ) -> Result<Vec<Cell>, Failure> {
@@ -426,7 +433,8 @@ pub(super) fn read_all(
     for value in values {
         match (value, &mut failed) {
             (Ok(cell), _) => cells.push(cell),
-            // A filter did not finish. Stop here, because each further filter could take just as long.
+            // A filter did not finish. Stop here, because each further filter could take just as
+            // long.
             (Err(failure), _) if !failure.is_permanent => return Err(failure),
             (Err(failure), None) => failed = Some(failure),
             (Err(failure), Some(first)) => first.message.extend(["; ", &failure.message]),
@@ -470,7 +478,8 @@ fn instant(nanoseconds: i128) -> String {
 
 /// Returns whether an imported object came without a time.
 ///
-/// Such an object is ordered as if it were from the first day of 1970. That time must not be written to a column.
+/// Such an object is ordered as if it were from the first day of 1970.
+/// That time must not be written to a column.
 fn is_undated(position: &Position) -> bool {
     const DAY_NS: i64 = 86_400_000_000_000;
     position.is_import()

@@ -1,6 +1,8 @@
-//! The fixed headers of a forward or a destination. Requests need them to get past a login in front of the application.
+//! The fixed headers of a forward or a destination.
+//! Requests need them to get past a login in front of the application.
 //!
-//! Their values are secrets. They are added just before a request is sent, so they are never stored or signed.
+//! Their values are secrets. They are added just before a request is sent, so they are never stored
+//! or signed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -69,7 +71,8 @@ impl FixedHeaders {
         Ok(Self(Arc::new(headers)))
     }
 
-    /// Returns a forwarder that adds these headers. They replace a sender's stored headers of the same names.
+    /// Returns a forwarder that adds these headers.
+    /// They replace a sender's stored headers of the same names.
     pub fn added_to(&self, forwarder: Arc<dyn Forwarder>) -> Arc<dyn Forwarder> {
         if self.0.is_empty() {
             return forwarder;
@@ -80,10 +83,11 @@ impl FixedHeaders {
         })
     }
 
-    /// Replaces the headers' values in an answer with `***`. Error pages quote them, and answers are logged, stored and passed to
-    /// the sender.
+    /// Replaces the headers' values in an answer with `***`.
+    /// Error pages quote them, and answers are logged, stored and passed to the sender.
     ///
-    /// In a 2xx answer only credentials are hidden, because its data may legitimately contain the value of `X-Account-Id`.
+    /// In a 2xx answer only credentials are hidden, because its data may legitimately contain the
+    /// value of `X-Account-Id`.
     fn hide_in(&self, mut answer: StoredAnswer) -> StoredAnswer {
         let mut secrets: Vec<String> = self
             .0
@@ -91,7 +95,8 @@ impl FixedHeaders {
             .filter(|(name, _)| !answer.is_success() || is_login_header(name.as_str()))
             .flat_map(|(_, value)| quotable(value.to_str().unwrap_or_default()))
             .collect();
-        // Replace longer forms first. Otherwise replacing a token would break up the whole value that contains it.
+        // Replace longer forms first. Otherwise replacing a token would break up the whole value
+        // that contains it.
         secrets.sort_by_key(|form| Reverse(form.len()));
         let hide = |text: &str| {
             secrets
@@ -121,8 +126,8 @@ fn is_login_header(name: &str) -> bool {
 
 /// Lists the forms in which an answer may quote a value.
 ///
-/// It may quote the whole value, or only the token of `Bearer TOKEN` or `cookie=TOKEN`. Each may be unchanged, have its slashes
-/// escaped as in PHP's JSON, or be percent-encoded.
+/// It may quote the whole value, or only the token of `Bearer TOKEN` or `cookie=TOKEN`.
+/// Each may be unchanged, have its slashes escaped as in PHP's JSON, or be percent-encoded.
 fn quotable(value: &str) -> impl Iterator<Item = String> {
     let tokens = value.split([' ', '=', ';']).skip(1);
     tokens

@@ -1,7 +1,7 @@
 //! Finds events whose unsigned fields contradict their signed ones.
 //!
-//! Admission makes such an event a dead letter. Workers and the relay check again, because a node of an older release may have
-//! stored, redriven or applied the event.
+//! Admission makes such an event a dead letter. Workers and the relay check again, because a node
+//! of an older release may have stored, redriven or applied the event.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -17,14 +17,16 @@ impl Mapping {
         !self.rules.claims.is_empty()
     }
 
-    /// Names the fields of an event that contradict each other, if any do. It quotes none of the event's values.
+    /// Names the fields of an event that contradict each other, if any do.
+    /// It quotes none of the event's values.
     #[doc(hidden)]
     pub fn contradiction(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let mut claims = self.rules.claims.iter();
         claims.find_map(|claim| contradiction(claim, lookup))
     }
 
-    /// Like [`Self::contradiction`], for a stored event. It parses the body only if the source has claims.
+    /// Like [`Self::contradiction`], for a stored event.
+    /// It parses the body only if the source has claims.
     #[doc(hidden)]
     pub fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
         if !self.has_claims() {
@@ -34,9 +36,11 @@ impl Mapping {
     }
 }
 
-/// Checks one claim: if an unsigned field has one of the values of `when`, the signed field must have one of the values of `needs`.
+/// Checks one claim: if an unsigned field has one of the values of `when`, the signed field must
+/// have one of the values of `needs`.
 ///
-/// A field that cannot be read, such as a repeated key, counts against the event, because an application may read it differently.
+/// A field that cannot be read, such as a repeated key, counts against the event, because an
+/// application may read it differently.
 fn contradiction(claim: &Claim, lookup: &FieldReader<'_>) -> Option<String> {
     let makes_claim = |field: &&ValueSource| match lookup.scalar_at(field) {
         Ok(Some(value)) => is_listed(&claim.when, &value.as_text().trim().to_lowercase()),

@@ -26,7 +26,8 @@ impl Mapping {
 
     /// Returns the first value that is a usable id, and not a guest's.
     ///
-    /// With `["/customer", "/customer/id"]`, both `{"customer": 7}` and `{"customer": {"id": "7"}}` give `7`.
+    /// With `["/customer", "/customer/id"]`, both `{"customer": 7}` and `{"customer": {"id": "7"}}`
+    /// give `7`.
     #[doc(hidden)]
     pub fn customer_id(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let customers = &self.customers;
@@ -38,7 +39,8 @@ impl Mapping {
                 .any(|pattern| matches_pattern(pattern, text))
         };
 
-        // An event about the customer itself, such as `customers/update`, has the id in another place than an order does.
+        // An event about the customer itself, such as `customers/update`, has the id in another
+        // place than an order does.
         let is_about_customer = !customers.own_types.is_empty()
             && text(&self.rules.type_places)
                 .is_some_and(|event_type| is_among(&customers.own_types, &event_type));

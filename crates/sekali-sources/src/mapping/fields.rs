@@ -80,7 +80,8 @@ impl MappedFields<'_> {
 }
 
 impl Mapping {
-    /// Reads all mapped fields of an event. A field that is unusable becomes `None`, and is listed in `faults`.
+    /// Reads all mapped fields of an event.
+    /// A field that is unusable becomes `None`, and is listed in `faults`.
     #[doc(hidden)]
     pub fn find<'a>(&self, lookup: FieldReader<'a>, rules: &MatchedRules<'_>) -> MappedFields<'a> {
         let lookup = rules.reading(lookup);
@@ -172,7 +173,8 @@ impl Mapping {
         }
     }
 
-    /// Formats the error for the field that made an event a dead letter. It quotes none of the event's values.
+    /// Formats the error for the field that made an event a dead letter.
+    /// It quotes none of the event's values.
     #[doc(hidden)]
     pub fn explain(&self, fault: UnusableField, rules: &MatchedRules<'_>) -> String {
         let (name, places) = self.places(fault.key, rules);
@@ -186,7 +188,8 @@ impl Mapping {
     }
 }
 
-/// Returns the value that was read. If it is unusable, adds the reason to `faults` and returns `None`.
+/// Returns the value that was read.
+/// If it is unusable, adds the reason to `faults` and returns `None`.
 fn value_or_note<T>(
     read: Result<Option<T>, Reason>,
     key: MappedKey,

@@ -44,7 +44,8 @@ impl ActiveRules {
             if source_map.event_type.is_some() {
                 rule.event_type = None;
             }
-            // The tenant is part of an event's identity. So if the source maps the tenant itself, no rule may change how it is read.
+            // The tenant is part of an event's identity.
+            // So if the source maps the tenant itself, no rule may change how it is read.
             rule.quoted_headers &= source_map.scope.is_none();
 
             // A rule's version and time describe the rule's entity, so they are dropped with it.
@@ -139,7 +140,8 @@ impl ActiveRules {
 
     /// Returns the revision that a stored event is read with.
     ///
-    /// A source on revision 1 also tracks the entities of revision 2, so that the user can switch to it later.
+    /// A source on revision 1 also tracks the entities of revision 2, so that the user can switch
+    /// to it later.
     pub(crate) fn stored_revision(&self) -> Revision {
         self.revision.max(Revision::Second)
     }
@@ -163,7 +165,8 @@ impl ActiveRules {
 }
 
 impl<'r> MatchedRules<'r> {
-    /// Returns a reader that removes the quotes around header values, if one of these rules says so.
+    /// Returns a reader that removes the quotes around header values, if one of these rules says
+    /// so.
     pub(crate) fn reading<'a>(&self, lookup: FieldReader<'a>) -> FieldReader<'a> {
         FieldReader {
             view: lookup

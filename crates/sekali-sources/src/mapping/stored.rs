@@ -1,4 +1,5 @@
-//! Reads a stored event with the current rules. The event may have been stored under another revision, or by an earlier release.
+//! Reads a stored event with the current rules.
+//! The event may have been stored under another revision, or by an earlier release.
 
 use std::borrow::Cow;
 
@@ -19,7 +20,8 @@ const NEWEST_FIRST: [Revision; 4] = [
 ];
 
 impl Mapping {
-    /// Finds out what the preset's rules say about a stored event, and which entity it has under each revision.
+    /// Finds out what the preset's rules say about a stored event, and which entity it has under
+    /// each revision.
     #[doc(hidden)]
     pub fn read_stored(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> RemappedEvent {
         if self.rules.all.is_empty() || event.entity_id.is_empty() {
@@ -55,12 +57,14 @@ impl Mapping {
             entity_id: entity_id.into_owned(),
         };
 
-        // Find the rules that gave the event its entity. Admission may have used a later revision than the source has now.
+        // Find the rules that gave the event its entity.
+        // Admission may have used a later revision than the source has now.
         let stored_under = entities.iter().position(|entity| *entity == stored);
         let admission_rules =
             &rules_by_revision[stored_under.unwrap_or(rules_by_revision.len() - 1)];
 
-        // A greater index is an older revision. The event gets a new entity if it was stored under an older one, or under none.
+        // A greater index is an older revision.
+        // The event gets a new entity if it was stored under an older one, or under none.
         let current =
             NEWEST_FIRST.partition_point(|revision| *revision > self.rules.stored_revision());
         let new_entity = stored_under
@@ -110,7 +114,8 @@ impl Mapping {
 
     /// Copies those values from the `stored` event into `found` that cannot be read again.
     ///
-    /// Such a value came from the URL, the enclosing batch or a header that is named like a credential, and none of these is stored.
+    /// Such a value came from the URL, the enclosing batch or a header that is named like a
+    /// credential, and none of these is stored.
     #[doc(hidden)]
     pub fn keep_lost(
         &self,
@@ -153,13 +158,15 @@ impl Mapping {
         self.id_places().iter().any(is_lost)
     }
 
-    /// Returns whether an event's tenant may have come from a part of the request that is not stored.
+    /// Returns whether an event's tenant may have come from a part of the request that is not
+    /// stored.
     #[doc(hidden)]
     pub fn may_lose_tenant(&self) -> bool {
         self.scope.iter().any(is_lost)
     }
 
-    /// Returns the time that the event would get with the current rules, in nanoseconds UTC. Returns `None` if its body is gone.
+    /// Returns the time that the event would get with the current rules, in nanoseconds UTC.
+    /// Returns `None` if its body is gone.
     #[doc(hidden)]
     pub fn stored_time(&self, event: ClaimedEvent) -> Option<i64> {
         self.look(&headers::read(&event.headers), &event.body?, |lookup| {
@@ -184,8 +191,9 @@ impl Mapping {
     }
 }
 
-/// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
-/// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
+/// Reads a value again. Returns `stored` if the value may have come from a part of the request that
+/// is not stored: the URL, the enclosing batch, or a header named like a credential, such as
+/// `X-Event-Key`.
 fn read_again<'a>(
     lookup: &FieldReader<'a>,
     places: &[ValueSource],

@@ -69,7 +69,8 @@ impl<'a> FieldReader<'a> {
         Ok(None)
     }
 
-    /// Hashes a joined id that is too long. Length prefixes keep the boundaries between parts unambiguous.
+    /// Hashes a joined id that is too long.
+    /// Length prefixes keep the boundaries between parts unambiguous.
     fn joined_id(&self, pieces: &[Piece]) -> Result<String, Reason> {
         let parts = self.view.join(pieces).ok().flatten();
         let mut digest = Sha256::new();

@@ -1,4 +1,5 @@
-//! The table of a provider's thin event types. `scripts/event-types` generates it from the provider's SDK.
+//! The table of a provider's thin event types.
+//! `scripts/event-types` generates it from the provider's SDK.
 
 use std::sync::LazyLock;
 

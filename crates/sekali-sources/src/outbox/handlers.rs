@@ -14,7 +14,8 @@ use crate::app::{
 use crate::forward::{ForwardConfig, Forwarder, check_target, scoped_key};
 use crate::source::{IMPORTED, ORIGIN_HEADER, Source};
 
-/// The publisher of a destination with `kind = "app"`. Commands also reach the application of a forward through it.
+/// The publisher of a destination with `kind = "app"`.
+/// Commands also reach the application of a forward through it.
 #[derive(Clone)]
 pub struct Handlers {
     destination: String,
@@ -72,7 +73,8 @@ impl Handlers {
             event_id,
             ..
         } = &event.message;
-        // A rollback is a trial of the real forward. So it has a forward's key too, with which a handler may answer the sender.
+        // A rollback is a trial of the real forward.
+        // So it has a forward's key too, with which a handler may answer the sender.
         let forward_key = (self.is_forward && *action == LibraryAction::Rollback)
             .then(|| scoped_key(source, scope, event_id));
         let request = AppRequest {
@@ -93,7 +95,8 @@ impl Handlers {
         self.send_request(&self.request(event)).await
     }
 
-    /// Sends a message that belongs to no stored event, such as a test, and asks for the list of handlers.
+    /// Sends a message that belongs to no stored event, such as a test, and asks for the list of
+    /// handlers.
     pub async fn test(&self, message: Message) -> AppReply {
         let event = AppEvent::new(message, None);
         let request = AppRequest {
@@ -103,7 +106,8 @@ impl Handlers {
         self.send_request(&request).await
     }
 
-    /// Like [`Self::test`], but sends the message as an imported object, to learn whether the library supports imports.
+    /// Like [`Self::test`], but sends the message as an imported object, to learn whether the
+    /// library supports imports.
     pub async fn test_import(&self, mut message: Message) -> Result<AppReply, TooOld> {
         message
             .headers

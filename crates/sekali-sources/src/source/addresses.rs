@@ -1,7 +1,8 @@
-//! Lists of addresses as they are written in the config file: `["203.0.113.7", "10.0.0.0/8", "::1"]`.
+//! Lists of addresses as they are written in the config file:
+//! `["203.0.113.7", "10.0.0.0/8", "::1"]`.
 //!
-//! An IPv4-mapped address (`::ffff:10.0.0.1`), as a dual-stack socket reports it, counts as IPv4. Host names are not
-//! resolved.
+//! An IPv4-mapped address (`::ffff:10.0.0.1`), as a dual-stack socket reports it, counts as IPv4.
+//! Host names are not resolved.
 
 use std::fmt;
 use std::net::IpAddr;

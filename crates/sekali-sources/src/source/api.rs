@@ -79,8 +79,8 @@ pub struct ReconcileSettings {
     pub overlap: Span,
     /// Scheduled runs leave out events younger than this. The default is the preset's `lag`.
     pub margin: Option<Span>,
-    /// The event types that the endpoint subscribes to. `*` matches any text. A schedule fills a type that this does not
-    /// name only after its first webhook.
+    /// The event types that the endpoint subscribes to. `*` matches any text.
+    /// A schedule fills a type that this does not name only after its first webhook.
     pub types: Vec<String>,
     /// When Sekali took over this source. The default is when it received its first webhook.
     pub start: Option<jiff::Timestamp>,
@@ -88,7 +88,8 @@ pub struct ReconcileSettings {
     pub resend: bool,
     /// How long to wait for those deliveries.
     pub resend_wait: Span,
-    /// Further tenants whose logs are read, if the provider keeps a log for each. The tenants of stored events are always read.
+    /// Further tenants whose logs are read, if the provider keeps a log for each.
+    /// The tenants of stored events are always read.
     pub tenants: Vec<String>,
     /// How many pages one run reads. The next run continues there.
     pub max_pages: u32,

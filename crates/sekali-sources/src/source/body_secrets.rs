@@ -1,4 +1,5 @@
-//! Hides the secret that a sender puts into its bodies, also after its source was renamed or removed.
+//! Hides the secret that a sender puts into its bodies, also after its source was renamed or
+//! removed.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -15,10 +16,11 @@ static OF_PRESETS: LazyLock<BTreeSet<String>> =
 
 /// Returns a body without its sender's secret.
 ///
-/// `source_fields` names the fields that hold the secret. It is `None` if the source was removed from the configuration.
+/// `source_fields` names the fields that hold the secret.
+/// It is `None` if the source was removed from the configuration.
 ///
-/// A removed source's secret may still be valid, but its field is unknown. This then hides the secret fields of all
-/// presets, and those of the `configured` sources.
+/// A removed source's secret may still be valid, but its field is unknown.
+/// This then hides the secret fields of all presets, and those of the `configured` sources.
 #[doc(hidden)]
 pub fn hide_body_secret<'b, 'n>(
     body: &'b [u8],

@@ -1,4 +1,5 @@
-//! The settings of a source, as written in the config file, and their validation. Unknown keys are refused.
+//! The settings of a source, as written in the config file, and their validation.
+//! Unknown keys are refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,9 +44,11 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub path: Option<String>,
     /// The provider preset, which supplies defaults for the other settings.
     pub preset: Option<String>,
-    /// The preset's revision (1). Later revisions have corrections that change event types or entity ids.
+    /// The preset's revision (1). Later revisions have corrections that change event types or
+    /// entity ids.
     pub revision: Option<Revision>,
-    /// The set of defaults that applies to the source. In a config file, `edition` at the top sets it for all sources.
+    /// The set of defaults that applies to the source.
+    /// In a config file, `edition` at the top sets it for all sources.
     pub edition: Option<Edition>,
     /// The provider's environment, live or test, whose events the source runs. All by default.
     pub environment: Option<EnvironmentSetting>,
@@ -61,14 +64,16 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// Whether Sekali calls the confirmation URL of a handshake.
     #[serde(default)]
     pub confirm_handshakes: bool,
-    /// The URL that the sender calls, if it cannot be derived from the server's settings and the request.
+    /// The URL that the sender calls, if it cannot be derived from the server's settings and the
+    /// request.
     pub public_url: Option<String>,
     /// The addresses that deliveries may come from. All by default.
     pub allow_from: Option<Addresses>,
     /// How many requests with a wrong signature are stored for inspection.
     #[serde(default)]
     pub keep_rejected: u32,
-    /// Whether the sender repeats a delivery that was answered 503. The default is true, unless the preset says that it does not.
+    /// Whether the sender repeats a delivery that was answered 503.
+    /// The default is true, unless the preset says that it does not.
     pub sender_retries: Option<bool>,
     /// Must be true if the sender does not sign.
     #[serde(default)]
@@ -104,11 +109,13 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub batch: Option<Vec<Pattern>>,
     /// The conditions under which a delivery may be a batch.
     pub batch_when: Option<Vec<Condition>>,
-    /// Set to `false` to turn the replay guard off, if identical bodies with different ids are normal.
+    /// Set to `false` to turn the replay guard off, if identical bodies with different ids are
+    /// normal.
     pub replay_guard: Option<bool>,
     /// How an event with the same version as its entity is handled.
     pub equal_version: Option<EqualVersion>,
-    /// The order of event types with equal times, from lowest to highest rank. `*` matches any text.
+    /// The order of event types with equal times, from lowest to highest rank.
+    /// `*` matches any text.
     pub rank: Option<Vec<String>>,
     /// The tie-breaker for events with equal times and ranks that the sender's data does not order.
     pub tie: Option<Tie>,
@@ -126,7 +133,8 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// The retry policy.
     #[serde(default)]
     pub retry: RetryConfig,
-    /// How long an event waits for its own row, or for one that a foreign key needs (24h). With zero it is a dead letter at once.
+    /// How long an event waits for its own row, or for one that a foreign key needs (24h).
+    /// With zero it is a dead letter at once.
     pub wait_for_row: Option<Span>,
     /// The statuses and bodies of the answers.
     #[serde(default)]
@@ -139,8 +147,8 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// When a delivery is answered.
     #[serde(default)]
     pub mode: Mode,
-    /// With `mode = "sync"`, how long a request's lease lasts (5m). If its process dies, the event is taken over after
-    /// that.
+    /// With `mode = "sync"`, how long a request's lease lasts (5m).
+    /// If its process dies, the event is taken over after that.
     pub lease: Option<Span>,
     /// The application that gets the event and answers it; for `mode = "sync"`.
     pub forward: Option<ForwardSettings>,
@@ -165,7 +173,8 @@ impl<E> SourceDefinition<E> {
         Error::config(format!("source.{}.{field}", self.id), problem)
     }
 
-    /// Returns whether a delivery that is not stored is lost, because the sender does not repeat it.
+    /// Returns whether a delivery that is not stored is lost, because the sender does not repeat
+    /// it.
     #[doc(hidden)]
     pub fn loses_refused(&self) -> bool {
         let preset = self.preset.as_deref().and_then(Preset::find);
@@ -207,7 +216,8 @@ impl<E> SourceDefinition<E> {
         Ok(())
     }
 
-    /// Validates the settings that depend on nothing else: the id, the path, the public URL, the rate limit and the attempts.
+    /// Validates the settings that depend on nothing else: the id, the path, the public URL, the
+    /// rate limit and the attempts.
     pub(super) fn check_names(&self) -> Result<()> {
         let is_plain = |text: &str| {
             !text.is_empty()
@@ -282,8 +292,8 @@ impl<E> SourceDefinition<E> {
         Ok(())
     }
 
-    /// Returns the rule for equal versions. If versions are times, two changes can share one, so the default is to
-    /// break the tie instead of reporting a conflict.
+    /// Returns the rule for equal versions. If versions are times, two changes can share one, so
+    /// the default is to break the tie instead of reporting a conflict.
     pub(super) fn equal_version(&self) -> EqualVersion {
         let default = match self.map.version_is {
             Some(VersionIs::Time) => EqualVersion::TieBreak,
@@ -292,8 +302,8 @@ impl<E> SourceDefinition<E> {
         self.equal_version.unwrap_or(default)
     }
 
-    /// Returns the tie-breaker. If the provider's clock ticks in seconds, the default is arrival order, since ordering
-    /// by id would be wrong half of the time.
+    /// Returns the tie-breaker. If the provider's clock ticks in seconds, the default is arrival
+    /// order, since ordering by id would be wrong half of the time.
     pub(super) fn tie(&self, preset: Option<&Preset>) -> Tie {
         let default = match preset {
             Some(preset) if preset.clock.is_coarse() => Tie::Arrival,
@@ -302,7 +312,8 @@ impl<E> SourceDefinition<E> {
         self.tie.unwrap_or(default)
     }
 
-    /// Returns the tie-breakers that the user has configured. Call this before the preset's are merged in.
+    /// Returns the tie-breakers that the user has configured.
+    /// Call this before the preset's are merged in.
     pub(super) fn own_order(&self) -> ConfiguredTieBreakers {
         ConfiguredTieBreakers {
             has_rank: self.rank.is_some(),
@@ -310,7 +321,8 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    /// Returns whether the replay guard is on. Turning it on is an error if the source cannot support it.
+    /// Returns whether the replay guard is on.
+    /// Turning it on is an error if the source cannot support it.
     pub(super) fn replay_guard(&self, can_be_on: bool) -> Result<bool> {
         match self.replay_guard {
             Some(true) if !can_be_on => Err(self.error(
@@ -342,7 +354,8 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    /// Returns the preset's answers to special requests, unless the source describes an answer of its own.
+    /// Returns the preset's answers to special requests, unless the source describes an answer of
+    /// its own.
     pub(super) fn answer_forms(&self, preset: Option<&Preset>) -> &'static [AnswerForm] {
         let answer = &self.answer;
         let has_own_answer = answer.status.is_some()
@@ -368,7 +381,8 @@ impl<E> SourceDefinition<E> {
         self.effect.iter().enumerate().map(build).collect()
     }
 
-    /// Checks that `map` has the entity, version or time that the effects and the `order` settings need.
+    /// Checks that `map` has the entity, version or time that the effects and the `order` settings
+    /// need.
     pub(super) fn check_order(&self, effects: &[Effect], rules: &ActiveRules) -> Result<()> {
         let map = &self.map;
         let is_mapped = |places: &Option<ValueSources>| {

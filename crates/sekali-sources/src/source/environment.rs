@@ -1,7 +1,8 @@
 //! Keeps a provider's test events out of live tables, and its live events out of test tables.
 //!
-//! An event's *environment mark* is the field that says whether it is a test event. The mark is read whenever the event is planned,
-//! and the result is not stored. So a replay or a rebuild follows the current setting.
+//! An event's *environment mark* is the field that says whether it is a test event. The mark is
+//! read whenever the event is planned, and the result is not stored. So a replay or a rebuild
+//! follows the current setting.
 
 use std::sync::Once;
 
@@ -40,7 +41,8 @@ impl EnvironmentSetting {
     }
 }
 
-/// Makes a source log only the first event that it ignores. A live endpoint may get many, which would flood the log.
+/// Makes a source log only the first event that it ignores.
+/// A live endpoint may get many, which would flood the log.
 #[derive(Debug)]
 pub(super) struct FirstIgnored(Once);
 
@@ -130,7 +132,8 @@ impl Source {
         mark.at.0.iter().find_map(|place| mark.read(&value(place)?))
     }
 
-    /// Returns an event's environment if the source does not run events of it. An event without a mark always runs.
+    /// Returns an event's environment if the source does not run events of it.
+    /// An event without a mark always runs.
     #[doc(hidden)]
     pub fn excluded_environment(
         &self,
@@ -142,7 +145,8 @@ impl Source {
             .filter(|environment| *environment != only)
     }
 
-    /// Returns the environment of a body that holds one event, if the source does not run events of it.
+    /// Returns the environment of a body that holds one event, if the source does not run events of
+    /// it.
     #[doc(hidden)]
     pub fn excludes(&self, headers: &http::HeaderMap, body: &Bytes) -> Option<Environment> {
         self.only_environment()?;

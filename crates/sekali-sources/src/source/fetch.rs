@@ -1,7 +1,8 @@
 //! Validates `fetch = true`, and says which deliveries are notices.
 //!
-//! A *notice* is a delivery whose object has to be fetched from the provider's API. It is stored like an event, but runs no effect.
-//! A worker fetches the object, and the result is admitted as the event that the notice announced.
+//! A *notice* is a delivery whose object has to be fetched from the provider's API. It is stored
+//! like an event, but runs no effect. A worker fetches the object, and the result is admitted as
+//! the event that the notice announced.
 
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
@@ -38,7 +39,8 @@ pub const CREATED_HEADER: &str = "sekali-created";
 /// imported object, that node runs only `latest` handlers, though without their tasks.
 pub const CHANGED_BACK_HEADER: &str = "sekali-changed-back";
 
-/// What a notice announces. It is stored as the notice's context, because it may come from the URL, which is not stored.
+/// What a notice announces. It is stored as the notice's context, because it may come from the URL,
+/// which is not stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Notice {
     /// The kind of object. It is empty for a thin event that has none.
@@ -52,7 +54,8 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// Returns the id `(notice)<32 hex digits>` under which a notice is stored. That of a thin event is made from the event's id.
+    /// Returns the id `(notice)<32 hex digits>` under which a notice is stored.
+    /// That of a thin event is made from the event's id.
     pub fn stored_id(identity: impl AsRef<[u8]>) -> String {
         format!("(notice){}", hex::encode(&Sha256::digest(identity)[..16]))
     }
@@ -62,8 +65,8 @@ impl Notice {
         !self.object.is_empty()
     }
 
-    /// Returns the type and the id by which the provider knows what the notice announces. If it has sent nothing but an object's id,
-    /// those are the object's.
+    /// Returns the type and the id by which the provider knows what the notice announces.
+    /// If it has sent nothing but an object's id, those are the object's.
     pub fn type_and_id(&self) -> (&str, &str) {
         if self.event_type == "unknown" && self.has_object() {
             (&self.object, &self.id)
@@ -87,7 +90,8 @@ impl Notice {
 pub enum NoticeKind {
     /// An event like any other.
     Event,
-    /// An event that has its object, at a source that expects thin events. Admission makes it a dead letter.
+    /// An event that has its object, at a source that expects thin events.
+    /// Admission makes it a dead letter.
     FullEvent,
     /// A notice, and its tenant if that is not where the source's mapping reads it.
     Notice(Notice, Option<String>),
@@ -109,14 +113,16 @@ impl<E> SourceDefinition<E> {
         configured.or_else(|| Preset::find(self.preset.as_deref()?)?.rules().api.as_ref())
     }
 
-    /// Returns the description of the provider's objects. Call this before the preset's map is merged into the source's.
+    /// Returns the description of the provider's objects.
+    /// Call this before the preset's map is merged into the source's.
     pub(super) fn objects(&self) -> Result<ObjectApi> {
         let overrides = self.api.as_ref().and_then(|api| api.read.as_ref());
         let objects = ObjectApi::of(self.preset.as_deref(), overrides)
             .map_err(|problem| self.error("api.read", problem))?;
 
-        // With `own_events`, a response of the API is recognized as a duplicate of its webhook by the preset's event id. If the user
-        // maps another id without describing the API too, the two would be different events.
+        // With `own_events`, a response of the API is recognized as a duplicate of its webhook by
+        // the preset's event id. If the user maps another id without describing the API too, the
+        // two would be different events.
         let is_described = overrides.is_some_and(|keys| keys.contains_key("own_events"));
         if self.map.event_id.is_some()
             && objects.own_events.is_some()
@@ -133,7 +139,8 @@ impl<E> SourceDefinition<E> {
         Ok(objects)
     }
 
-    /// Refuses a `fetch` that cannot work. If the provider does not sign its notices and no secret is set, makes the source unsigned.
+    /// Refuses a `fetch` that cannot work.
+    /// If the provider does not sign its notices and no secret is set, makes the source unsigned.
     pub(super) fn settle_fetch(&mut self, objects: &ObjectApi) -> Result<()> {
         let problem = match &objects.fetch {
             _ if !self.fetches() => return Ok(()),
@@ -159,9 +166,11 @@ impl<E> SourceDefinition<E> {
         Err(self.error("fetch", problem))
     }
 
-    /// Refuses an effect that names only the types of bare notices, unless it writes rows in the order of events.
+    /// Refuses an effect that names only the types of bare notices, unless it writes rows in the
+    /// order of events.
     ///
-    /// The event that results from a notice has the type of the object's state, so such an effect would miss it.
+    /// The event that results from a notice has the type of the object's state, so such an effect
+    /// would miss it.
     fn check_bare_notice_types(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
         for (index, effect) in effects.iter().enumerate() {
             let when = effect.type_patterns();
@@ -230,18 +239,21 @@ impl<E> SourceDefinition<E> {
     }
 }
 
-/// Returns whether an effect runs the user's SQL for every event, as one that adds up payments does.
+/// Returns whether an effect runs the user's SQL for every event, as one that adds up payments
+/// does.
 fn is_ledger(effect: &Effect) -> bool {
     effect.statements().is_some() && !effect.is_ordered()
 }
 
 impl ObjectApi {
-    /// The end of an error for an effect or handler that runs for each event. It says why that gets no fetched object, and what to do.
+    /// The end of an error for an effect or handler that runs for each event.
+    /// It says why that gets no fetched object, and what to do.
     pub const LEDGER_ADVICE: &str = "but a fetched object shows its current state, so two events \
         of one checkout can both say that it is paid; record each purchase under the object's id, \
         then add accept_fetched = true to the effect";
 
-    /// Returns whether a thin event of these types may get a fetched object. Without any pattern, all types count.
+    /// Returns whether a thin event of these types may get a fetched object.
+    /// Without any pattern, all types count.
     pub fn fetches_for(&self, patterns: &[String]) -> bool {
         let deletes = |pattern| {
             self.objects
@@ -352,7 +364,8 @@ impl Source {
         }
     }
 
-    /// Warns of an `sql` effect that runs for a payment and again for its refunds. The fetched object may say "paid" each time.
+    /// Warns of an `sql` effect that runs for a payment and again for its refunds.
+    /// The fetched object may say "paid" each time.
     pub(super) fn repeated_by_refunds(&self) -> Vec<Warning> {
         let Some(FetchRules::Bare(_)) = self.fetch() else {
             return Vec::new();
@@ -384,7 +397,8 @@ impl Source {
     }
 }
 
-/// Returns whether an id can be that of such an object. The id may come from an unsigned request, so only short, plain ones pass.
+/// Returns whether an id can be that of such an object.
+/// The id may come from an unsigned request, so only short, plain ones pass.
 fn is_valid_id(object: &ObjectDescription, id: &str) -> bool {
     const MAX_LEN: usize = 64;
     (1..=MAX_LEN).contains(&id.len())

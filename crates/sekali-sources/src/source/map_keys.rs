@@ -82,7 +82,8 @@ impl<'de, E: Deserialize<'de>> Visitor<'de> for SourceVisitor<E> {
     }
 }
 
-/// Passes on a source's entries, but takes out `map`. Nothing is buffered, so an error still has its line number.
+/// Passes on a source's entries, but takes out `map`.
+/// Nothing is buffered, so an error still has its line number.
 struct WithoutMap<A> {
     entries: A,
     map: MapKeys,

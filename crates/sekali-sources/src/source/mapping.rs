@@ -75,7 +75,8 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    /// Returns how the preset names customers. The source's own `map.customer_id` replaces that for all events.
+    /// Returns how the preset names customers.
+    /// The source's own `map.customer_id` replaces that for all events.
     fn customers(&self, preset: Option<&Preset>) -> Customers {
         let mut customers = preset
             .map(|preset| preset.rules().customers.clone())

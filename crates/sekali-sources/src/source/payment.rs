@@ -1,4 +1,5 @@
-//! Reads the amount, currency and state of a stored event for display, from the fields that its preset describes.
+//! Reads the amount, currency and state of a stored event for display, from the fields that its
+//! preset describes.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +60,8 @@ impl<'s> PaymentReader<'s> {
                     let mut types = object.types();
                     types.any(|pattern| matches_pattern(pattern, event_type))
                 });
-                // An event may carry several objects, such as a refund and its payment. Prefer the one whose id is the event's entity.
+                // An event may carry several objects, such as a refund and its payment.
+                // Prefer the one whose id is the event's entity.
                 let object = carried
                     .filter_map(|object| Some((object, field(&lookup, object, &object.id)?)))
                     .min_by_key(|(_, id)| id != entity_id);
@@ -76,8 +78,8 @@ impl<'s> PaymentReader<'s> {
             })
     }
 
-    /// Lists the objects whose path no other object has. They can be recognized in any type of event, such as the payment in
-    /// Razorpay's `subscription.charged`.
+    /// Lists the objects whose path no other object has. They can be recognized in any type of
+    /// event, such as the payment in Razorpay's `subscription.charged`.
     fn objects_with_own_place(&self) -> impl Iterator<Item = &PayloadObject> {
         let all = || self.payloads.objects.values();
         all().filter(move |object| all().filter(|other| other.at == object.at).count() == 1)
@@ -118,8 +120,8 @@ impl<'s> PaymentReader<'s> {
         body: &[u8],
     ) -> Option<String> {
         let compute = |text: &str, filter: &Filter| {
-            // The placeholder of a hidden value is a text, which jq treats as true and as greater than any number.
-            // So the state is hidden too.
+            // The placeholder of a hidden value is a text, which jq treats as true and as greater
+            // than any number. So the state is hidden too.
             let reads_hidden = object.fields().any(|(name, _)| {
                 name.split('/').all(|step| text.contains(step))
                     && field(lookup, object, name).is_some_and(|value| value == HIDDEN)

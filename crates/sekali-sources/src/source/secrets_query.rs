@@ -1,7 +1,8 @@
 //! A source's `secrets_query`, which selects a secret for each tenant from the application's table.
 //!
-//! The URL names the tenant, and only that tenant's secrets can verify the request. This module validates the settings, and
-//! refuses those that cannot work without one secret for the whole source. `admit::tenant_secrets` runs the query.
+//! The URL names the tenant, and only that tenant's secrets can verify the request. This module
+//! validates the settings, and refuses those that cannot work without one secret for the whole
+//! source. `admit::tenant_secrets` runs the query.
 
 use std::borrow::Cow;
 
@@ -13,7 +14,8 @@ use sekali_verify::{RequestField, Scheme, ValueSource, tail_segment};
 
 use super::{Source, SourceDefinition};
 
-/// The most rows that the query may return. That is enough for 100,000 tenants, even if all of them rotate their secrets at once.
+/// The most rows that the query may return.
+/// That is enough for 100,000 tenants, even if all of them rotate their secrets at once.
 pub const MAX_SECRET_ROWS: usize = 200_000;
 /// How long the query may run. A sender waits for it, and few wait longer than ten seconds.
 const QUERY_TIMEOUT: Timeout = Timeout::seconds(5);
@@ -32,12 +34,14 @@ impl SecretsQuery {
     pub const NO_API: &str = "cannot be used with secrets_query, because each tenant has an account of its own, \
         and the one api.key could read only one of them";
 
-    /// Returns the tenant in the path after `/hooks/{source}/`. The source's mapping reads the same text as the tenant of the events.
+    /// Returns the tenant in the path after `/hooks/{source}/`.
+    /// The source's mapping reads the same text as the tenant of the events.
     pub fn tenant_in(&self, tail: &str) -> Option<String> {
         tail_segment(tail, self.tenant_segment).map(Cow::into_owned)
     }
 
-    /// Returns a path to put after `/hooks/{source}/` that names a tenant. Any segments before the tenant's are `-`.
+    /// Returns a path to put after `/hooks/{source}/` that names a tenant.
+    /// Any segments before the tenant's are `-`.
     pub fn tail_for(&self, tenant: &str) -> String {
         "-/".repeat(self.tenant_segment) + &url_encode(tenant)
     }
@@ -49,13 +53,15 @@ impl SecretsQuery {
 }
 
 impl<E> SourceDefinition<E> {
-    /// Validates `secrets_query`, if the source has one. Call this after the preset's settings are merged in.
+    /// Validates `secrets_query`, if the source has one.
+    /// Call this after the preset's settings are merged in.
     pub(super) fn secrets_query(&self) -> Result<Option<SecretsQuery>> {
         let Some(text) = &self.secrets_query else {
             return Ok(None);
         };
 
-        // The parser's own message could quote the query, which may have a key that decrypts the secrets.
+        // The parser's own message could quote the query, which may have a key that decrypts the
+        // secrets.
         let sql = Sql::parse(text, &[]).map_err(|_| {
             let problem = "write one query without parameters that selects all tenants, \
                 such as \"select id, webhook_secret from shops\"";
@@ -83,7 +89,8 @@ impl<E> SourceDefinition<E> {
         }))
     }
 
-    /// Refuses every way in which a request could be verified, or a handshake answered, without the tenant's secret.
+    /// Refuses every way in which a request could be verified, or a handshake answered, without the
+    /// tenant's secret.
     fn check_verification(&self, tenant_segment: usize) -> Result<()> {
         if !self.secrets.is_empty() {
             let problem = "cannot be used beside secrets_query, because such a secret would be valid for every tenant; \
@@ -140,13 +147,15 @@ impl<E> SourceDefinition<E> {
 impl Source {
     /// Returns the query for the tenants' secrets, if the source has one.
     ///
-    /// The source's own [verifier](Self::verifier) then has no secret, so [`Self::verify`] refuses every request.
+    /// The source's own [verifier](Self::verifier) then has no secret, so [`Self::verify`] refuses
+    /// every request.
     #[doc(hidden)]
     pub fn secrets_query(&self) -> Option<&SecretsQuery> {
         self.secrets_query.as_ref()
     }
 
-    /// Sets the tenant of all events, if the source has `secrets_query`. Samples need that, since they have no URL.
+    /// Sets the tenant of all events, if the source has `secrets_query`.
+    /// Samples need that, since they have no URL.
     #[doc(hidden)]
     #[must_use]
     pub fn assuming_tenant(mut self, tenant: &str) -> Self {

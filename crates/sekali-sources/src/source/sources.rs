@@ -68,7 +68,8 @@ impl Sources {
 
     /// Refuses `states.attempt` for a table in which any effect deletes rows.
     ///
-    /// A row shows only its winning payment attempt, and a delete could not bring back one of the others.
+    /// A row shows only its winning payment attempt, and a delete could not bring back one of the
+    /// others.
     fn check_attempts(&self) -> Result<()> {
         for source in self.iter() {
             for (index, effect) in source.effects.iter().enumerate() {

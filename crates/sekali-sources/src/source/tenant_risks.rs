@@ -1,10 +1,11 @@
 //! Warns if one tenant of a source with `secrets_query` could change another's data.
 //!
-//! A tenant knows its own secret, so it can sign any body. Only `event:scope` is proven by the signature. Every other value is
-//! the tenant's choice.
+//! A tenant knows its own secret, so it can sign any body.
+//! Only `event:scope` is proven by the signature. Every other value is the tenant's choice.
 //!
-//! Example: an effect updates the order whose `id` is in the body. Shop A signs a payment for order 7, which is shop B's, and
-//! order 7 is paid. With `key.shop_id = "event:scope"` beside the id, the event finds no row.
+//! Example: an effect updates the order whose `id` is in the body. Shop A signs a payment for order
+//! 7, which is shop B's, and order 7 is paid. With `key.shop_id = "event:scope"` beside the id, the
+//! event finds no row.
 
 use std::sync::Arc;
 
@@ -47,7 +48,8 @@ fn warning(effect: &str, risk: &str) -> Warning {
 
 /// Finds the lists whose rows are identified without the tenant, although `parent` has it.
 ///
-/// Only the table shows that. With `unique (sku)`, an event of one tenant would move another's row to its own parent.
+/// Only the table shows that. With `unique (sku)`, an event of one tenant would move another's row
+/// to its own parent.
 #[derive(Debug)]
 pub struct FindListsWithoutTenant(pub Arc<Source>);
 

@@ -1,8 +1,10 @@
-//! Says which type a thin event gets, and whether its object is fetched. Admission and `check` both ask this module.
+//! Says which type a thin event gets, and whether its object is fetched.
+//! Admission and `check` both ask this module.
 //!
-//! A thin type has a prefix, as in `v1.invoice.paid`. If the event is fetched, it loses that prefix, so effects read it like a full
-//! event. Otherwise it keeps its type and its body. Types are routing keys, so one that something takes with the prefix is not renamed
-//! for being fetchable.
+//! A thin type has a prefix, as in `v1.invoice.paid`. If the event is fetched, it loses that
+//! prefix, so effects read it like a full event. Otherwise it keeps its type and its body. Types
+//! are routing keys, so one that something takes with the prefix is not renamed for being
+//! fetchable.
 //!
 //! | the event's object | the event loses its prefix |
 //! | --- | --- |
@@ -84,7 +86,8 @@ impl Source {
         NoticeKind::Notice(notice, text(&thin.tenant))
     }
 
-    /// Returns the kind of a thin event's object. Its type is tried first, in case the provider has another name for that kind.
+    /// Returns the kind of a thin event's object.
+    /// Its type is tried first, in case the provider has another name for that kind.
     fn object_name(
         &self,
         thin: &ThinEvents,
@@ -108,7 +111,8 @@ impl Source {
                 || effects.any(|effect| !effect.matches(event_type));
         }
 
-        // A pattern is not enough. An upsert for `invoice.*` needs an invoice, and `invoice.upcoming` has none.
+        // A pattern is not enough. An upsert for `invoice.*` needs an invoice, and
+        // `invoice.upcoming` has none.
         let is_named = effects.any(|effect| effect.written_types().any(|own| own == full_type));
         let is_taken_as_sent =
             self.forward.is_some() || self.effects_for(event_type).next().is_some();
@@ -184,7 +188,8 @@ impl Source {
         known
     }
 
-    /// Lists the provider's thin types without their prefix, if the source fetches. Many of them have no full twin.
+    /// Lists the provider's thin types without their prefix, if the source fetches.
+    /// Many of them have no full twin.
     pub(super) fn unprefixed_thin_types(&self) -> Vec<String> {
         let Some(thin) = self.thin_events() else {
             return Vec::new();
@@ -197,7 +202,8 @@ impl Source {
             .collect()
     }
 
-    /// Warns of each type in `when` that no thin event gets, and of each whose object an effect would not find.
+    /// Warns of each type in `when` that no thin event gets, and of each whose object an effect
+    /// would not find.
     pub(super) fn thin_type_risks(&self) -> Vec<Warning> {
         let known = self.known_thin_types();
         let mut warnings = Vec::new();

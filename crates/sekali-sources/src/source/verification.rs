@@ -93,7 +93,8 @@ impl<E> SourceDefinition<E> {
     pub(super) fn with_preset(mut self, preset: &Preset) -> Self {
         self.map = self.map.or(&preset.map);
 
-        // If the user sets `tolerance`, it applies in both directions, so the preset's `tolerance_future` is not used.
+        // If the user sets `tolerance`, it applies in both directions, so the preset's
+        // `tolerance_future` is not used.
         self.tolerance_future = self.tolerance_future.or(match self.tolerance {
             None => preset.tolerance_future,
             Some(_) => None,
@@ -103,7 +104,8 @@ impl<E> SourceDefinition<E> {
         self.volatile = self.volatile.or_else(|| Some(preset.volatile.clone()));
         self.rank = self.rank.or_else(|| Some(preset.rank.clone()));
 
-        // The preset's conditions describe the preset's batches, so they do not apply to a `batch` of the user's.
+        // The preset's conditions describe the preset's batches, so they do not apply to a `batch`
+        // of the user's.
         self.batch_when = match self.batch {
             None => self.batch_when.or_else(|| Some(preset.batch_when.clone())),
             Some(_) => self.batch_when,
@@ -147,7 +149,8 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    /// Lists the names of the body fields in which the sender puts the secret. With GET, the query is the body.
+    /// Lists the names of the body fields in which the sender puts the secret.
+    /// With GET, the query is the body.
     #[doc(hidden)]
     pub fn body_secrets(&self) -> Vec<String> {
         let preset = self.preset.as_deref().and_then(Preset::find);

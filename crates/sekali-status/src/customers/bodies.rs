@@ -1,4 +1,5 @@
-//! Reads stored bodies, newest first, until a budget is spent. Bodies have no index, so this walks the inbox by sequence number.
+//! Reads stored bodies, newest first, until a budget is spent.
+//! Bodies have no index, so this walks the inbox by sequence number.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,7 +37,8 @@ pub struct EventBody {
 }
 
 impl EventBody {
-    /// Returns the customer that admission stored. If admission did not look for a customer, reads it from the body.
+    /// Returns the customer that admission stored.
+    /// If admission did not look for a customer, reads it from the body.
     pub fn customer(&self, sources: &Sources) -> Option<CustomerKey> {
         match &self.stored_id {
             Some(id) if id.is_empty() => None,
@@ -74,7 +76,8 @@ impl ReadBodies {
 }
 
 impl Transaction for ReadBodies {
-    /// The events, and how many of the sequence numbers were read. If the bodies are large, that is not all of them.
+    /// The events, and how many of the sequence numbers were read.
+    /// If the bodies are large, that is not all of them.
     type Output = (Vec<EventBody>, usize);
     const STEP: &'static str = STEP;
 
@@ -137,7 +140,8 @@ impl ScanBudget {
         bytes: usize::MAX,
     };
 
-    /// Deducts these events from the budget. A pruned or damaged body counts too, since looking for it costs as much.
+    /// Deducts these events from the budget.
+    /// A pruned or damaged body counts too, since looking for it costs as much.
     fn spend(&mut self, events: &[EventBody]) {
         let bodies = events.iter().filter_map(|event| event.body.as_ref());
         self.bytes = self.bytes.saturating_sub(bodies.map(Bytes::len).sum());
@@ -241,7 +245,8 @@ impl BodyScan {
                 );
             }
 
-            // The next window ends after the newest unread event, or where this window starts if all of it was read.
+            // The next window ends after the newest unread event, or where this window starts if
+            // all of it was read.
             budget.events -= len;
             self.seqs.end = rest.first().map_or(start, |unread| unread + 1);
         }
@@ -286,8 +291,8 @@ impl Transaction for NextWindow {
         };
         let start = seqs.start.max(newest + 1 - WINDOW_LEN);
 
-        // The columns are wrapped in `coalesce` and `length` so that the query planner scans by `seq`. In any other index, the
-        // events of the window are not next to each other.
+        // The columns are wrapped in `coalesce` and `length` so that the query planner scans by
+        // `seq`. In any other index, the events of the window are not next to each other.
         let mut sql = format!(
             "select seq from webhook_inbox where seq >= ? and seq <= ? and coalesce(source, '') in ({})",
             vec!["?"; sources.len()].join(", ")
@@ -313,7 +318,8 @@ impl Transaction for NextWindow {
     }
 }
 
-/// Reads where a scan stopped, given the range that it has not reached. Returns `None` if that range has no bodies anyway.
+/// Reads where a scan stopped, given the range that it has not reached.
+/// Returns `None` if that range has no bodies anyway.
 struct ReadStop(Range<i64>);
 
 impl Transaction for ReadStop {

@@ -55,7 +55,8 @@ impl Transaction for NewestEvents {
     }
 }
 
-/// Lists the customers that have this id in the given sources. Each tenant that uses the id is a separate customer.
+/// Lists the customers that have this id in the given sources.
+/// Each tenant that uses the id is a separate customer.
 pub(super) struct WithId {
     pub(super) id: String,
     pub(super) sources: Vec<String>,

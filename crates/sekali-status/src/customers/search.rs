@@ -25,7 +25,8 @@ const MAX_MATCHES: usize = 10;
     schemars(rename = "CustomerMatches")
 )]
 pub struct Matches {
-    /// The customers, each with the newest events. Their `looked_back` is null, since that of the search applies.
+    /// The customers, each with the newest events.
+    /// Their `looked_back` is null, since that of the search applies.
     pub customers: Vec<Timeline>,
     /// The newest events that have the address and no customer, such as a guest's payment.
     pub other_events: Vec<EventRow>,
@@ -38,7 +39,8 @@ pub struct Matches {
 }
 
 impl Matches {
-    /// Returns whether the text looks like an email address. A search for an address reads the bodies of all events.
+    /// Returns whether the text looks like an email address.
+    /// A search for an address reads the bodies of all events.
     pub fn is_address(text: &str) -> bool {
         text.split_once('@').is_some_and(|(name, domain)| {
             !name.is_empty() && domain.contains('.') && !domain.contains(['@', ':', '/'])
@@ -56,7 +58,8 @@ struct BodyMatch {
 }
 
 impl Viewer {
-    /// Finds the customers with an id or an address. With `look_from`, it continues where an earlier search stopped.
+    /// Finds the customers with an id or an address.
+    /// With `look_from`, it continues where an earlier search stopped.
     pub async fn search(
         &self,
         store: &Store,
@@ -147,7 +150,8 @@ impl Viewer {
         })
     }
 
-    /// Reads an event's customer, and checks whether the event matches the text. A private value never counts as a match.
+    /// Reads an event's customer, and checks whether the event matches the text.
+    /// A private value never counts as a match.
     fn match_body(&self, event: &EventBody, text: &str) -> Option<BodyMatch> {
         let (source, body) = (self.sources.get(&event.source)?, event.body.as_ref()?);
         let mut customer = event.customer(&self.sources);

@@ -44,17 +44,21 @@ pub struct Timeline {
     pub events: Vec<CustomerEvent>,
     /// The `before` of the next page. Null on the last page.
     pub next: Option<i64>,
-    /// How far the bodies of events without a stored customer id were read. Null if no further body can add to this page.
+    /// How far the bodies of events without a stored customer id were read.
+    /// Null if no further body can add to this page.
     pub looked_back: Option<LookedBack>,
-    /// The events that were found in their bodies. Pass them as `found` with `look_from`, to keep them on the page.
+    /// The events that were found in their bodies.
+    /// Pass them as `found` with `look_from`, to keep them on the page.
     pub found: Vec<i64>,
     /// The events that may be missing, because their bodies are damaged.
     pub damaged: Vec<i64>,
-    /// How many notices of the source and tenant are not fetched yet. A notice names no customer, so any of them may be this one's.
+    /// How many notices of the source and tenant are not fetched yet.
+    /// A notice names no customer, so any of them may be this one's.
     pub waiting_notices: i64,
 }
 
-/// An event of a customer. Its payment is null if the preset does not describe it, or the body was pruned.
+/// An event of a customer. Its payment is null if the preset does not describe it, or the body was
+/// pruned.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CustomerEvent {
@@ -69,7 +73,8 @@ pub struct CustomerEvent {
 }
 
 impl Viewer {
-    /// Reads a page of a customer's events. It reads a limited number of bodies, and reports where it stopped.
+    /// Reads a page of a customer's events.
+    /// It reads a limited number of bodies, and reports where it stopped.
     pub async fn timeline(&self, store: &Store, request: TimelineRequest) -> Result<Timeline> {
         let TimelineRequest {
             customer,
@@ -122,7 +127,8 @@ impl Viewer {
         })
     }
 
-    /// Builds a page of the newest `len` events among those from the index (`indexed`) and from bodies (`found`).
+    /// Builds a page of the newest `len` events among those from the index (`indexed`) and from
+    /// bodies (`found`).
     pub(super) async fn page(
         &self,
         store: &Store,
@@ -149,8 +155,8 @@ impl Viewer {
             0
         };
 
-        // If the id is a private value, `events` is empty. Then `next` and `found` must be empty too, because a sequence number
-        // would confirm that the id exists.
+        // If the id is a private value, `events` is empty. Then `next` and `found` must be empty
+        // too, because a sequence number would confirm that the id exists.
         let shown = events.iter().map(|shown| shown.event.seq);
         Ok(Timeline {
             source: customer.source,

@@ -52,7 +52,8 @@ pub async fn affected_rows(
         affected.push(AffectedRows { target, outcome });
     }
 
-    // If the event has run, the remaining effects were configured later, or its attempts are pruned.
+    // If the event has run, the remaining effects were configured later, or its attempts are
+    // pruned.
     let status = &history.event.status;
     if is_unfinished(status) || status == Status::Discarded.code() {
         affected.extend(targets.into_iter().map(|target| AffectedRows {
@@ -86,8 +87,8 @@ async fn read_targets(store: &Store, source: &Source, seq: i64) -> Result<Vec<Ef
 
 /// Returns the latest committed decision about each effect, unless an earlier one has applied it.
 ///
-/// Example: an event writes `users`. An effect for `teams` is added, and the event is replayed. That
-/// attempt skips `users` and writes `teams`, and the event has now written both.
+/// Example: an event writes `users`. An effect for `teams` is added, and the event is replayed.
+/// That attempt skips `users` and writes `teams`, and the event has now written both.
 fn decisions(history: &EventHistory) -> Vec<&Value> {
     let committed = history
         .attempts

@@ -1,4 +1,5 @@
-//! Formats and compares bodies for display. Numbers keep their exact digits, and private values are hidden.
+//! Formats and compares bodies for display.
+//! Numbers keep their exact digits, and private values are hidden.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -22,8 +23,8 @@ pub fn pretty(body: &[u8], private: &[Pointer]) -> String {
     }
 }
 
-/// Removes private values from a body for export or delivery. If there are private paths, a body that is not JSON is
-/// hidden entirely.
+/// Removes private values from a body for export or delivery.
+/// If there are private paths, a body that is not JSON is hidden entirely.
 pub fn without_private<'b>(body: &'b [u8], private: &[Pointer]) -> Cow<'b, [u8]> {
     if private.is_empty() {
         return Cow::Borrowed(body);
@@ -37,7 +38,8 @@ pub fn without_private<'b>(body: &'b [u8], private: &[Pointer]) -> Cow<'b, [u8]>
     }
 }
 
-/// Lists the first `limit` differences between two bodies, each as a path and two values. A missing value is empty.
+/// Lists the first `limit` differences between two bodies, each as a path and two values.
+/// A missing value is empty.
 pub fn differences(
     one: &[u8],
     other: &[u8],
@@ -74,7 +76,8 @@ pub fn differences(
     differing.map(row).collect()
 }
 
-/// Adds each leaf of a JSON value to `found`, with its path. An empty object or array is a leaf too.
+/// Adds each leaf of a JSON value to `found`, with its path.
+/// An empty object or array is a leaf too.
 fn collect_leaves(found: &mut Vec<(String, String)>, json: &Json<'_>, path: String) {
     match json {
         Json::Object(members) if !members.is_empty() => {

@@ -20,7 +20,8 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     Ok(Clock::System.now_ms().saturating_sub(back_ms))
 }
 
-/// Returns a suffix for the status of an event that did not arrive as a webhook, such as ` (imported)`.
+/// Returns a suffix for the status of an event that did not arrive as a webhook, such as
+/// ` (imported)`.
 pub fn origin_mark(event: &EventRow) -> &'static str {
     match event.origin {
         EventOrigin::Reconciled => " (reconciled)",
@@ -49,7 +50,8 @@ pub fn signature(event: &EventRow) -> &'static str {
     }
 }
 
-/// Formats the stored decision about an effect, such as `applied`, `applied, changed 2 rows` or `changed no row`.
+/// Formats the stored decision about an effect, such as `applied`, `applied, changed 2 rows` or
+/// `changed no row`.
 pub fn decision_text(decision: &Value) -> String {
     let word = decision["decision"].as_str().unwrap_or_default();
     let counts = decision["statement_rows"]
@@ -73,7 +75,8 @@ pub fn decision_text(decision: &Value) -> String {
     }
 }
 
-/// Formats the columns that a late event wrote, from the decision about an effect. Empty if it wrote all columns or none.
+/// Formats the columns that a late event wrote, from the decision about an effect.
+/// Empty if it wrote all columns or none.
 pub fn columns_note(decision: &Value) -> String {
     let names = decision["columns"].as_array().into_iter().flatten();
     match names.filter_map(Value::as_str).collect::<Vec<_>>() {

@@ -1,7 +1,7 @@
 //! Redacts stored rows before users see them.
 //!
-//! Errors and topics may quote a private value. Hashes are hidden too, because a short value can be guessed from a
-//! body's hash and the rest of the body.
+//! Errors and topics may quote a private value. Hashes are hidden too, because a short value can be
+//! guessed from a body's hash and the rest of the body.
 
 use sekali_db::Store;
 use sekali_db::error::Result;
@@ -68,7 +68,8 @@ pub async fn redact_rows(rows: &mut [EventRow], store: &Store, paths: &[Pointer]
     redact_errors(errors, store, paths).await
 }
 
-/// Removes private values from errors. Each error comes with the sequence number of the event that it may quote.
+/// Removes private values from errors.
+/// Each error comes with the sequence number of the event that it may quote.
 pub async fn redact_errors(
     mut errors: Vec<(i64, &mut Option<String>)>,
     store: &Store,
@@ -101,8 +102,8 @@ pub async fn redact_errors(
     Ok(())
 }
 
-/// Collects a body's private values. If the body was pruned, none are known, and a text keeps only the redaction that it got when
-/// it was stored.
+/// Collects a body's private values. If the body was pruned, none are known, and a text keeps only
+/// the redaction that it got when it was stored.
 fn private(body: Option<&[u8]>, paths: &[Pointer]) -> Private {
     body.map(|body| Private::of(body, paths))
         .unwrap_or_default()

@@ -1,9 +1,12 @@
-//! Reads the events that a provider's log has and the inbox lacks, and writes the commands that fill them in.
+//! Reads the events that a provider's log has and the inbox lacks, and writes the commands that
+//! fill them in.
 //!
-//! `webhook_missing` has the events, and an event stops counting as soon as the inbox has it. Their types are kept beside that table,
-//! in the `findings` of the source's row, so that older nodes can go on using the table as it is.
+//! `webhook_missing` has the events, and an event stops counting as soon as the inbox has it. Their
+//! types are kept beside that table, in the `findings` of the source's row, so that older nodes can
+//! go on using the table as it is.
 //!
-//! An event is of a *new type* if no webhook of its type had arrived by its time. Another endpoint may have handled it.
+//! An event is of a *new type* if no webhook of its type had arrived by its time.
+//! Another endpoint may have handled it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,7 +104,8 @@ impl Transaction for ReadMissing {
     }
 }
 
-/// Stores the types of events that were just added to `webhook_missing`, and forgets those of the events that have left it.
+/// Stores the types of events that were just added to `webhook_missing`, and forgets those of the
+/// events that have left it.
 ///
 /// Each event is given by its tenant and its id.
 pub async fn save_types<'e>(
@@ -141,7 +145,8 @@ pub struct MissingEvents {
     pub of_new_types: BTreeMap<String, Vec<UnarrivedEvent>>,
     /// The events that have left the provider's log, and that nobody has dismissed.
     pub expired: Vec<UnarrivedEvent>,
-    /// For each type, the time of the last event that another endpoint may have handled, whether that was dismissed or not.
+    /// For each type, the time of the last event that another endpoint may have handled, whether
+    /// that was dismissed or not.
     pub shared_until: BTreeMap<String, i64>,
     /// For each type, the time of the last such event that an operator has dismissed.
     pub dismissed_until: BTreeMap<String, i64>,
@@ -201,10 +206,12 @@ impl MissingEvents {
         move |scope, event_id| open.contains(&digest(scope, event_id))
     }
 
-    /// Says how to fill in the expected events. No command that it names fills an event of a new type.
+    /// Says how to fill in the expected events.
+    /// No command that it names fills an event of a new type.
     ///
-    /// Example: a `customer.updated` of Monday and an `invoice.paid` of Friday are missing. Until Wednesday, the old endpoint got
-    /// the invoices. One command from Monday on would pay those again, so `invoice.paid` gets its own, from Friday on.
+    /// Example: a `customer.updated` of Monday and an `invoice.paid` of Friday are missing. Until
+    /// Wednesday, the old endpoint got the invoices. One command from Monday on would pay those
+    /// again, so `invoice.paid` gets its own, from Friday on.
     pub fn advice_for_expected(&self) -> String {
         let mut first_missing = BTreeMap::new();
         for event in &self.expected {

@@ -1,4 +1,5 @@
-//! Finds the notice of a thin event. The event itself only says when its object was read, and not how or when it arrived.
+//! Finds the notice of a thin event.
+//! The event itself only says when its object was read, and not how or when it arrived.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -21,7 +22,8 @@ static NOTICE: Select = Select::new(
     &[Kind::Key, Kind::Key, Kind::Key],
 );
 
-/// Returns the notice of each event that is a thin one. An event is given by its source, its tenant and its id.
+/// Returns the notice of each event that is a thin one.
+/// An event is given by its source, its tenant and its id.
 pub(crate) async fn notices_of(
     conn: &mut Conn<'_>,
     events: &[[&str; 3]],

@@ -1,7 +1,8 @@
 //! Tracks the objects that show a change for which no event has run. An import finds them.
 //!
-//! An object stops being a problem when the lost events arrive after all, the provider's log rules them out, or an operator dismisses it. Repairing its row changes
-//! nothing, and neither does an event about a later change.
+//! An object stops being a problem when the lost events arrive after all, the provider's log rules
+//! them out, or an operator dismisses it. Repairing its row changes nothing, and neither does an
+//! event about a later change.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ pub struct UnhandledObject {
 pub struct LostEvents {
     /// All of these have to arrive.
     pub awaited: Vec<AwaitedEvent>,
-    /// The numbers of its events that were stored and ran nothing. Such an event counts as arriving when it is replayed.
+    /// The numbers of its events that were stored and ran nothing.
+    /// Such an event counts as arriving when it is replayed.
     pub ignored: Vec<i64>,
     /// The numbers of the events with an awaited type that it had when the loss was found. Any
     /// other one counts as arriving. `None` if an older release found the loss.
@@ -64,7 +66,8 @@ enum LossState {
 pub struct AwaitedEvent {
     /// It has one of these types.
     pub types: Vec<String>,
-    /// A digest of what it has changed, which tells it from a later loss of the same type. It is 0 if an older release found it.
+    /// A digest of what it has changed, which tells it from a later loss of the same type.
+    /// It is 0 if an older release found it.
     pub digest: i64,
     /// Set if the provider's API shows the very event, so that an import can run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,7 +108,8 @@ impl LostEvents {
         self.awaited.iter().filter_map(|lost| lost.shown.as_ref())
     }
 
-    /// Writes an array of the awaited types, which is all that older releases read. Its last element is the rest, as JSON.
+    /// Writes an array of the awaited types, which is all that older releases read.
+    /// Its last element is the rest, as JSON.
     fn to_column(&self) -> String {
         let mut elements =
             Vec::from_iter(self.awaited.iter().flat_map(|event| event.types.clone()));
@@ -141,7 +145,8 @@ impl LostEvents {
 }
 
 impl UnhandledObject {
-    /// Returns whether an event of its entity, with a type and a time in milliseconds UTC, may be one of those that were lost.
+    /// Returns whether an event of its entity, with a type and a time in milliseconds UTC, may be
+    /// one of those that were lost.
     pub fn may_have_lost(&self, event_type: &str, at_ms: i64) -> bool {
         let mut types = self.lost.awaited.iter().flat_map(|lost| &lost.types);
         at_ms <= self.found_at && types.any(|own| own == event_type)
@@ -173,7 +178,8 @@ impl UnhandledObject {
         };
         // An event about a later change is not the lost one.
         //
-        // Example: a partial refund is lost on Monday, and a second one arrives on Friday. The ledger still lacks the first.
+        // Example: a partial refund is lost on Monday, and a second one arrives on Friday.
+        // The ledger still lacks the first.
         let is_from_before =
             |event: &&SentEvent| event.occurred_at_ns <= Some(self.found_at * 1_000_000);
 
@@ -194,8 +200,8 @@ pub struct UnhandledFinding {
     pub after_seq: i64,
     /// What was lost.
     pub lost: LostEvents,
-    /// Whether the provider's log shows that nothing had to run. The finding is then stored as dismissed, so that it does not
-    /// become a problem when the log has forgotten that.
+    /// Whether the provider's log shows that nothing had to run. The finding is then stored as
+    /// dismissed, so that it does not become a problem when the log has forgotten that.
     pub is_explained: bool,
 }
 
@@ -364,7 +370,8 @@ async fn not_dismissed(
     Ok(objects.into_iter().zip(states).collect())
 }
 
-/// Deletes the objects whose events have arrived. Otherwise they would count as unhandled again once those events are pruned.
+/// Deletes the objects whose events have arrived.
+/// Otherwise they would count as unhandled again once those events are pruned.
 pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
     if conn.may("select", "webhook_unhandled").await.step(STEP)? {
         for (object, state) in not_dismissed(conn, &source.into()).await? {

@@ -1,7 +1,7 @@
 //! Records what an application's answers have shown about its handlers. It does no I/O.
 //!
-//! Each fact is the latest time at which something was seen. So two records merge by taking the later times, and it does not
-//! matter which node saw an answer, or which node writes first.
+//! Each fact is the latest time at which something was seen. So two records merge by taking the
+//! later times, and it does not matter which node saw an answer, or which node writes first.
 //!
 //! The records are stored as JSON, so the names of their fields must not change.
 
@@ -17,13 +17,15 @@ use serde::{Deserialize, Serialize};
 use super::missed::{Additions, MissedPeriod};
 use crate::watch::traffic::HOUR_MS;
 
-/// The most event types that are remembered for a source. There is a limit because senders choose the types.
+/// The most event types that are remembered for a source.
+/// There is a limit because senders choose the types.
 const MAX_TYPES: usize = 250;
-/// A handler may write outside its transaction for only some events, so one clean run proves nothing. It counts as fixed once it
-/// runs this long after its last such write.
+/// A handler may write outside its transaction for only some events, so one clean run proves
+/// nothing. It counts as fixed once it runs this long after its last such write.
 const OUTSIDE_WRITE_LASTS_MS: i64 = HOUR_MS;
 
-/// A handler that has kept appearing and disappearing for this long counts as missing, since a rolling deploy would be over.
+/// A handler that has kept appearing and disappearing for this long counts as missing, since a
+/// rolling deploy would be over.
 pub(super) const LONGEST_DEPLOY_MS: i64 = 10 * 60_000;
 /// A handler counts as steady again after this long without being absent from an answer.
 const STEADY_AFTER_MS: i64 = 60_000;
@@ -128,10 +130,11 @@ pub(super) struct HandlerRecord {
     bypassed_since: Option<i64>,
 }
 
-/// A period in which a handler was repeatedly absent from answers, with no gap longer than [`STEADY_AFTER_MS`].
+/// A period in which a handler was repeatedly absent from answers, with no gap longer than
+/// [`STEADY_AFTER_MS`].
 ///
-/// The time of the last match cannot show this. If only one of two processes has the handler, it has always run a moment ago, and
-/// still misses half of the events.
+/// The time of the last match cannot show this. If only one of two processes has the handler, it
+/// has always run a moment ago, and still misses half of the events.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct LossPeriod {
     first_at: i64,
@@ -185,7 +188,8 @@ impl HandlerRecord {
         (self.bypassed_since, self.bypassed_at) = (None, None);
     }
 
-    /// Returns whether the handler is gone, or keeps disappearing. `checked_at` is when all handlers of the type were last shown.
+    /// Returns whether the handler is gone, or keeps disappearing.
+    /// `checked_at` is when all handlers of the type were last shown.
     fn is_missing(self, checked_at: i64, now_ms: i64) -> bool {
         let is_gone = self.matched_at < checked_at
             && now_ms - self.matched_at >= timings::HANDLER_MISSING_AFTER.ms();
@@ -216,7 +220,8 @@ pub(crate) struct OutsideWriter<'m> {
 }
 
 impl ApplicationRecord {
-    /// Adds what an answer says about the application as a whole: its handlers, or the sources that it has handlers for.
+    /// Adds what an answer says about the application as a whole: its handlers, or the sources that
+    /// it has handlers for.
     pub(super) fn observe_listing(&mut self, report: &HandlerReport, now_ms: i64) {
         let ids = match &report.handlers {
             Some(handlers) => {
@@ -244,7 +249,8 @@ impl ApplicationRecord {
         let beside = report.beside.iter().map(|name| (name.clone(), now_ms));
         source.beside.extend(beside);
 
-        // The answer to a failed attempt does not name all handlers, and its `ran` may be left from an earlier attempt.
+        // The answer to a failed attempt does not name all handlers, and its `ran` may be left from
+        // an earlier attempt.
         if !handled.is_done {
             return;
         }
@@ -309,8 +315,9 @@ impl ApplicationRecord {
         missing
     }
 
-    /// Returns a handler's pattern that almost matches a type. If the list of handlers is newer than the type's last event, the list
-    /// decides, because the pattern may have been corrected since.
+    /// Returns a handler's pattern that almost matches a type. If the list of handlers is newer
+    /// than the type's last event, the list decides, because the pattern may have been corrected
+    /// since.
     pub(crate) fn typo_of(&self, source: &str, event_type: &str) -> Option<String> {
         let of_type = self.sources.get(source)?.types.get(event_type)?;
         match &self.listing {
@@ -365,7 +372,8 @@ impl ApplicationRecord {
         listed.any(|handler| handler.name == name && handler.kind == HandlerKind::After)
     }
 
-    /// Lists the handlers that write outside their event's transaction, unless an operator has dismissed that.
+    /// Lists the handlers that write outside their event's transaction, unless an operator has
+    /// dismissed that.
     pub(crate) fn beside(&self) -> Vec<OutsideWriter<'_>> {
         let mut found = Vec::new();
         for (source, record) in &self.sources {
@@ -384,8 +392,9 @@ impl ApplicationRecord {
 
     /// Lists the sources that have handlers and are not configured, with the time of that report.
     pub(crate) fn unknown_sources(&self, exists: impl Fn(&str) -> bool) -> Vec<(&str, i64)> {
-        // A library of 0.1.2 names its sources only when it gets an event of a source that it has no handlers for. Once that source
-        // has handlers, the library stops naming any. So the list is outdated if an unlisted source has had handlers since.
+        // A library of 0.1.2 names its sources only when it gets an event of a source that it has
+        // no handlers for. Once that source has handlers, the library stops naming any. So the list
+        // is outdated if an unlisted source has had handlers since.
         let is_current = |named: &&NamedSources| {
             let mut sources = self.sources.iter();
             sources.all(|(id, source)| named.ids.contains(id) || source.had_handlers_at <= named.at)
@@ -399,7 +408,8 @@ impl ApplicationRecord {
             .collect()
     }
 
-    /// Ends the problems of the handler or the unknown source with this name. Returns whether there were any.
+    /// Ends the problems of the handler or the unknown source with this name.
+    /// Returns whether there were any.
     pub(super) fn dismiss(&mut self, name: &str, exists: impl Fn(&str) -> bool) -> bool {
         let before = self.clone();
         if before
@@ -465,8 +475,8 @@ impl SourceRecord {
         self.limit_types();
     }
 
-    /// Treats a list of handlers as an answer about every known type. So a missing handler is noticed before the next event of its
-    /// type arrives.
+    /// Treats a list of handlers as an answer about every known type.
+    /// So a missing handler is noticed before the next event of its type arrives.
     fn apply_listing(&mut self, id: &str, listing: &HandlerListing) {
         for (event_type, of_type) in &mut self.types {
             of_type.checked_at = of_type.checked_at.max(listing.at);
@@ -483,7 +493,8 @@ impl SourceRecord {
             of_type.handlers.retain(is_of_interest);
         }
 
-        // A newer list ends the problem of a write outside the transaction, if it is `strict` or no longer has the handler.
+        // A newer list ends the problem of a write outside the transaction, if it is `strict` or no
+        // longer has the handler.
         let is_listed = |name: &str| {
             listing
                 .handlers
@@ -529,7 +540,8 @@ impl SourceRecord {
         }
     }
 
-    /// Forgets types until [`MAX_TYPES`] are left. Types without a handler go first, and the oldest first among equals.
+    /// Forgets types until [`MAX_TYPES`] are left.
+    /// Types without a handler go first, and the oldest first among equals.
     fn limit_types(&mut self) {
         while self.types.len() > MAX_TYPES {
             let types = self.types.iter();
@@ -549,7 +561,8 @@ impl EventTypeRecord {
             self.observe_handler(name, matched);
         }
 
-        // For a duplicate, `late` and `ran` are copied from its receipt. They say nothing about the handlers that exist now.
+        // For a duplicate, `late` and `ran` are copied from its receipt.
+        // They say nothing about the handlers that exist now.
         if !report.duplicate {
             for name in &report.late {
                 self.observe_handler(name, matched);
@@ -613,7 +626,8 @@ impl EventTypeRecord {
         record.add_losses(seen.losses);
     }
 
-    /// Records a loss for each absent handler. A loss has the time of the last match, so a long absence counts only once.
+    /// Records a loss for each absent handler.
+    /// A loss has the time of the last match, so a long absence counts only once.
     fn note_losses(&mut self) {
         for seen in self.handlers.values_mut() {
             let at = seen.matched_at;
@@ -665,7 +679,8 @@ mod tests {
 
     const LATER: i64 = HOUR_MS;
 
-    /// Merges answers about one type, each from a different node. Asserts that it does not matter which node writes first.
+    /// Merges answers about one type, each from a different node.
+    /// Asserts that it does not matter which node writes first.
     fn after(answers: &[Value]) -> ApplicationRecord {
         let of_node = |(answer, at): (&Value, i64)| {
             let handled = HandlerResults {

@@ -13,7 +13,8 @@ use super::{ApplicationId, ApplicationRecord, ConfiguredApplication};
 pub struct HandlerOverview {
     /// The application.
     pub id: ApplicationId,
-    /// When it last listed its handlers, in milliseconds UTC. If `None`, only the handlers that its answers named are known.
+    /// When it last listed its handlers, in milliseconds UTC.
+    /// If `None`, only the handlers that its answers named are known.
     pub listed_at: Option<i64>,
     /// Its handlers, by source and name.
     pub handlers: Vec<HandlerLine>,
@@ -30,7 +31,8 @@ pub struct HandlerLine {
     pub name: String,
     /// Its kind, if the application has listed the handler.
     pub kind: Option<HandlerKind>,
-    /// The type patterns that it is registered for. If it is not listed, the types that it was seen to match.
+    /// The type patterns that it is registered for.
+    /// If it is not listed, the types that it was seen to match.
     pub types: Vec<String>,
     /// The entries of `types` that no event has matched.
     pub unused_types: Vec<String>,
@@ -78,12 +80,12 @@ impl HandlerOverview {
     ) -> Self {
         let is_sent = |source: &str| all.iter().any(|other| other.gets_events_from(source));
 
-        // `health` gives a deploy some time before it reports a handler as missing. This list must not call an absent handler
-        // active, so it asks as if that time had passed.
+        // `health` gives a deploy some time before it reports a handler as missing.
+        // This list must not call an absent handler active, so it asks as if that time had passed.
         let missing = record.missing(now_ms + timings::HANDLER_MISSING_AFTER.ms());
 
-        // One process may serve several destinations, and lists all of its handlers to each. Leave out the handlers whose source
-        // sends only to another destination.
+        // One process may serve several destinations, and lists all of its handlers to each.
+        // Leave out the handlers whose source sends only to another destination.
         let mut handlers = lines(application, record);
         handlers
             .retain(|line| application.gets_events_from(&line.source) || !is_sent(&line.source));

@@ -50,7 +50,8 @@ impl Transaction for MergeApplicationRecords {
     }
 }
 
-/// Dismisses the problems of handlers and unknown sources. Fails if one of the names has no problem.
+/// Dismisses the problems of handlers and unknown sources.
+/// Fails if one of the names has no problem.
 pub struct DismissHandlers {
     /// The applications that have the problems.
     pub applications: Vec<ApplicationId>,
@@ -109,7 +110,8 @@ fn key(id: &ApplicationId) -> [Value<'_>; 2] {
     .map(Value::Text)
 }
 
-/// Locks an application's row and reads it. The lock is taken with an upsert, which also creates a missing row.
+/// Locks an application's row and reads it.
+/// The lock is taken with an upsert, which also creates a missing row.
 pub(super) async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationRecord> {
     const STEP: &str = MergeApplicationRecords::STEP;
     const ONE: &str =

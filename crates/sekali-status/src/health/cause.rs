@@ -1,10 +1,13 @@
-//! Classifies a stored error, to say why a destination or a forward's application did not accept an event.
+//! Classifies a stored error, to say why a destination or a forward's application did not accept an
+//! event.
 //!
-//! The verdict, alerts, `doctor` and `destinations test` all use this. A cause keeps only numbers and a handler's name from the error,
-//! so an alert can name the cause without quoting the destination. [`RequestError`] parses the messages that Sekali writes, and this
-//! module parses those of the libraries and the operating system.
+//! The verdict, alerts, `doctor` and `destinations test` all use this. A cause keeps only numbers
+//! and a handler's name from the error, so an alert can name the cause without quoting the
+//! destination. [`RequestError`] parses the messages that Sekali writes, and this module parses
+//! those of the libraries and the operating system.
 //!
-//! To add a cause, also reproduce it in the server's test `incidents/causes.rs`. That test keeps messages and parsers in step.
+//! To add a cause, also reproduce it in the server's test `incidents/causes.rs`.
+//! That test keeps messages and parsers in step.
 
 use std::fmt;
 
@@ -31,11 +34,13 @@ pub enum FailureCause {
     ConnectionFailed,
     /// The TLS handshake failed.
     Tls,
-    /// The destination did not answer in time. Has the names of the handlers that match the event, as far as they are known.
+    /// The destination did not answer in time.
+    /// Has the names of the handlers that match the event, as far as they are known.
     Timeout(Vec<String>),
     /// The library found the signature wrong.
     OtherSecret,
-    /// The signed time was refused. The application's clock is this many seconds ahead, if that is known.
+    /// The signed time was refused. The application's clock is this many seconds ahead, if that is
+    /// known.
     Clock(Option<i64>),
     /// The library got a request without its signature.
     NotForHandlers,
@@ -83,7 +88,8 @@ impl FailureCause {
         }
 
         let Some(parsed) = RequestError::parse(reason, error) else {
-            // A forward's error that begins with "could not" comes from Sekali's own database, so the destination is not to blame.
+            // A forward's error that begins with "could not" comes from Sekali's own database, so
+            // the destination is not to blame.
             let is_database_error = reason == ForwardFailed && error.starts_with("could not ");
             let is_connection =
                 matches!(reason, DestinationUnavailable | ForwardFailed) && !is_database_error;
@@ -188,7 +194,8 @@ impl FailureCause {
         )
     }
 
-    /// Returns whether `destinations test` would fail for this cause too. A test is one small request, and runs no handler.
+    /// Returns whether `destinations test` would fail for this cause too.
+    /// A test is one small request, and runs no handler.
     pub fn fails_tests(&self) -> bool {
         self.is_unreachable()
             || matches!(
@@ -331,7 +338,8 @@ impl fmt::Display for FailureCause {
     }
 }
 
-/// Returns the start of an error as a handler's name, if it is one word. Anything longer is not a name, and may quote data.
+/// Returns the start of an error as a handler's name, if it is one word.
+/// Anything longer is not a name, and may quote data.
 fn handler_name(start: Option<&str>) -> Option<String> {
     start
         .filter(|start| !start.contains(char::is_whitespace))

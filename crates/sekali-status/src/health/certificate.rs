@@ -1,4 +1,5 @@
-//! Detects a TLS certificate that is about to expire. Each node reports the one that it serves, so this needs no access to its files.
+//! Detects a TLS certificate that is about to expire.
+//! Each node reports the one that it serves, so this needs no access to its files.
 
 use sekali_model::text::{counted, duration, time};
 
@@ -6,7 +7,8 @@ use super::{ALERTS, DetectedProblem, HealthProblem, ProblemKind};
 use crate::nodes::NodeReport;
 use crate::watch::traffic::HOUR_MS;
 
-/// Certificates of 90 days are usually renewed with 30 days left. With less than half of that, the renewal has probably failed.
+/// Certificates of 90 days are usually renewed with 30 days left.
+/// With less than half of that, the renewal has probably failed.
 const NOTE_WITHIN_MS: i64 = 14 * 24 * HOUR_MS;
 /// This covers a weekend.
 const PROBLEM_WITHIN_MS: i64 = 3 * 24 * HOUR_MS;
@@ -28,7 +30,8 @@ pub(super) fn detect<'n>(
         return None;
     }
 
-    // `at` is when the present stage began. It moves at the expiry, so that the alert is repeated then.
+    // `at` is when the present stage began.
+    // It moves at the expiry, so that the alert is repeated then.
     let (what, at_ms) = if left_ms > 0 {
         let what = format!("expires in {}, at", duration(left_ms));
         (what, expires_at_ms - PROBLEM_WITHIN_MS)

@@ -5,7 +5,8 @@ use sekali_model::text::duration;
 
 use super::{HealthFacts, HealthProblem};
 
-/// Up to this many seconds, an offset is given exactly, so that it can be compared with a tolerance.
+/// Up to this many seconds, an offset is given exactly, so that it can be compared with a
+/// tolerance.
 const MAX_EXACT_SECONDS: i64 = 7200;
 
 /// Formats how far one clock is ahead, as in "400 s ahead of" or "3 h behind".
@@ -18,8 +19,8 @@ pub(super) fn offset(seconds: i64) -> String {
 }
 
 impl HealthFacts {
-    /// Adds the clock as the cause of a source's rejected deliveries, if `reason` is about the signed time. `reason` is why the last
-    /// delivery was rejected.
+    /// Adds the clock as the cause of a source's rejected deliveries, if `reason` is about the
+    /// signed time. `reason` is why the last delivery was rejected.
     pub(super) fn blame_clock(&self, problem: HealthProblem, reason: Reason) -> HealthProblem {
         let (sign, direction, other_cause) = match reason {
             Reason::TimestampTooOld => (
@@ -31,8 +32,9 @@ impl HealthFacts {
             _ => return problem,
         };
 
-        // Use the latest offset that a node has measured in the direction of the rejection. There may be none, because a node of an
-        // earlier release reports no offset, and neither does a node that has just started.
+        // Use the latest offset that a node has measured in the direction of the rejection. There
+        // may be none, because a node of an earlier release reports no offset, and neither does a
+        // node that has just started.
         let reports = self.nodes.all.iter().map(|node| &node.report);
         let measured = reports
             .filter_map(|node| Some((node, node.clock_offsets.get(&problem.subject)?)))

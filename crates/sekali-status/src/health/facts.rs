@@ -36,10 +36,12 @@ pub struct HealthFacts {
     pub nodes: Nodes,
     /// The handlers of each application.
     pub handlers: Vec<HandlerOverview>,
-    /// The sources whose messages to applications are held, each with how far its first import has come.
+    /// The sources whose messages to applications are held, each with how far its first import has
+    /// come.
     pub(super) held: BTreeMap<String, FirstImport>,
     pub(super) may_read_nodes: bool,
-    /// What the nodes have recorded of each application's handlers. `None` if the database role may not read that.
+    /// What the nodes have recorded of each application's handlers.
+    /// `None` if the database role may not read that.
     pub(super) records: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
     /// The messages that keep failing, and the variants that await a review.
     pub(super) conditions: AlertConditions,
@@ -52,7 +54,8 @@ impl HealthFacts {
         let traffic = Traffic::read(store).await?;
         let now_ms = traffic.now_ms;
 
-        // Roles from an earlier release lack the newer tables, and must still get the other problems.
+        // Roles from an earlier release lack the newer tables, and must still get the other
+        // problems.
         let outages = if_granted(store.read(ReadOutages).await)?;
         let nodes = if_granted(store.read(ReadNodes).await)?;
         let records = if settings.applications.is_empty() {

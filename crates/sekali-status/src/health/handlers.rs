@@ -213,7 +213,8 @@ impl ApplicationGroup<'_> {
         )
     }
 
-    /// Returns a problem that lists the names and says how to dismiss them, or `None` if `found` is empty. Each name has a time.
+    /// Returns a problem that lists the names and says how to dismiss them, or `None` if `found` is
+    /// empty. Each name has a time.
     fn problem<'n>(
         &self,
         kind: ProblemKind,

@@ -1,13 +1,17 @@
 //! Detects a source whose events arrive and do nothing.
 //!
-//! That may be intended, since senders send many types that nobody asked for. So it takes a likely cause to make it a problem:
+//! That may be intended, since senders send many types that nobody asked for.
+//! So it takes a likely cause to make it a problem:
 //!
-//! - If no event has ever done anything, that is a problem with a likely cause, and a note without one.
-//! - If all of the newest events have a likely cause to do nothing, that is a problem even if the source used to work.
+//! - If no event has ever done anything, that is a problem with a likely cause, and a note without
+//!   one.
+//! - If all of the newest events have a likely cause to do nothing, that is a problem even if the
+//!   source used to work.
 //! - A typo in an effect's `when` is a problem, whatever else the events do. Once it is
 //!   corrected, the problem stays until the ignored events are replayed.
 //!
-//! The same statistics list single events that need an operator. `single_events` and `undone` report those.
+//! The same statistics list single events that need an operator.
+//! `single_events` and `undone` report those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +122,8 @@ async fn are_newest_idle(
 
     let events = store.read(ReadResults(seqs)).await?;
     let results: Vec<_> = events.iter().map(|event| event.result.kind).collect();
-    // Under steady traffic, the very newest events are always still waiting, so waiting events do not count against it.
+    // Under steady traffic, the very newest events are always still waiting, so waiting events do
+    // not count against it.
     Ok(results.contains(&ResultKind::NothingToDo)
         && results
             .iter()
@@ -134,7 +139,8 @@ pub(super) fn detect(all: &[EventFacts]) -> Vec<DetectedProblem> {
             facts.all_excluded.as_ref(),
             &facts.dismissed,
         ));
-        // If all events are of the other environment, that already says why the source does nothing.
+        // If all events are of the other environment, that already says why the source does
+        // nothing.
         if facts.all_excluded.is_some() || !has_work(&facts.source) {
             continue;
         }
@@ -321,14 +327,16 @@ fn received(types: &BTreeMap<&str, &TypeCount>) -> i64 {
 /// Explains the types of a source that has never done anything.
 fn explain_all<'a>(stats: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
     let mut explained = explain(stats, wanted, stats.types.keys().map(String::as_str));
-    // A stray ping without a type says nothing about the other events. So at least half of all events must lack a type.
+    // A stray ping without a type says nothing about the other events.
+    // So at least half of all events must lack a type.
     explained.retain(|cause, types| {
         *cause != IdleCause::Untyped || 2 * received(types) >= stats.received()
     });
     explained
 }
 
-/// Finds each pattern of an effect that has never matched, and looks like a typo of a frequent type that the effect misses.
+/// Finds each pattern of an effect that has never matched, and looks like a typo of a frequent type
+/// that the effect misses.
 fn explain_typos<'a>(source: &Source, stats: &'a EventTypeStats) -> ExplainedTypes<'a> {
     let mut explained = ExplainedTypes::new();
     for effect in &source.effects {
@@ -349,8 +357,9 @@ fn explain_typos<'a>(source: &Source, stats: &'a EventTypeStats) -> ExplainedTyp
     explained
 }
 
-/// Returns whether Stripe sends thin events instead of the wanted snapshot events. Thin events alone do not prove that, because
-/// some types exist only as thin events and arrive along with the snapshot events.
+/// Returns whether Stripe sends thin events instead of the wanted snapshot events. Thin events
+/// alone do not prove that, because some types exist only as thin events and arrive along with the
+/// snapshot events.
 fn replace_snapshots(
     thin: &BTreeMap<&str, &TypeCount>,
     stats: &EventTypeStats,
@@ -379,7 +388,8 @@ fn explain_newest<'a>(stats: &'a EventTypeStats, wanted: &WantedTypes) -> Explai
     explained
 }
 
-/// Formats the symptom. `idle` is the number of events, if none of the source's events has ever done anything.
+/// Formats the symptom. `idle` is the number of events, if none of the source's events has ever
+/// done anything.
 fn what_happened(id: &str, idle: Option<i64>) -> String {
     match idle {
         Some(events) => format!(

@@ -1,4 +1,5 @@
-//! The declaration of every problem, most urgent first. The tables in `docs/reference/monitoring.md` are generated from it.
+//! The declaration of every problem, most urgent first.
+//! The tables in `docs/reference/monitoring.md` are generated from it.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,8 @@ pub struct ProblemSpec {
     pub reported_after: &'static str,
     /// What it is about.
     pub subject: ProblemSubject,
-    /// The console page that deals with the problem. `{subject}` is replaced by the id of its source or destination.
+    /// The console page that deals with the problem.
+    /// `{subject}` is replaced by the id of its source or destination.
     pub link: &'static str,
     /// The label of the link, if that page has a button that deals with it.
     pub button: Option<&'static str>,
@@ -21,13 +23,16 @@ pub struct ProblemSpec {
     pub level: DoctorLevel,
     /// The cases in which its detector lowers the level, in Markdown.
     pub level_exceptions: &'static str,
-    /// The problems that explain this one. The verdict leaves this one out while such a problem has the same subject, as [`HiddenBy`] describes.
+    /// The problems that explain this one. The verdict leaves this one out while such a problem has
+    /// the same subject, as [`HiddenBy`] describes.
     pub hidden_by: HiddenBy,
     /// How an operator dismisses the problem, to say that it is intended.
     pub dismissal: DismissalRule,
-    /// Whether its `at` moves forward even if nothing new has gone wrong. Only a higher count then repeats its alert.
+    /// Whether its `at` moves forward even if nothing new has gone wrong.
+    /// Only a higher count then repeats its alert.
     pub time_advances: bool,
-    /// Whether its `error` is a list of a sender's types or ids. `doctor` then does not call it the last error.
+    /// Whether its `error` is a list of a sender's types or ids.
+    /// `doctor` then does not call it the last error.
     pub error_lists_items: bool,
 }
 
@@ -44,8 +49,9 @@ pub enum ProblemSubject {
 
 /// How `doctor` rates a problem. `status` has no levels, and fails for every problem.
 ///
-/// People start the receiver with `doctor && serve`, so an error keeps the server from starting. A problem is therefore an error only
-/// if deliveries or events fail now, and starting a server would not help.
+/// People start the receiver with `doctor && serve`, so an error keeps the server from starting. A
+/// problem is therefore an error only if deliveries or events fail now, and starting a server would
+/// not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DoctorLevel {
     /// It is left out, because `doctor` checks the same thing itself.
@@ -72,8 +78,8 @@ pub enum HiddenBy {
 pub enum DismissalRule {
     /// It cannot be dismissed, and ends only when its cause does.
     Never,
-    /// `sources dismiss` stores the [causes](super::HealthProblem::to_dismiss) that its detector has named. The detector then
-    /// leaves those out.
+    /// `sources dismiss` stores the [causes](super::HealthProblem::to_dismiss) that its detector
+    /// has named. The detector then leaves those out.
     Causes,
     /// `sources dismiss` accepts this fault for the source's fields.
     Fields(FieldFault),
@@ -98,7 +104,8 @@ const USUAL: ProblemSpec = ProblemSpec {
     error_lists_items: false,
 };
 
-/// Generates [`ProblemKind`] and the [`ProblemSpec`] of each of its variants. The first four fields are required.
+/// Generates [`ProblemKind`] and the [`ProblemSpec`] of each of its variants.
+/// The first four fields are required.
 macro_rules! problems {
     ($($kind:ident {
         means: $means:literal,

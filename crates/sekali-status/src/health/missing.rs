@@ -1,4 +1,5 @@
-//! Detects the events that a provider's log has and the inbox lacks, and says whether lost events are checked at all.
+//! Detects the events that a provider's log has and the inbox lacks, and says whether lost events
+//! are checked at all.
 
 use std::sync::Arc;
 
@@ -35,7 +36,8 @@ fn cause(new_type: Option<&str>) -> String {
 
 /// Reads a source's missing events, and which of them an operator has dismissed.
 ///
-/// A dismissal covers the events of a type up to the newest that was missing then. A later one may be a real loss.
+/// A dismissal covers the events of a type up to the newest that was missing then.
+/// A later one may be a real loss.
 pub async fn read_missing_events(store: &Store, source: &Arc<str>) -> Result<MissingEvents> {
     let events = store.read(ReadMissing(source.clone())).await?;
     let dismissed = if_granted(store.read(ReadDismissed).await)?

@@ -1,16 +1,20 @@
-//! Detects that a table has lost its stored order, because the table, its key or a column was renamed.
+//! Detects that a table has lost its stored order, because the table, its key or a column was
+//! renamed.
 //!
-//! Sekali stores which event gave each column its value (the column's origin) under the names of the table, its key and the column.
-//! After a rename, the new name has no origins, so a late event could overwrite newer values. Nothing records a rename, so this module
-//! looks for its traces in a bounded sample:
+//! Sekali stores which event gave each column its value (the column's origin) under the names of
+//! the table, its key and the column. After a rename, the new name has no origins, so a late event
+//! could overwrite newer values. Nothing records a rename, so this module looks for its traces in a
+//! bounded sample:
 //!
-//! 1. `candidates` reads a sample of the stored order, and keeps the events that are stored under a name that no effect uses any more.
-//!    `statements` adds the events that ran before their effect had an order.
-//! 2. `probe` computes what those events write with the current effects. If the table has such a row or value, but the row's stored
-//!    order does not know the event, that order is lost.
+//! 1. `candidates` reads a sample of the stored order, and keeps the events that are stored under a
+//!    name that no effect uses any more. `statements` adds the events that ran before their effect
+//!    had an order.
+//! 2. `probe` computes what those events write with the current effects. If the table has such a
+//!    row or value, but the row's stored order does not know the event, that order is lost.
 //! 3. If none of those events can be read, `new_names` looks for values that have no order.
 //!
-//! A dropped column or table is ruled out at step 2, since its events write nothing new. So is a rename that a rebuild has repaired.
+//! A dropped column or table is ruled out at step 2, since its events write nothing new.
+//! So is a rename that a rebuild has repaired.
 //!
 //! The remedy is `sekali rebuild TABLE --order-only`, which stores the order under the new names.
 
@@ -38,8 +42,8 @@ use new_names::FindNewNames;
 use probe::{MissingOrderPart, OrderPart};
 use statements::{FindUnordered, ordered_statements};
 
-/// How long a process relies on a search that found nothing. A search is not free even then: former names stay stored after a rebuild,
-/// so each search may read their events again.
+/// How long a process relies on a search that found nothing. A search is not free even then: former
+/// names stay stored after a rebuild, so each search may read their events again.
 const RECHECK: Duration = Duration::from_secs(60);
 
 /// A table whose order one source has lost.
@@ -56,12 +60,14 @@ pub struct LostOrder {
 enum OrderRemedy {
     /// Run `sekali rebuild --order-only`.
     Rebuild,
-    /// Go back to the former name. The events cannot be read, so a rebuild would not help, and the loss is only a guess.
+    /// Go back to the former name. The events cannot be read, so a rebuild would not help, and the
+    /// loss is only a guess.
     FormerName,
 }
 
 impl LostOrder {
-    /// Finds the tables that have lost their order, except those whose loss an operator has dismissed. It reads a bounded sample.
+    /// Finds the tables that have lost their order, except those whose loss an operator has
+    /// dismissed. It reads a bounded sample.
     pub async fn find(store: &Store, sources: &Sources) -> Result<Vec<Self>> {
         let losses = find_losses(store, sources).await?;
         if losses.is_empty() {
@@ -126,7 +132,8 @@ impl OrderPart {
         }
     }
 
-    /// Returns the dismissal for this part. It contains the current names, so that a further rename is reported again.
+    /// Returns the dismissal for this part.
+    /// It contains the current names, so that a further rename is reported again.
     fn dismissal(&self, table: &str) -> Dismissal {
         Dismissal::LostOrder(match self {
             Self::Rows { key } => format!("{table}({key})"),
@@ -159,7 +166,8 @@ async fn find_losses(
         return Ok(Vec::new());
     }
 
-    // Errors are ignored from here on. They mean that an effect does not match its table, which is reported as another problem.
+    // Errors are ignored from here on.
+    // They mean that an effect does not match its table, which is reported as another problem.
     for source in with_statements {
         let find = FindUnordered {
             sources: sources.clone(),
@@ -250,8 +258,8 @@ impl WatchedOrder {
 /// Returns the tables that have lost their order, sorted by source.
 pub(super) async fn read(store: &Store, settings: &HealthSettings) -> Vec<LostOrder> {
     match &settings.order {
-        // An error is ignored. If one of Sekali's tables is damaged, the workers stall too. That problem names the cause, and
-        // failing here would hide it.
+        // An error is ignored. If one of Sekali's tables is damaged, the workers stall too.
+        // That problem names the cause, and failing here would hide it.
         Some(watched) => watched.find(store).await.unwrap_or_default(),
         None => Vec::new(),
     }

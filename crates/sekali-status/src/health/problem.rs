@@ -9,8 +9,8 @@ use super::kinds::{DismissalRule, DoctorLevel, HiddenBy, ProblemKind, ProblemSub
 use super::{ALERTS, FailureCause};
 use crate::watch::event_types::Dismissals;
 
-/// `sources dismiss` and the console list these kinds in this order, which keeps related ones together. Any other kind that
-/// can be dismissed follows them.
+/// `sources dismiss` and the console list these kinds in this order, which keeps related ones
+/// together. Any other kind that can be dismissed follows them.
 const LISTED_FIRST: [ProblemKind; 7] = [
     ProblemKind::EventsIgnored,
     ProblemKind::FieldMissing,
@@ -22,7 +22,8 @@ const LISTED_FIRST: [ProblemKind; 7] = [
 ];
 
 impl ProblemKind {
-    /// Returns whether the subject of this kind is a source, and not a destination or the receiver itself.
+    /// Returns whether the subject of this kind is a source, and not a destination or the receiver
+    /// itself.
     pub fn is_about_source(self) -> bool {
         self.spec().subject == ProblemSubject::Source
     }
@@ -89,7 +90,8 @@ pub struct HealthProblem {
     pub subject: String,
     /// The number of affected events, messages, deliveries, nodes, fields, tables or handlers.
     pub count: i64,
-    /// When it began, or when the latest item was affected, in milliseconds UTC. For a secret, when it expires.
+    /// When it began, or when the latest item was affected, in milliseconds UTC.
+    /// For a secret, when it expires.
     pub at: i64,
     /// One sentence. It contains no data from a sender.
     pub text: String,
@@ -103,7 +105,8 @@ pub struct HealthProblem {
     /// What `doctor` makes of it.
     #[serde(skip)]
     pub level: DoctorLevel,
-    /// The causes that a dismissal would accept, if its kind is dismissed by [`DismissalRule::Causes`].
+    /// The causes that a dismissal would accept, if its kind is dismissed by
+    /// [`DismissalRule::Causes`].
     #[serde(skip)]
     pub to_dismiss: Dismissals,
 }
@@ -168,7 +171,8 @@ pub struct Verdict {
     pub problems: Vec<HealthProblem>,
     /// What could not be checked, and what may need a look. Notes do not affect `ok`.
     pub notes: Vec<String>,
-    /// Whether lost events are checked, and when they last were. There is one sentence for each source whose provider has an API.
+    /// Whether lost events are checked, and when they last were.
+    /// There is one sentence for each source whose provider has an API.
     pub coverage: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Detects the problems that calls to a provider's API have revealed: wrong rows, objects whose events were lost, and a wrong endpoint.
+//! Detects the problems that calls to a provider's API have revealed: wrong rows, objects whose
+//! events were lost, and a wrong endpoint.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ pub(super) struct ProviderFacts<'s> {
     notices: NoticeCounts,
 }
 
-/// For each detail code among a source's newest events, the number of those events and the time of the last one.
+/// For each detail code among a source's newest events, the number of those events and the time of
+/// the last one.
 type NoticeCounts = BTreeMap<String, (i64, i64)>;
 
 pub(super) async fn read<'s>(
@@ -38,7 +40,8 @@ pub(super) async fn read<'s>(
 ) -> Result<Vec<ProviderFacts<'s>>> {
     let mut all = Vec::new();
     for source in &settings.sources {
-        // Roles from an earlier release lack the newer tables, and must still get the other problems.
+        // Roles from an earlier release lack the newer tables, and must still get the other
+        // problems.
         let (jobs, dismissed) = if_granted(read_jobs(store, source).await)?.unwrap_or_default();
         let mut facts = ProviderFacts {
             source,
@@ -122,8 +125,8 @@ impl ProviderFacts<'_> {
                 !is_dismissed(&self.dismissed, cause, *count, since)
             });
 
-            // If the endpoint check is the only job, the API key is meant for the event log, and need not be allowed to read
-            // endpoints. So only `doctor` shows the check's note.
+            // If the endpoint check is the only job, the API key is meant for the event log, and
+            // need not be allowed to read endpoints. So only `doctor` shows the check's note.
             if source.jobs != [ProviderJob::Endpoint] {
                 findings.extend(found.note.clone().map(DetectedProblem::Note));
             }

@@ -23,11 +23,13 @@ use crate::reports::{
 };
 use crate::watch::traffic::Series;
 
-/// A destination with five failed attempts is reported sooner than usual, if it has also not answered for this long. Failures alone
-/// are not enough, because a busy destination always has a few retries waiting.
+/// A destination with five failed attempts is reported sooner than usual, if it has also not
+/// answered for this long. Failures alone are not enough, because a busy destination always has a
+/// few retries waiting.
 const RECENT_ANSWER_MS: i64 = 5_000;
 
-/// What to check if the provider's API does not confirm a notification. Its reason code would blame a mapped field.
+/// What to check if the provider's API does not confirm a notification.
+/// Its reason code would blame a mapped field.
 const UNCONFIRMED_ADVICE: &str = "the notification may be forged. Or api.key and api.url may \
     belong to another account, or to the wrong mode (test or live).";
 
@@ -139,7 +141,8 @@ pub(super) fn detect(
                 failing,
             );
             if failing.is_partial_outage {
-                // An outage of all messages is only a warning, so a partial one must not be an error.
+                // An outage of all messages is only a warning, so a partial one must not be an
+                // error.
                 problem.level = DoctorLevel::Warning;
             }
             problems.push(problem);
@@ -148,7 +151,8 @@ pub(super) fn detect(
     problems.into_iter().map(DetectedProblem::Problem).collect()
 }
 
-/// Returns why each destination has been failing since it last accepted a message, if that is known. It may not be a problem yet.
+/// Returns why each destination has been failing since it last accepted a message, if that is
+/// known. It may not be a problem yet.
 pub(super) fn outage_causes(
     facts: &HealthFacts,
     queues: &QueueFacts,
@@ -167,7 +171,8 @@ pub(super) fn outage_causes(
 }
 
 impl HealthFacts {
-    /// Returns the cause of a failure. For a timeout, it adds the names of the handlers that match the event.
+    /// Returns the cause of a failure.
+    /// For a timeout, it adds the names of the handlers that match the event.
     fn cause(&self, queue: WatchedQueue<'_>, failure: &LastFailure) -> Option<FailureCause> {
         let cause = FailureCause::of(failure.reason?, failure.error.as_deref()?)?;
         let (FailureCause::Timeout(_), Some((source, event_type))) = (&cause, &failure.event)
@@ -312,7 +317,8 @@ impl HealthFacts {
 
         let (id, [owner, item]) = (queue.id(), queue.words());
         let max_wait_ms = millis(settings.backlog);
-        // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
+        // An active alert ends at half the threshold, so that a backlog near the threshold does not
+        // flap.
         let limit = if is_alerted(kind, id) {
             max_wait_ms / 2
         } else {
@@ -335,7 +341,8 @@ impl HealthFacts {
 
     /// Returns since when a queue's oldest item has been waiting, in milliseconds UTC.
     ///
-    /// A message that is held for a first import counts from the source's first webhook, and not at all before that.
+    /// A message that is held for a first import counts from the source's first webhook, and not at
+    /// all before that.
     fn waiting_since(
         &self,
         queue: WatchedQueue<'_>,
@@ -359,7 +366,8 @@ impl HealthFacts {
             _ => None,
         });
 
-        // The depth leaves out the messages that a relay has put aside, but not those that none has looked at yet.
+        // The depth leaves out the messages that a relay has put aside, but not those that none has
+        // looked at yet.
         let is_all_held = !holds.is_empty() && holds.len() == application.sources.len();
         let of_others = if is_all_held {
             None
@@ -378,8 +386,8 @@ impl HealthFacts {
     fn down_since(&self, id: &str) -> Option<i64> {
         let retried = self.retried(id);
 
-        // If the traffic history has no answer from the destination, its failed attempts may be too old to show there either.
-        // Then the waiting messages give the time.
+        // If the traffic history has no answer from the destination, its failed attempts may be too
+        // old to show there either. Then the waiting messages give the time.
         let is_unknown = self.traffic.last_at(Series::Reached, id).is_none();
         let waiting_since = match retried {
             Some(messages) if is_unknown => Some(messages.latest_at),
@@ -388,8 +396,8 @@ impl HealthFacts {
         unreachable_since(&self.traffic, id).or(waiting_since)
     }
 
-    /// Returns the problem of a destination that accepts no message. An outage lasts until the destination answers again, even if all
-    /// of its messages have become dead letters.
+    /// Returns the problem of a destination that accepts no message. An outage lasts until the
+    /// destination answers again, even if all of its messages have become dead letters.
     fn outage(
         &self,
         id: &str,
@@ -488,7 +496,8 @@ impl HealthFacts {
     }
 }
 
-/// Returns a problem if messages wait for a destination that is neither configured nor retired. No node sends them.
+/// Returns a problem if messages wait for a destination that is neither configured nor retired.
+/// No node sends them.
 fn stranded(id: &str, depth: &QueueDepth) -> Option<HealthProblem> {
     let text = format!(
         "destination {id} is not configured, but has {} waiting",
@@ -523,7 +532,8 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
             ),
         ),
         Some(error) if stall.waits_for_provider => {
-            // The text is also the console's banner, so advice that follows the cause goes into the detail.
+            // The text is also the console's banner, so advice that follows the cause goes into the
+            // detail.
             let (cause, advice) = error.split_at(error.find(". ").unwrap_or(error.len()));
             let detail = format!(
                 "{} waiting, without using up attempts; processing resumes automatically once \
@@ -542,8 +552,9 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
         _ => (text, stall.to_string()),
     };
 
-    // Locks end and providers recover by themselves, so those are warnings. An effect that does not match its table must not keep a
-    // server from starting, because that server may bring the corrected effect.
+    // Locks end and providers recover by themselves, so those are warnings. An effect that does not
+    // match its table must not keep a server from starting, because that server may bring the
+    // corrected effect.
     let level = if stall.error.is_none() || stall.waits_for_lock || stall.waits_for_provider {
         DoctorLevel::Warning
     } else if stall.waits_for_table {

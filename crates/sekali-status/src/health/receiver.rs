@@ -1,6 +1,8 @@
-//! Detects problems with the receiver itself: whether a server runs, can store deliveries, and has loaded its config file.
+//! Detects problems with the receiver itself: whether a server runs, can store deliveries, and has
+//! loaded its config file.
 //!
-//! If evidence is missing for a harmless reason, such as an older node that does not report, that is only a note.
+//! If evidence is missing for a harmless reason, such as an older node that does not report, that
+//! is only a note.
 
 use sekali_db::Store;
 use sekali_db::error::{DbErrorKind, Error};
@@ -16,7 +18,8 @@ use crate::outages::{Outage, OutageKind, RECENT_MS};
 
 const STORE_ADVICE: &str = "deliveries are answered 503 until the database accepts writes again";
 
-/// The facts that the stored reports cannot show. They come from this machine, or from a trial write.
+/// The facts that the stored reports cannot show.
+/// They come from this machine, or from a trial write.
 pub(super) struct ReceiverFacts {
     is_disk_full: bool,
     /// Set if no receiving node has reported, and a failure of the store does not explain that.
@@ -103,7 +106,8 @@ pub(super) fn detect(
     findings
 }
 
-/// Returns the problem of those nodes that cannot store deliveries, if there are any. It needs no database.
+/// Returns the problem of those nodes that cannot store deliveries, if there are any.
+/// It needs no database.
 pub fn store_failure<'n>(
     nodes: impl Iterator<Item = &'n NodeReport> + Clone,
 ) -> Option<HealthProblem> {
@@ -217,7 +221,8 @@ impl HealthFacts {
             findings.push(lost_deliveries(lost, has_log).into());
         }
 
-        // While no server ran, nothing counted deliveries. There may have been none, so this is only a note.
+        // While no server ran, nothing counted deliveries.
+        // There may have been none, so this is only a note.
         let at_risk = Vec::from_iter(
             settings
                 .sources
@@ -243,8 +248,8 @@ impl HealthFacts {
         last.filter(|outage| self.traffic.now_ms - outage.last_at < RECENT_MS)
     }
 
-    /// Returns the last outage of each kind during which no alert can be sent, so that one can be sent afterwards. The problem's `at`
-    /// is the end of the outage.
+    /// Returns the last outage of each kind during which no alert can be sent, so that one can be
+    /// sent afterwards. The problem's `at` is the end of the outage.
     pub fn ended_outages(&self) -> impl Iterator<Item = HealthProblem> {
         let kinds = [
             (OutageKind::NoServer, ProblemKind::NoServer, "no server ran"),

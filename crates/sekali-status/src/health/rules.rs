@@ -1,4 +1,5 @@
-//! The rules that depend on time: silent sources, unreachable destinations and expiring secrets. They do no I/O.
+//! The rules that depend on time: silent sources, unreachable destinations and expiring secrets.
+//! They do no I/O.
 
 use super::{HealthProblem, ProblemKind};
 use crate::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS, Series, Traffic};
@@ -7,13 +8,14 @@ use crate::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS, Series, Traffic};
 const MIN_EVENTS: i64 = 20;
 /// If a source's average gap between events is longer than this, its silence is never reported.
 const MAX_USUAL_GAP_MS: i64 = 30 * MINUTE_MS;
-/// A silence must last this many average gaps. For events at random times, such a gap follows one event in three million.
+/// A silence must last this many average gaps.
+/// For events at random times, such a gap follows one event in three million.
 const USUAL_GAPS: i64 = 15;
 
 /// Returns a source's average time between events, if it has been silent for much longer than that.
 ///
-/// The silence must also be 1.5 times the longest gap in its history, so nights and weekends only alert once.
-/// A history that is shorter than `min_silence_ms` is a burst, and not a rhythm.
+/// The silence must also be 1.5 times the longest gap in its history, so nights and weekends only
+/// alert once. A history that is shorter than `min_silence_ms` is a burst, and not a rhythm.
 pub(super) fn broken_rhythm(hours: &[Bucket], now_ms: i64, min_silence_ms: i64) -> Option<i64> {
     let (first_at, last_at) = (hours.first()?.first_at, hours.last()?.last_at);
     let events: i64 = hours.iter().map(|hour| hour.count).sum();
@@ -40,12 +42,14 @@ pub fn unreachable_since(traffic: &Traffic, id: &str) -> Option<i64> {
         return Some(hour.first_at);
     }
 
-    // That hour also had an earlier outage. The buckets of its minutes are more precise, if they are still kept.
+    // That hour also had an earlier outage.
+    // The buckets of its minutes are more precise, if they are still kept.
     let minute =
         failures(MINUTE_MS).find(|minute| (reached + 1..=hour.last_at).contains(&minute.last_at));
 
-    // A minute records only its first and last failure. If the destination answered between them, the stored attempts show when it
-    // failed again. Once those are too old to be read, the outage counts from the minute's last failure.
+    // A minute records only its first and last failure. If the destination answered between them,
+    // the stored attempts show when it failed again. Once those are too old to be read, the outage
+    // counts from the minute's last failure.
     Some(minute.map_or(reached, |minute| {
         if minute.first_at > reached {
             minute.first_at
@@ -56,8 +60,8 @@ pub fn unreachable_since(traffic: &Traffic, id: &str) -> Option<i64> {
     }))
 }
 
-/// Returns a problem if a secret expires within `within_ms`, or if all have expired. `ends` has each secret's expiry
-/// time, if any.
+/// Returns a problem if a secret expires within `within_ms`, or if all have expired.
+/// `ends` has each secret's expiry time, if any.
 pub(super) fn secret_expiry(
     id: &str,
     ends: &[Option<i64>],
@@ -96,7 +100,8 @@ mod tests {
         );
     }
 
-    /// Returns whether events at these minutes, followed by a silence of `silence` minutes, are a problem.
+    /// Returns whether events at these minutes, followed by a silence of `silence` minutes, are a
+    /// problem.
     fn is_silent(minutes: impl Iterator<Item = i64>, silence: i64) -> bool {
         let mut traffic = Traffic::default();
         minutes.for_each(|minute| add(&mut traffic, Series::New, minute));

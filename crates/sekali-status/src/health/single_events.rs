@@ -1,5 +1,5 @@
-//! Reports single events that ended without an error, but have probably left a wrong row. They are listed in the source's
-//! [`EventTypeStats`].
+//! Reports single events that ended without an error, but have probably left a wrong row.
+//! They are listed in the source's [`EventTypeStats`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,8 @@ pub(super) async fn read(
     let mut shifted = stats.shifted.clone();
     shifted.retain(|seq| !is_accepted(seq));
 
-    // `detect` may leave out the events without a type, and then names older events. So read the newest of both selections.
+    // `detect` may leave out the events without a type, and then names older events.
+    // So read the newest of both selections.
     let typed = mismatches.iter().filter(|(_, mismatch)| has_type(mismatch));
     let mut named = BTreeSet::<i64>::new();
     named.extend(mismatches.keys().rev().take(MAX_NAMED));
@@ -71,7 +72,8 @@ pub(super) async fn read(
     })
 }
 
-/// Returns the problems of these events. `lacks_types` says that `events_ignored` already reports the events without a type.
+/// Returns the problems of these events.
+/// `lacks_types` says that `events_ignored` already reports the events without a type.
 pub(super) fn detect(id: &str, events: &SingleEvents, lacks_types: bool) -> Vec<DetectedProblem> {
     let mut mismatches = events.mismatches.clone();
     if lacks_types {

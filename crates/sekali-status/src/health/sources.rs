@@ -38,7 +38,8 @@ pub(super) async fn read(
         contradicted: BTreeMap::new(),
         repeats: BTreeMap::new(),
     };
-    // The refused deliveries of such a source may all be one tenant's. `tenants` has the rule for them.
+    // The refused deliveries of such a source may all be one tenant's.
+    // `tenants` has the rule for them.
     for source in settings
         .sources
         .iter()
@@ -124,8 +125,9 @@ impl HealthFacts {
     ) -> Option<HealthProblem> {
         let hours: Vec<_> = self.traffic.buckets(Series::New, id, HOUR_MS).collect();
 
-        // The newest deliveries may not be counted yet, and must neither raise the alert nor end it. So a new silence is measured only
-        // as far as the counts are complete, and one that has raised an alert is measured until now.
+        // The newest deliveries may not be counted yet, and must neither raise the alert nor end
+        // it. So a new silence is measured only as far as the counts are complete, and one that has
+        // raised an alert is measured until now.
         let until = if is_alerted(ProblemKind::SourceSilent, id) {
             self.traffic.now_ms
         } else {
@@ -181,7 +183,8 @@ fn rejected(found: &RejectedDeliveries) -> HealthProblem {
     .with_detail(detail)
 }
 
-/// Describes the variants that await a review. `repeats` of them repeat a body, and the others reuse an id.
+/// Describes the variants that await a review.
+/// `repeats` of them repeat a body, and the others reuse an id.
 fn variants(id: &str, open: &AlertCondition, repeats: i64) -> HealthProblem {
     let (mut what, mut advice) = (Vec::new(), Vec::new());
     if open.count > repeats {

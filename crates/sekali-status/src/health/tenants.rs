@@ -1,7 +1,9 @@
-//! Detects what is wrong with a source that has `secrets_query`, from the reports of the nodes that run the query.
+//! Detects what is wrong with a source that has `secrets_query`, from the reports of the nodes that
+//! run the query.
 //!
-//! One tenant's refusals are a note, because the operator cannot correct a customer's secret and should not be woken for it. They
-//! are a problem only if no tenant succeeds. So the rules of `sources`, which count a source's refused deliveries, do not apply here.
+//! One tenant's refusals are a note, because the operator cannot correct a customer's secret and
+//! should not be woken for it. They are a problem only if no tenant succeeds. So the rules of
+//! `sources`, which count a source's refused deliveries, do not apply here.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -17,7 +19,8 @@ use crate::watch::traffic::{MINUTE_MS, Series};
 
 /// How many tenants must be refused for a problem.
 const SEVERAL: usize = 3;
-/// An accepted request shows that the source works if it came at most this long before those refusals, or after them.
+/// An accepted request shows that the source works if it came at most this long before those
+/// refusals, or after them.
 const SUCCESS_COUNTS_FOR_MS: i64 = 15 * MINUTE_MS;
 /// The cause under which an empty result is dismissed.
 const NO_ROWS: &str = "secrets_query returns no rows";
@@ -27,7 +30,8 @@ pub(super) struct TenantFacts<'f> {
     source: &'f str,
     /// The reports of the running nodes.
     reports: Vec<&'f TenantReport>,
-    /// Whether the query returns no rows although tenants have sent events, unless that was dismissed.
+    /// Whether the query returns no rows although tenants have sent events, unless that was
+    /// dismissed.
     lacks_expected_rows: bool,
 }
 
@@ -168,8 +172,9 @@ impl TenantFacts<'_> {
 
     /// Returns a problem if several tenants are refused, and none succeeds.
     ///
-    /// Example: three shops have had wrong secrets for weeks, and are refused at 02:00, 02:10 and 02:20. Another shop's event was
-    /// accepted at 01:50, so there is no problem. Without that event there is one, until any shop succeeds.
+    /// Example: three shops have had wrong secrets for weeks, and are refused at 02:00, 02:10 and
+    /// 02:20. Another shop's event was accepted at 01:50, so there is no problem. Without that
+    /// event there is one, until any shop succeeds.
     fn all_refused(&self, refused: &[&RefusedTenant]) -> Option<HealthProblem> {
         let began_at = refused.get(SEVERAL - 1)?.at;
         let accepted_at = self
@@ -254,7 +259,8 @@ impl TenantFacts<'_> {
         ))
     }
 
-    /// Returns a note if no request succeeds, and the URLs name no known tenant. The query may select the wrong column.
+    /// Returns a note if no request succeeds, and the URLs name no known tenant.
+    /// The query may select the wrong column.
     fn only_unknown_names(&self) -> Option<String> {
         let at = self
             .reports

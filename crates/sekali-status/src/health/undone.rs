@@ -1,9 +1,10 @@
-//! Detects events that have finished without doing their job: live events at a source that was set to `test`, and transitions that
-//! should have been made.
+//! Detects events that have finished without doing their job: live events at a source that was set
+//! to `test`, and transitions that should have been made.
 //!
-//! Nothing retries such an event, and it is no dead letter. A worker marks it with a detail code, and the source's
-//! [`EventTypeStats`] list it until a replay has done the work or an operator has dismissed it. A dismissal covers only the events
-//! so far, because the next one is another payment.
+//! Nothing retries such an event, and it is no dead letter. A worker marks it with a detail code,
+//! and the source's [`EventTypeStats`] list it until a replay has done the work or an operator has
+//! dismissed it. A dismissal covers only the events so far, because the next one is another
+//! payment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub(super) async fn read(store: &Store, stats: &EventTypeStats) -> Result<Undone
     Ok(undone)
 }
 
-/// Returns the problems of one source. `all_excluded` is set if all of its events are of the other environment.
+/// Returns the problems of one source.
+/// `all_excluded` is set if all of its events are of the other environment.
 pub(super) fn detect(
     source: &Arc<Source>,
     undone: &UndoneEvents,
@@ -71,9 +73,11 @@ pub(super) fn detect(
         .map(DetectedProblem::Problem)
 }
 
-/// Returns why a source's provider does not match it, if the source gets live events and is set to `test`.
+/// Returns why a source's provider does not match it, if the source gets live events and is set to
+/// `test`.
 ///
-/// The jobs that call the provider would otherwise blame the API key, which is the one thing that is right.
+/// The jobs that call the provider would otherwise blame the API key, which is the one thing that
+/// is right.
 pub fn set_to_test(id: &str) -> String {
     format!(
         "source {id} gets live events, but has environment = \"test\"; correct that setting. \
@@ -81,8 +85,8 @@ pub fn set_to_test(id: &str) -> String {
     )
 }
 
-/// Reports the marked live events. This does not depend on the present setting, which the caller may read from other variables than
-/// the server does.
+/// Reports the marked live events. This does not depend on the present setting, which the caller
+/// may read from other variables than the server does.
 fn ignored_live_events(
     id: &str,
     undone: &UndoneEvents,
@@ -92,8 +96,9 @@ fn ignored_live_events(
     let newest = events.iter().max_by_key(|event| event.at_ms)?;
     let oldest_ms = events.iter().map(|event| event.at_ms).min();
 
-    // The command leaves out the ignored events that this problem does not count, because they may have been settled by hand: the
-    // dismissed ones, and those from before an upgrade. If the list is full, it has lost its oldest events, which must be included.
+    // The command leaves out the ignored events that this problem does not count, because they may
+    // have been settled by hand: the dismissed ones, and those from before an upgrade. If the list
+    // is full, it has lost its oldest events, which must be included.
     let is_list_full = events.len() + undone.transitions.len() >= MAX_MARKED;
     let (at_least, since_ms) = if is_list_full {
         ("at least ", after_dismissal_ms(dismissed))
@@ -131,7 +136,8 @@ fn run_live_events(id: &str, since_ms: Option<i64>) -> String {
 
 /// Reports a source that has had only events of the other environment, and no marked ones.
 ///
-/// Test events get no mark, because a live source that works may get many. Only a source that has had nothing else looks wrong.
+/// Test events get no mark, because a live source that works may get many.
+/// Only a source that has had nothing else looks wrong.
 fn nothing_has_run(
     source: &Source,
     found: &AllExcluded,

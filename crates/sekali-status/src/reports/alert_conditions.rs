@@ -29,8 +29,8 @@ pub struct AlertConditions {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadAlertConditions;
 
-/// The threshold of 5 matches the consecutive failures after which the relay pauses a destination. A message whose
-/// retry is in flight still counts as waiting.
+/// The threshold of 5 matches the consecutive failures after which the relay pauses a destination.
+/// A message whose retry is in flight still counts as waiting.
 const UNREACHABLE: &str = "select destination as subject, count(*) as total, max(created_at) as latest_at \
     from webhook_outbox \
     where next_attempt_at < ? and status_reason = 'destination_unavailable' \

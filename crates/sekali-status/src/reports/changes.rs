@@ -1,7 +1,7 @@
 //! Reconstructs the column changes of applied events from their payloads.
 //!
-//! This reads no user table and needs no extra storage. Values are extracted with the current effects and compared with
-//! those of the previous event. The attempt rows show which effects ran.
+//! This reads no user table and needs no extra storage. Values are extracted with the current
+//! effects and compared with those of the previous event. The attempt rows show which effects ran.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -51,7 +51,8 @@ struct WrittenRow<'s, 'h> {
 /// The values that the rows have after the events applied so far, by table and key.
 type RowsByKey<'e> = HashMap<(&'e str, Vec<Option<String>>), BTreeMap<&'e str, ShownValue>>;
 
-/// Returns the column changes of one entity's events. `seqs` lists them in the order in which they were applied.
+/// Returns the column changes of one entity's events.
+/// `seqs` lists them in the order in which they were applied.
 ///
 /// `without_private` redacts a body. Events whose bodies are gone are skipped.
 pub async fn changes(
@@ -82,7 +83,8 @@ pub async fn changes(
     Ok(changes)
 }
 
-/// Lists the rows that an event wrote or deleted. `bodies` holds the original body and the redacted one.
+/// Lists the rows that an event wrote or deleted.
+/// `bodies` holds the original body and the redacted one.
 fn written_rows<'s, 'h>(
     source: &'s Source,
     event: &ClaimedEvent,
@@ -108,7 +110,8 @@ fn written_rows<'s, 'h>(
         })
 }
 
-/// Hides the private values that were read beside a batch element. Redacting the element leaves them in.
+/// Hides the private values that were read beside a batch element.
+/// Redacting the element leaves them in.
 fn without_context(source: &Source, row: &RowEffect, mut cells: Vec<Cell>) -> Vec<Cell> {
     for (cell, value) in cells.iter_mut().zip(row.columns()) {
         if value.reads_context() && value.may_read(&source.hidden_paths()) && cell.is_value() {

@@ -1,7 +1,7 @@
 //! Reads an entity's rows from the user's tables, and names the event that set each value.
 //!
-//! It covers the tables that upserts write in the order of events. What an event wrote is not stored, so it is extracted from the
-//! event's body with the current effects.
+//! It covers the tables that upserts write in the order of events. What an event wrote is not
+//! stored, so it is extracted from the event's body with the current effects.
 
 use std::collections::HashMap;
 
@@ -87,7 +87,8 @@ struct OriginEvent {
     private: Private,
 }
 
-/// Reads an entity's rows, and the origin of each value. A table that cannot be read is not an error.
+/// Reads an entity's rows, and the origin of each value.
+/// A table that cannot be read is not an error.
 pub async fn current_entity(
     store: &Store,
     source: &Source,
@@ -114,7 +115,8 @@ pub async fn current_entity(
         rows.extend(reader.read(store).await);
     }
 
-    // An event that was applied between the reads would explain any difference. So differences count only if the entity is unchanged.
+    // An event that was applied between the reads would explain any difference.
+    // So differences count only if the entity is unchanged.
     let differs = rows
         .iter()
         .flat_map(|row| &row.values)
@@ -133,7 +135,8 @@ pub async fn current_entity(
     })
 }
 
-/// Returns whether the whole body is private. A form is hidden as a whole, and so is the document inside it.
+/// Returns whether the whole body is private.
+/// A form is hidden as a whole, and so is the document inside it.
 pub(crate) fn is_all_private(source: &Source) -> bool {
     !source.private.is_empty() && source.mapping.decode.document.is_some()
 }
@@ -183,7 +186,8 @@ struct RowReader<'a> {
 }
 
 impl<'a> RowReader<'a> {
-    /// Reads the row, and compares each column with what its origin wrote. Returns `None` if the entity's events do not write the table.
+    /// Reads the row, and compares each column with what its origin wrote.
+    /// Returns `None` if the entity's events do not write the table.
     async fn read(&self, store: &Store) -> Option<CurrentRow> {
         self.origins.newest?;
         self.source.rows_in(&self.table.name).next()?;
@@ -245,7 +249,8 @@ impl<'a> RowReader<'a> {
                 None => continue,
             };
 
-            // If another entity's events may write the row, a different value is probably theirs, and has no origin here.
+            // If another entity's events may write the row, a different value is probably theirs,
+            // and has no origin here.
             let is_foreign = self.is_shared && differs;
             let has_other_writers = self.has_other_writers(&column);
 
@@ -257,7 +262,8 @@ impl<'a> RowReader<'a> {
                     .any(|text| self.repeats_private(text))
                 || (has_private && self.table.has_opaque_writes && value != written);
 
-            // The origin gives no value if the column was mapped later, or an earlier release recorded only the entity's last event.
+            // The origin gives no value if the column was mapped later, or an earlier release
+            // recorded only the entity's last event.
             let event = self.origin_event(&column);
             let is_unset = cell == Cell::Keep
                 && !has_other_writers
@@ -331,7 +337,8 @@ impl<'a> RowReader<'a> {
             .next()
     }
 
-    /// Finds the row's key without a body. That works if the key is read from the same fields as the entity's key.
+    /// Finds the row's key without a body.
+    /// That works if the key is read from the same fields as the entity's key.
     fn key_from_entity(&self) -> Option<(&'a RowEffect, Vec<Cell>)> {
         let (mapping, entity) = (&self.source.mapping, self.entity);
         let parts: [(EventField, &[ValueSource], &str); 4] = [

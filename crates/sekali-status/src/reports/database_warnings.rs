@@ -1,8 +1,9 @@
 //! Detects problems on the database server that slow down a busy inbox.
 //!
-//! An inbox changes pages all over its indexes. MySQL and MariaDB must flush each changed page before the redo log
-//! wraps around. With a small log this happens several times a minute and eventually halves throughput. PostgreSQL
-//! keeps every row version for as long as the oldest open transaction can see it.
+//! An inbox changes pages all over its indexes. MySQL and MariaDB must flush each changed page
+//! before the redo log wraps around. With a small log this happens several times a minute and
+//! eventually halves throughput. PostgreSQL keeps every row version for as long as the oldest open
+//! transaction can see it.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
@@ -30,17 +31,19 @@ pub enum DatabaseWarning {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadDatabaseWarnings;
 
-/// Recommended size of the redo log and of the buffer pool. At this size, measured throughput stayed constant over a
-/// million events for 10,000 entities.
+/// Recommended size of the redo log and of the buffer pool.
+/// At this size, measured throughput stayed constant over a million events for 10,000 entities.
 const RECOMMENDED_BYTES: u64 = 1 << 30;
 /// The age at which an open transaction causes a warning.
 const OLD_TRANSACTION_SECS: u64 = 600;
 
-/// MySQL 8.0.30 replaced `innodb_log_file_size` with `innodb_redo_log_capacity`, but still shows both.
+/// MySQL 8.0.30 replaced `innodb_log_file_size` with `innodb_redo_log_capacity`, but still shows
+/// both.
 const SETTINGS: &str = "show global variables where variable_name in \
     ('innodb_buffer_pool_size', 'innodb_log_file_size', 'innodb_redo_log_capacity')";
 
-/// Reads the age of the oldest transaction that blocks vacuum. Sessions of other roles are only seen by members of `pg_monitor`.
+/// Reads the age of the oldest transaction that blocks vacuum.
+/// Sessions of other roles are only seen by members of `pg_monitor`.
 ///
 /// Between two statements at READ COMMITTED, a transaction has no snapshot (`backend_xmin`). If it
 /// has written, its own id (`backend_xid`) still blocks vacuum.

@@ -67,7 +67,8 @@ const DEAD: &str = "select source as subject, count(*) as total, max(processed_a
 const QUEUED_MESSAGES: &str = "select destination as subject, cast(sum(events) as {int}) as total, \
     min(received_at) as at_ms from webhook_outbox_parcels group by destination";
 
-/// A message that is held for a first import has no age. It may rightly wait for days, until the source's first webhook.
+/// A message that is held for a first import has no age.
+/// It may rightly wait for days, until the source's first webhook.
 const SCHEDULED_MESSAGES: &str = "select destination as subject, count(*) as total, \
     min(case when status_reason in ('redriven', 'replayed') then next_attempt_at \
     when error_message like '{held}%' then null else created_at end) as at_ms \

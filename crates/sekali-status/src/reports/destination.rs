@@ -13,7 +13,8 @@ const PAGE_LEN: usize = 50;
 /// The most rows that are scanned if no index has the answer.
 const SCAN_LEN: i64 = 5_000;
 
-/// Reads a page of a destination's messages. Delivered ones are listed newest first, and the others oldest first.
+/// Reads a page of a destination's messages.
+/// Delivered ones are listed newest first, and the others oldest first.
 #[derive(Clone, Debug)]
 pub struct PageMessages {
     destination: String,
@@ -25,7 +26,8 @@ impl PageMessages {
     /// The list includes at least this many of the messages that were never tried.
     pub const MIN_QUEUED: i64 = SCAN_LEN;
 
-    /// Selects the messages that are `processed` or `dead_letter`. Any other status selects all that wait.
+    /// Selects the messages that are `processed` or `dead_letter`.
+    /// Any other status selects all that wait.
     pub fn new(destination: &str, status: Status, cursor: Option<i64>) -> Self {
         Self {
             destination: destination.to_owned(),
@@ -34,7 +36,8 @@ impl PageMessages {
         }
     }
 
-    /// Lists the dead letters, or the waiting messages. Those are either scheduled, or still in a chunk.
+    /// Lists the dead letters, or the waiting messages.
+    /// Those are either scheduled, or still in a chunk.
     async fn unsent(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         const QUEUED: &str =
             "select seqs from webhook_outbox_parcels where destination = ? order by id limit ?";
@@ -71,7 +74,8 @@ impl PageMessages {
         Ok(seqs)
     }
 
-    /// Lists the delivered messages. Also returns where the scan stopped, unless it reached the oldest message.
+    /// Lists the delivered messages. Also returns where the scan stopped, unless it reached the
+    /// oldest message.
     async fn delivered(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, Option<i64>)> {
         const LOWEST: &str =
             "select seq from webhook_outbox where seq < ? order by seq desc limit 1 offset ?";
@@ -179,7 +183,8 @@ impl Transaction for ReadDestinationAttempts {
             .step(STEP)?
             .unwrap_or_default();
 
-        // Look for the last error among the newest attempts first. If it is older, look at the attempts of a message that is still unsent.
+        // Look for the last error among the newest attempts first.
+        // If it is older, look at the attempts of a message that is still unsent.
         for (among, bound, order) in [
             ("a.id > ?", last_attempt - SCAN_LEN, "a.id"),
             ("a.message_seq = ?", unsent, "a.started_at"),

@@ -1,5 +1,5 @@
-//! Finds out whether a source's events are live or from the provider's test mode. The field that marks the environment is not
-//! stored separately, so this reads bodies.
+//! Finds out whether a source's events are live or from the provider's test mode.
+//! The field that marks the environment is not stored separately, so this reads bodies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +114,8 @@ pub(crate) struct AllExcluded {
     pub(crate) latest_at: i64,
 }
 
-/// Checks whether a source ignores all of its events because of their environment. For a source that works, this costs one short query.
+/// Checks whether a source ignores all of its events because of their environment.
+/// For a source that works, this costs one short query.
 pub(crate) struct FindAllExcluded(pub(crate) Arc<Source>);
 
 impl Transaction for FindAllExcluded {
@@ -160,8 +161,8 @@ impl Transaction for FindAllExcluded {
     }
 }
 
-/// Returns whether any event has run, in a much larger sample that needs no bodies. Without this, a live source that gets mostly test
-/// events would look idle.
+/// Returns whether any event has run, in a much larger sample that needs no bodies.
+/// Without this, a live source that gets mostly test events would look idle.
 async fn has_run_any(conn: &mut Conn<'_>, source: &Source) -> Result<bool> {
     const RUN: &str = "select count(*) from (select processing_status from webhook_inbox where source = ? order by scope, event_id limit ?) e \
         where processing_status not in ('ignored_unmatched', 'received', 'processing')";

@@ -1,4 +1,5 @@
-//! Lists the calls of an application that have failed, including those whose event was finished by a later call.
+//! Lists the calls of an application that have failed, including those whose event was finished by
+//! a later call.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value};
@@ -19,7 +20,8 @@ pub struct FailedCall {
     pub last_answer: Option<String>,
 }
 
-/// Lists the failed calls for a source's events above a sequence number. The answer `wait` is not a failure.
+/// Lists the failed calls for a source's events above a sequence number.
+/// The answer `wait` is not a failure.
 #[derive(Clone, Debug)]
 pub struct ListFailedCalls {
     /// The source.

@@ -1,5 +1,5 @@
-//! Finds the sources and destinations whose events or messages keep failing, before those become dead letters. Also reads the errors
-//! from which `health` derives a cause.
+//! Finds the sources and destinations whose events or messages keep failing, before those become
+//! dead letters. Also reads the errors from which `health` derives a cause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use sekali_model::timings;
 
 use super::destination::ReadDestinationAttempts;
 
-/// Items that have failed only once count as failing if there are this many, and nothing has succeeded since.
+/// Items that have failed only once count as failing if there are this many, and nothing has
+/// succeeded since.
 const MIN_FAILED_ONCE: i64 = 3;
 
 /// The events of a source, or the messages of a destination, that keep failing.
@@ -38,7 +39,8 @@ pub(crate) struct LastFailure {
     pub(crate) reason: Option<Reason>,
     /// It may quote a sender or a destination.
     pub(crate) error: Option<String>,
-    /// The source and the type of the failed event. If several wait with the same error, this describes the oldest.
+    /// The source and the type of the failed event.
+    /// If several wait with the same error, this describes the oldest.
     pub(crate) event: Option<(String, String)>,
     /// The event's detail code.
     pub(crate) detail: Option<Detail>,
@@ -67,7 +69,8 @@ const EVENTS: QueueNames = QueueNames {
     condition: "seq > 0 and status_reason <> 'route_failed'",
 };
 
-/// The outbox. Outages do not count, because they are a problem of their own, which ends when the destination answers again.
+/// The outbox. Outages do not count, because they are a problem of their own, which ends when the
+/// destination answers again.
 const MESSAGES: QueueNames = QueueNames {
     table: "webhook_outbox",
     subject: "destination",
@@ -107,8 +110,9 @@ impl Transaction for ReadFailing {
     }
 }
 
-/// Returns whether the destination accepted a later message between two failed attempts of the oldest message. That distinguishes a
-/// handler that hangs for some events from a past outage whose messages still wait for their retry.
+/// Returns whether the destination accepted a later message between two failed attempts of the
+/// oldest message. That distinguishes a handler that hangs for some events from a past outage whose
+/// messages still wait for their retry.
 async fn was_passed_over(conn: &mut Conn<'_>, failing: &FailingItems) -> Result<bool, DbError> {
     const TAKEN: &str = "select count(*) \
         from (select destination, processing_status, processed_at from webhook_outbox where seq > ? order by seq limit 1000) later, \
@@ -120,7 +124,8 @@ async fn was_passed_over(conn: &mut Conn<'_>, failing: &FailingItems) -> Result<
 }
 
 impl QueueNames {
-    /// Lists the sources or destinations with rows that were stored before `before_ms` and keep failing.
+    /// Lists the sources or destinations with rows that were stored before `before_ms` and keep
+    /// failing.
     async fn failing(
         &self,
         conn: &mut Conn<'_>,
@@ -180,8 +185,8 @@ impl QueueNames {
 
     /// Replaces a failure's event with that of the oldest row that waits with the same error.
     ///
-    /// The oldest is the likely culprit. A handler that hangs holds locks and threads, so later events time out too, although their
-    /// handlers are fine.
+    /// The oldest is the likely culprit. A handler that hangs holds locks and threads, so later
+    /// events time out too, although their handlers are fine.
     async fn blame_oldest(
         &self,
         conn: &mut Conn<'_>,
@@ -266,7 +271,8 @@ async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<LastFailure, DbErro
 
 /// Reads whether an event or a message that is old enough to count as failing has yet to succeed.
 ///
-/// This is needed after a redrive, which resets the attempts. The item then no longer counts as failing, although nothing is fixed.
+/// This is needed after a redrive, which resets the attempts.
+/// The item then no longer counts as failing, although nothing is fixed.
 pub enum AwaitsRetry {
     /// Asks about the events of this source.
     Events(String),

@@ -1,4 +1,5 @@
-//! History queries: event lists, the full history of an event, and entities with their version gaps.
+//! History queries: event lists, the full history of an event, and entities with their version
+//! gaps.
 
 use sekali_db::NamedRow;
 use sekali_db::error::DbError;
@@ -78,7 +79,8 @@ pub struct EventRow {
     pub producer: Option<String>,
     /// SHA-256 of its body, in hex.
     pub payload_hash: String,
-    /// Whether its signature was verified. Not set for an unsigned source, and false if its origin is not a webhook.
+    /// Whether its signature was verified.
+    /// Not set for an unsigned source, and false if its origin is not a webhook.
     pub signature_valid: Option<bool>,
     /// When it was received, in milliseconds UTC.
     pub received_at: i64,

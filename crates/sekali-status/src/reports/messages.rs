@@ -108,8 +108,8 @@ pub(super) async fn read_messages(
     conn.query(&sql, &values, message_row).await
 }
 
-/// Finds messages by the start of their id. An id is either stored in `message_id`, or contains the message's sequence number. For the
-/// second form, the text must include the whole number.
+/// Finds messages by the start of their id. An id is either stored in `message_id`, or contains the
+/// message's sequence number. For the second form, the text must include the whole number.
 #[derive(Clone, Debug)]
 pub struct FindMessages(pub String);
 
@@ -163,7 +163,8 @@ pub struct SendRow {
 
 /// Reads the attempts to send an event's messages.
 pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<SendRow>, DbError> {
-    // If a worker pulled a message and never reported back, its attempt is still `processing`. Show it as expired.
+    // If a worker pulled a message and never reported back, its attempt is still `processing`.
+    // Show it as expired.
     let sends = format!(
         "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
         a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
@@ -290,10 +291,12 @@ impl Transaction for ReadMessageDestination {
     }
 }
 
-/// The SQL for whether a replay has written another message in place of the dead or discarded row `o` of `webhook_outbox`.
+/// The SQL for whether a replay has written another message in place of the dead or discarded row
+/// `o` of `webhook_outbox`.
 ///
-/// Messages of one transaction have the same `created_at`, so two effects with the same name do not replace each other. A dead letter
-/// for handlers (it has a `sort_key`) never counts as replaced. Handlers drop repeats by themselves, so it can always be retried.
+/// Messages of one transaction have the same `created_at`, so two effects with the same name do not
+/// replace each other. A dead letter for handlers (it has a `sort_key`) never counts as replaced.
+/// Handlers drop repeats by themselves, so it can always be retried.
 #[macro_export]
 macro_rules! is_replaced {
     () => {

@@ -1,4 +1,5 @@
-//! Counts the events that reconciliation has found in a provider's log, but that are not in the inbox.
+//! Counts the events that reconciliation has found in a provider's log, but that are not in the
+//! inbox.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use sekali_db::{Conn, Store, Transaction, Value, from_row};
 use sekali_engine::store::markers::IS_WEBHOOK;
 use serde::Serialize;
 
-/// The problem of a comparison that ran before the source's first webhook. It is stored and recognised again, so it must not change.
+/// The problem of a comparison that ran before the source's first webhook.
+/// It is stored and recognised again, so it must not change.
 pub const NO_WEBHOOK_YET: &str = "the provider lists events, but this source has received none; \
     check its webhook, or set reconcile.start";
 
@@ -19,13 +21,15 @@ pub const NO_WEBHOOK_YET: &str = "the provider lists events, but this source has
 pub struct Completeness {
     /// The number of listed events that are not in the inbox.
     pub missing: i64,
-    /// When a comparison last succeeded, in milliseconds UTC. Until one does, `missing` means nothing.
+    /// When a comparison last succeeded, in milliseconds UTC.
+    /// Until one does, `missing` means nothing.
     pub compared_at: Option<i64>,
     /// Why the last scheduled comparison failed or was incomplete.
     pub problem: Option<String>,
 }
 
-/// Reads the completeness of these sources. If there are none, it runs no query, so that the database role needs no grant.
+/// Reads the completeness of these sources.
+/// If there are none, it runs no query, so that the database role needs no grant.
 pub async fn read_completeness(
     store: &Store,
     sources: &[&str],
@@ -64,8 +68,9 @@ impl Transaction for ReadCompleteness {
 
         // This problem ends with the first webhook, and not only with the next comparison.
         //
-        // Example: Sekali starts at 9:00 beside the old handler, and takes over at 9:02. Its next comparison is at 9:15. Until
-        // then, the operator who has just switched would read that no webhook has arrived.
+        // Example: Sekali starts at 9:00 beside the old handler, and takes over at 9:02. Its next
+        // comparison is at 9:15. Until then, the operator who has just switched would read that no
+        // webhook has arrived.
         for (source, state) in &mut all {
             if state.problem.as_deref() == Some(NO_WEBHOOK_YET) && has_webhook(conn, source).await?
             {

@@ -1,5 +1,5 @@
-//! Finds problems of effects that only stored events reveal: a mistyped path in an optional column, and a list that the provider
-//! has cut short.
+//! Finds problems of effects that only stored events reveal: a mistyped path in an optional column,
+//! and a list that the provider has cut short.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,19 @@ const MAX_EVENTS: i64 = 1000;
 /// How many events one transaction reads.
 const CHUNK: usize = 20;
 
-/// Warns of each mapped column that gets NULL from all recent events of its effect, once there are a hundred of them.
+/// Warns of each mapped column that gets NULL from all recent events of its effect, once there are
+/// a hundred of them.
 ///
-/// The stored payloads are read with the current configuration, so a correction ends the warning at once.
+/// The stored payloads are read with the current configuration, so a correction ends the warning at
+/// once.
 pub async fn null_columns(store: &Store, sources: &Sources) -> Result<Vec<Warning>> {
     let mut warnings = event_warnings(store, sources).await?;
     warnings.retain(|warning| warning.code == WarningCode::AlwaysNull);
     Ok(warnings)
 }
 
-/// Returns the warnings of [`null_columns`], and warns of lists that the provider has cut short in recent events.
+/// Returns the warnings of [`null_columns`], and warns of lists that the provider has cut short in
+/// recent events.
 pub async fn event_warnings(store: &Store, sources: &Sources) -> Result<Vec<Warning>> {
     let mut warnings = Vec::new();
     for source in sources.iter() {
@@ -127,7 +130,8 @@ async fn tallies(
             }
         }
 
-        // Once every column has had a value, more events cannot cause a warning. But any event may have a list that is cut short.
+        // Once every column has had a value, more events cannot cause a warning.
+        // But any event may have a list that is cut short.
         if !has_lists
             && tallies
                 .values()
@@ -205,13 +209,15 @@ impl Transaction for ReadTallies {
     }
 }
 
-/// Returns which columns would get a value, or `None` if the values do not match the table's column types.
+/// Returns which columns would get a value, or `None` if the values do not match the table's column
+/// types.
 async fn has_values(
     conn: &mut Conn<'_>,
     effect: &RowEffect,
     cells: &[Cell],
 ) -> Result<Option<Vec<bool>>> {
-    // A value that is looked up need not have the type of the column that the lookup's result goes into.
+    // A value that is looked up need not have the type of the column that the lookup's result goes
+    // into.
     if effect.lookups.iter().any(Option::is_some) {
         return Ok(Some(cells.iter().map(Cell::is_value).collect()));
     }

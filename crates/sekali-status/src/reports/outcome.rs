@@ -1,8 +1,8 @@
 //! The outcome of a retry or replay.
 //!
-//! A bulk action writes an attempt row (a "note") with the action's id for each event or message that it queues. The outcome is the
-//! current status of those events or messages, so it needs no table of its own. Reading it scans the attempts that were made while
-//! the action ran.
+//! A bulk action writes an attempt row (a "note") with the action's id for each event or message
+//! that it queues. The outcome is the current status of those events or messages, so it needs no
+//! table of its own. Reading it scans the attempts that were made while the action ran.
 
 use std::fmt;
 
@@ -17,10 +17,11 @@ use crate::reports::replays::ShowReplay;
 const STEP: &str = "read the outcome of a bulk action";
 /// The most attempts that one statement scans.
 const SCAN_LEN: i64 = 20_000;
-/// How far attempts may be out of time order. The second value allows for a node with a wrong clock, and is tried only if the first
-/// does not find all notes.
+/// How far attempts may be out of time order. The second value allows for a node with a wrong
+/// clock, and is tried only if the first does not find all notes.
 const SLACKS_MS: [i64; 2] = [2_000, 3_600_000];
-/// Ranks a status: 4 is pending, 3 failed, 2 succeeded and 1 ignored. An event with several messages gets their highest rank.
+/// Ranks a status: 4 is pending, 3 failed, 2 succeeded and 1 ignored.
+/// An event with several messages gets their highest rank.
 const RANK: &str = "case when processing_status in ('received', 'processing') then 4 \
     when processing_status in ('failed', 'dead_letter') or status_reason = 'message_refused' then 3 \
     when processing_status = 'processed' and coalesce(status_reason, '') <> 'unchanged' then 2 else 1 end";
@@ -35,7 +36,8 @@ pub struct BulkOutcome {
     pub failed: i64,
     /// How many are queued or in flight.
     pub pending: i64,
-    /// How many ended without an effect, such as outdated events, events that changed no row, and discarded messages.
+    /// How many ended without an effect, such as outdated events, events that changed no row, and
+    /// discarded messages.
     pub ignored: i64,
     /// How many have no stored history any more.
     pub unknown: i64,
@@ -129,7 +131,8 @@ pub struct RetryReceipt {
     #[doc(hidden)]
     #[serde(default)]
     pub overtaken: usize,
-    /// Whether an event counts by its result, which includes its handlers and messages, instead of by its status.
+    /// Whether an event counts by its result, which includes its handlers and messages, instead of
+    /// by its status.
     #[doc(hidden)]
     #[serde(skip)]
     pub is_by_result: bool,
@@ -220,7 +223,8 @@ impl ActionAttempts<'_> {
         })
     }
 
-    /// Counts the action's events or messages by their [`RANK`]. Index 0 counts the notes whose rows are gone.
+    /// Counts the action's events or messages by their [`RANK`].
+    /// Index 0 counts the notes whose rows are gone.
     async fn count_ranks(&self, conn: &mut Conn<'_>, slack_ms: i64) -> Result<[i64; 5]> {
         let (table, rows, mut values) = match self.subject {
             OutcomeRows::Events | OutcomeRows::Results => (
@@ -257,7 +261,8 @@ impl ActionAttempts<'_> {
              where {is_note} and a.message like ? and a.id >= ? and a.id < ?"
         );
 
-        // Scan only the attempts from the time of the action, in slices, and stop as soon as all of its notes are found.
+        // Scan only the attempts from the time of the action, in slices, and stop as soon as all of
+        // its notes are found.
         let mut from = first_id_since(conn, table, self.since.saturating_sub(slack_ms)).await?;
         let end = first_id_since(conn, table, self.until.saturating_add(slack_ms)).await?;
         let mut ranks = [0; 5];
@@ -291,7 +296,8 @@ async fn rank_results(conn: &mut Conn<'_>, seqs: &[Option<i64>]) -> Result<Vec<O
     Ok(ranks.map(Some).collect())
 }
 
-/// Finds the first attempt that ended at or after a time. It bisects the ids, because times have no index.
+/// Finds the first attempt that ended at or after a time.
+/// It bisects the ids, because times have no index.
 async fn first_id_since(conn: &mut Conn<'_>, table: &str, at_ms: i64) -> Result<i64> {
     let last = format!("select max(id) from {table}");
     let last = conn

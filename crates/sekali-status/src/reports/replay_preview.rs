@@ -14,7 +14,8 @@ use sekali_sources::Sources;
 const BUDGET: Duration = Duration::from_secs(10);
 /// The most events per step, for a replay that applies events.
 const APPLY_LEN: usize = 5_000;
-/// The most events per step, for a replay to a destination. It is lower because planning messages needs the bodies.
+/// The most events per step, for a replay to a destination.
+/// It is lower because planning messages needs the bodies.
 const DELIVER_LEN: usize = 200;
 
 /// What a replay would do if it ran now.

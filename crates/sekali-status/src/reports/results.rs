@@ -1,12 +1,14 @@
 //! Computes the result of each event: done, nothing to do, late, waiting, retrying or failed.
 //!
-//! An event's stored status covers only its apply transaction, so it is `processed` even while its handlers still fail. The result
-//! also covers what came after. It is never stored, so old nodes and operators' commands cannot leave it stale. Instead,
-//! [`fill_results`] reads the event's attempts and messages, and one pure function in `parts` decides from those and the event's row.
+//! An event's stored status covers only its apply transaction, so it is `processed` even while its
+//! handlers still fail. The result also covers what came after. It is never stored, so old nodes
+//! and operators' commands cannot leave it stale. Instead, [`fill_results`] reads the event's
+//! attempts and messages, and one pure function in `parts` decides from those and the event's row.
 //! Every query that returns events calls it, so commands, the API and the console cannot disagree.
 //!
-//! The price is that SQL cannot filter by result. Lists find unfinished results through the queues (see `unfinished`), and the others
-//! by a bounded scan. A retry of an event queues whichever of its parts have failed.
+//! The price is that SQL cannot filter by result. Lists find unfinished results through the queues
+//! (see `unfinished`), and the others by a bounded scan. A retry of an event queues whichever of
+//! its parts have failed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -133,8 +135,9 @@ impl EventResult {
     }
 }
 
-/// The SQL for whether a scheduled row of the inbox or the outbox makes its event `retrying`. The caller must still leave out the rows
-/// that wait for a lock. `parts` has the same rule for rows in memory, and the two must agree.
+/// The SQL for whether a scheduled row of the inbox or the outbox makes its event `retrying`. The
+/// caller must still leave out the rows that wait for a lock. `parts` has the same rule for rows in
+/// memory, and the two must agree.
 pub(super) const IS_RETRYING: &str = "(processing_status = 'failed' or processing_status = 'processing' and attempts > 1 \
     or processing_status = 'received' and status_reason = 'effect_failed')";
 
@@ -157,7 +160,8 @@ static MESSAGES: Select = Select::new(
     &[Kind::Int],
 );
 
-/// The errors that name handlers which had committed. A later error, such as that of an outage, need not name them again.
+/// The errors that name handlers which had committed.
+/// A later error, such as that of an outage, need not name them again.
 static ERRORS_OF_MESSAGE: Select = Select::new(
     "message",
     "webhook_outbox_attempts",
@@ -171,7 +175,8 @@ static ERRORS_OF_FORWARD: Select = Select::new(
     &[Kind::Int],
 );
 
-/// Reads events with their results, and without their bodies. Those that are no longer stored are left out.
+/// Reads events with their results, and without their bodies.
+/// Those that are no longer stored are left out.
 #[derive(Clone, Debug)]
 pub struct ReadResults(pub Vec<i64>);
 
@@ -188,7 +193,8 @@ impl Transaction for ReadResults {
     }
 }
 
-/// Sets the result of each event, usually in two statements for all of them. Every query that returns events calls this.
+/// Sets the result of each event, usually in two statements for all of them.
+/// Every query that returns events calls this.
 pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Result<()> {
     if events.is_empty() {
         return Ok(());
@@ -231,8 +237,8 @@ pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Resul
     Ok(())
 }
 
-/// Adds the handlers that have committed for the forwards and messages that were tried, and have not succeeded. The summary of one
-/// that has succeeded names its handlers itself.
+/// Adds the handlers that have committed for the forwards and messages that were tried, and have
+/// not succeeded. The summary of one that has succeeded names its handlers itself.
 async fn read_committed_handlers(
     conn: &mut Conn<'_>,
     events: &[EventRow],

@@ -1,4 +1,5 @@
-//! Finds what keeps rows from being ordered, as far as only the database can show it: missing grants, and lists without a parent.
+//! Finds what keeps rows from being ordered, as far as only the database can show it: missing
+//! grants, and lists without a parent.
 
 use std::sync::Arc;
 
@@ -116,7 +117,8 @@ fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
         .chain(details)
 }
 
-/// Explains why deleting the parent's row would leave the rows of a list behind. Returns `None` if it would not.
+/// Explains why deleting the parent's row would leave the rows of a list behind.
+/// Returns `None` if it would not.
 fn orphan_risk<'e>(
     parent: Option<&ParentRow>,
     effects: impl Iterator<Item = &'e Effect>,

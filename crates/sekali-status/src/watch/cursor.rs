@@ -1,7 +1,9 @@
-//! The loop that all watchers share: read the rows after a cursor, then save the result and move the cursor together.
+//! The loop that all watchers share: read the rows after a cursor, then save the result and move
+//! the cursor together.
 //!
-//! Any number of nodes may run it. Each round reads outside of a write transaction, so that SQLite's writer stays free for deliveries.
-//! The price is that two nodes may read the same rows. Only the node that moves the cursor saves its result.
+//! Any number of nodes may run it. Each round reads outside of a write transaction, so that
+//! SQLite's writer stays free for deliveries. The price is that two nodes may read the same rows.
+//! Only the node that moves the cursor saves its result.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
@@ -81,10 +83,11 @@ impl<W: Watcher> Transaction for WatchBatch<W> {
     }
 }
 
-/// Keeps the rounds that are running from saving, so that they cannot overwrite an operator's change. It moves the cursor back by one.
+/// Keeps the rounds that are running from saving, so that they cannot overwrite an operator's
+/// change. It moves the cursor back by one.
 ///
-/// Nodes of every version notice a moved cursor. The price is that the next round sees one row again, so this does not suit
-/// a watcher that counts.
+/// Nodes of every version notice a moved cursor. The price is that the next round sees one row
+/// again, so this does not suit a watcher that counts.
 pub(super) async fn cancel_rounds(conn: &mut Conn<'_>, cursor: &str) -> Result<()> {
     const STEP_BACK: &str = "update webhook_cursors set last_id = last_id - 1 where name = ?";
     let moved = conn.execute(STEP_BACK, &[cursor.into()]).await;

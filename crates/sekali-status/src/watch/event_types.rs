@@ -1,8 +1,10 @@
-//! Each source's statistics about its event types: how many events arrived, and whether any event has ever done something.
+//! Each source's statistics about its event types: how many events arrived, and whether any event
+//! has ever done something.
 //!
-//! Workers count nothing, and only mark an event that needs an operator. A background task counts the inbox
-//! ([`count_event_types`]), and a reader adds the newest events itself. An event's result changes with a retry or a replay, so results
-//! are not summed up. Instead, the statistics keep the sequence numbers of each type's newest events, and a reader looks up their results.
+//! Workers count nothing, and only mark an event that needs an operator. A background task counts
+//! the inbox ([`count_event_types`]), and a reader adds the newest events itself. An event's result
+//! changes with a retry or a replay, so results are not summed up. Instead, the statistics keep the
+//! sequence numbers of each type's newest events, and a reader looks up their results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +26,8 @@ const MAX_TYPES: usize = 250;
 /// How many of a type's newest events are remembered.
 const MAX_NEWEST: usize = 100;
 
-/// The statistics of one source. They are stored as JSON, so the names of the fields must not change.
+/// The statistics of one source. They are stored as JSON, so the names of the fields must not
+/// change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct EventTypeStats {
@@ -35,15 +38,19 @@ pub(crate) struct EventTypeStats {
     others: TypeCount,
     /// Whether an event has done something, or that can no longer be ruled out.
     pub(crate) has_acted: bool,
-    /// While `has_acted` is false, the events that may still do something, because they wait or have failed.
+    /// While `has_acted` is false, the events that may still do something, because they wait or
+    /// have failed.
     unfinished: Vec<i64>,
-    /// The events that lose against an older event, which was stored with another `time_offset`. Oldest first.
+    /// The events that lose against an older event, which was stored with another `time_offset`.
+    /// Oldest first.
     pub(crate) shifted: Vec<i64>,
     /// The events that a misspelled pattern has left out, by their type.
     pub(crate) mistyped: BTreeMap<String, typos::MistypedEvents>,
-    /// The candidates for `mismatches` and `undone`: events that are marked, or that a worker may still mark.
+    /// The candidates for `mismatches` and `undone`: events that are marked, or that a worker may
+    /// still mark.
     suspects: Vec<i64>,
-    /// The events among `suspects` that do not match their effects, by `seq`. `find_marked` fills it.
+    /// The events among `suspects` that do not match their effects, by `seq`.
+    /// `find_marked` fills it.
     #[serde(skip)]
     pub(crate) mismatches: BTreeMap<i64, Mismatch>,
     /// The events among `suspects` that have left work undone, by `seq`. `find_marked` fills it.
@@ -60,7 +67,8 @@ pub(crate) struct TypeCount {
     pub(crate) last_at: i64,
     /// How many of them `reconcile` has filled in.
     filled: i64,
-    /// The time of the first one that came as a webhook, in milliseconds UTC. Older releases count without it.
+    /// The time of the first one that came as a webhook, in milliseconds UTC.
+    /// Older releases count without it.
     first_webhook_at: Option<i64>,
     /// The `seq` of the newest ones, oldest first.
     newest: Vec<i64>,
@@ -76,7 +84,8 @@ impl TypeCount {
     }
 }
 
-/// Why the events of a source do nothing. The serialized names are stored when an operator dismisses one.
+/// Why the events of a source do nothing.
+/// The serialized names are stored when an operator dismisses one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IdleCause {
@@ -124,11 +133,11 @@ pub(crate) type Dismissals = BTreeSet<Dismissal>;
 
 /// Returns whether a [`Dismissal::Found`] covers a cause that `count` rows or events have now.
 ///
-/// A dismissed cause is reported again if its count grows, or if it has ended and come back. `since_ms` is the time since
-/// which it has been present without a break, if that is known.
+/// A dismissed cause is reported again if its count grows, or if it has ended and come back.
+/// `since_ms` is the time since which it has been present without a break, if that is known.
 ///
-/// Example: an import at noon finds 3 missing rows, and an operator dismisses them. Later imports may find up to 3 missing
-/// rows. But if one finds none and the next finds 1, that row is reported.
+/// Example: an import at noon finds 3 missing rows, and an operator dismisses them. Later imports
+/// may find up to 3 missing rows. But if one finds none and the next finds 1, that row is reported.
 pub(crate) fn is_dismissed(
     dismissed: &Dismissals,
     cause: &str,
@@ -151,7 +160,8 @@ pub(crate) fn is_dismissed(
 }
 
 impl EventTypeStats {
-    /// Counts an event. Events must come in the order of `seq`, and [`Self::trim`] must follow the last.
+    /// Counts an event. Events must come in the order of `seq`, and [`Self::trim`] must follow the
+    /// last.
     ///
     /// `webhook_at` is the event's own time in milliseconds UTC, or `None` if it was filled in.
     fn add(&mut self, event_type: &str, seq: i64, received_at: i64, webhook_at: Option<i64>) {
@@ -166,7 +176,8 @@ impl EventTypeStats {
         count.newest.push(seq);
     }
 
-    /// Enforces the limits. The rarest types are merged into `others`, so that a flood of types cannot push out those that matter.
+    /// Enforces the limits. The rarest types are merged into `others`, so that a flood of types
+    /// cannot push out those that matter.
     fn trim(&mut self) {
         let mut ranked: Vec<_> = self
             .types
@@ -189,7 +200,8 @@ impl EventTypeStats {
         }
     }
 
-    /// Lists each type's name and count. The last entry is the count of `others`, without a name, unless it is zero.
+    /// Lists each type's name and count.
+    /// The last entry is the count of `others`, without a name, unless it is zero.
     fn counts(&self) -> impl Iterator<Item = (Option<&str>, &TypeCount)> {
         let named = self
             .types
@@ -203,7 +215,8 @@ impl EventTypeStats {
         self.counts().map(|(_, count)| count.received).sum()
     }
 
-    /// Returns how many events have finished without doing anything, if no event has done something.
+    /// Returns how many events have finished without doing anything, if no event has done
+    /// something.
     pub(crate) fn idle_events(&self) -> Option<i64> {
         (!self.has_acted).then(|| self.received() - self.unfinished.len() as i64)
     }

@@ -1,8 +1,9 @@
-//! Detects when a sender stops sending a mapped field, or changes its shape. An optional column would otherwise turn NULL,
-//! or a text column fill with JSON, without any error.
+//! Detects when a sender stops sending a mapped field, or changes its shape. An optional column
+//! would otherwise turn NULL, or a text column fill with JSON, without any error.
 //!
-//! It reads samples of the stored events in the background, so admission and workers do nothing for it. The price is that
-//! it does not see every event of a busy source, nor one that commits after a round has passed its `seq`.
+//! It reads samples of the stored events in the background, so admission and workers do nothing for
+//! it. The price is that it does not see every event of a busy source, nor one that commits after a
+//! round has passed its `seq`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,12 +27,13 @@ pub use problems::{DismissFields, FieldFault, FieldProblems, ReadFieldProblems};
 pub use problems::{ReadVanishedFields, VanishedField};
 pub(crate) use store::CURSOR;
 
-/// A round samples this many of a type's oldest new events, and as many of its newest. So a single round can both learn that a
-/// field is steady, and find that it has vanished.
+/// A round samples this many of a type's oldest new events, and as many of its newest.
+/// So a single round can both learn that a field is steady, and find that it has vanished.
 const SAMPLES_PER_END: usize = MIN_STEADY as usize;
 /// The range of `seq` that one statement lists. The first round also looks back this far.
 const PAGE_LEN: i64 = 10_000;
-/// The range of `seq` that one round covers. The rest waits for the next round, since skipping it could hide a quiet source.
+/// The range of `seq` that one round covers.
+/// The rest waits for the next round, since skipping it could hide a quiet source.
 const MAX_ROUND_LEN: i64 = 50 * PAGE_LEN;
 /// The most event types of a source that are watched. Senders choose the types.
 const MAX_TYPES: usize = 250;
@@ -40,7 +42,8 @@ const MAX_SOURCE_BYTES: usize = 8 << 20;
 /// A smaller body counts as this large, which also bounds the number of events.
 const MIN_EVENT_BYTES: usize = 16 << 10;
 
-/// Checks a sample of the events since the last round for their mapped fields. Any number of nodes may call it.
+/// Checks a sample of the events since the last round for their mapped fields.
+/// Any number of nodes may call it.
 pub async fn watch_fields(store: &Store, sources: &Sources) -> Result<()> {
     follow(store, &mut FieldWatcher(sources.clone())).await
 }
@@ -86,7 +89,8 @@ async fn read_round(store: &Store, sources: &Sources) -> Result<Option<WatchBatc
             .filter(|((id, _), seqs)| **id == *source.id && !seqs.is_empty())
             .collect();
 
-        // Each type gets an equal share of the bytes. Rare types go first, and leave what they do not use to the others.
+        // Each type gets an equal share of the bytes.
+        // Rare types go first, and leave what they do not use to the others.
         types.sort_by_key(|(_, seqs)| seqs.len());
         let mut bytes_left = MAX_SOURCE_BYTES;
         for (index, &(key, seqs)) in types.iter().enumerate() {
@@ -113,7 +117,8 @@ async fn read_round(store: &Store, sources: &Sources) -> Result<Option<WatchBatc
     }))
 }
 
-/// Returns the body fields that effects read from a type of event. Conditions are ignored, since they would run jq.
+/// Returns the body fields that effects read from a type of event.
+/// Conditions are ignored, since they would run jq.
 fn mapped<'s>(source: &'s Source, event_type: &'s str) -> BTreeMap<String, &'s ValueDefinition> {
     source
         .effects_for(event_type)

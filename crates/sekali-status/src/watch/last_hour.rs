@@ -1,8 +1,8 @@
 //! This process's deliveries in the last hour, for the API's overview.
 //!
-//! Nothing is counted here. The metrics count each delivery, and a minute is the difference between two samples of
-//! their totals. The stored traffic cannot give this answer: it sums up all nodes, and lacks the deliveries that could
-//! not be stored.
+//! Nothing is counted here. The metrics count each delivery, and a minute is the difference between
+//! two samples of their totals. The stored traffic cannot give this answer: it sums up all nodes,
+//! and lacks the deliveries that could not be stored.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -94,7 +94,8 @@ impl LastHour {
         }
     }
 
-    /// Returns the deliveries by source, and by minute. Sources without deliveries are omitted, but empty minutes are not.
+    /// Returns the deliveries by source, and by minute.
+    /// Sources without deliveries are omitted, but empty minutes are not.
     pub fn tallies(&self) -> (BTreeMap<String, Tally>, Vec<MinuteTally>) {
         let now = start_of_minute(self.clock.now_ms());
         let mut sources = BTreeMap::<String, Tally>::new();

@@ -1,7 +1,8 @@
 //! Traffic over time, across all nodes and restarts.
 //!
-//! Counting a week of deliveries takes too long for a page, and counting during admission would make all nodes update
-//! one row. So a background task sums up the audit trail ([`TrafficRecorder`]), and a reader adds the newest rows itself.
+//! Counting a week of deliveries takes too long for a page, and counting during admission would
+//! make all nodes update one row. So a background task sums up the audit trail
+//! ([`TrafficRecorder`]), and a reader adds the newest rows itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -100,11 +101,13 @@ pub struct Traffic {
     series: BTreeMap<SeriesKey, BTreeMap<i64, Bucket>>,
     /// The last id of each audit table that the stored buckets include.
     cursors: BTreeMap<String, i64>,
-    /// When each destination first failed after its last answer, if one minute has failures before and after that answer.
+    /// When each destination first failed after its last answer, if one minute has failures before
+    /// and after that answer.
     pub(crate) relapses: BTreeMap<String, i64>,
     /// The database's time, in milliseconds UTC.
     pub now_ms: i64,
-    /// Every delivery before this time is counted. It is before `now_ms` while the recorder catches up.
+    /// Every delivery before this time is counted.
+    /// It is before `now_ms` while the recorder catches up.
     pub complete_until: i64,
 }
 
@@ -163,7 +166,8 @@ impl Traffic {
         }
     }
 
-    /// Finds [`Self::relapses`] in the newest attempts. A bucket cannot show them, since it has only its first and its last time.
+    /// Finds [`Self::relapses`] in the newest attempts.
+    /// A bucket cannot show them, since it has only its first and its last time.
     async fn read_relapses(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         const FIRST: &str = "select min(a.started_at) from webhook_outbox_attempts a \
             where a.id > (select max(id) from webhook_outbox_attempts) - ? and a.started_at > ? \
@@ -255,7 +259,8 @@ impl AuditTable {
             .await;
         let (first, last) = ends.step(STEP)?.flatten().unwrap_or((1, 0));
 
-        // SQLite starts its ids again once a table is empty, so a cursor outside of the table's ids is ignored.
+        // SQLite starts its ids again once a table is empty, so a cursor outside of the table's ids
+        // is ignored.
         let after = if (first..=last).contains(&cursor) {
             cursor
         } else {
@@ -317,7 +322,8 @@ impl Transaction for ReadTraffic {
             .filter_map(|(_, buckets)| Some(buckets.values().next_back()?.last_at))
             .max();
 
-        // Add the rows that the recorder has not summed up yet. If there are too many, add only the newest, which leaves a gap.
+        // Add the rows that the recorder has not summed up yet.
+        // If there are too many, add only the newest, which leaves a gap.
         for table in &AUDIT_TABLES {
             let (after, last) = table
                 .unread(conn, traffic.cursors.get(table.name).copied().unwrap_or(0))

@@ -1,7 +1,9 @@
-//! A table with two lines for each row, which always fits a given width. It is for people, and cuts what does not fit.
+//! A table with two lines for each row, which always fits a given width.
+//! It is for people, and cuts what does not fit.
 //!
-//! The tables of `layout` never cut an id, so a row with several long ones becomes a record. This one stays a table, and its caller
-//! has to show a short id by which the whole row can be looked up.
+//! The tables of `layout` never cut an id, so a row with several long ones becomes a record. This
+//! one stays a table, and its caller has to show a short id by which the whole row can be looked
+//! up.
 
 use sekali_model::text::unsafe_text::escape_line;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
@@ -64,7 +66,8 @@ pub(super) fn fit(columns: &[CompactColumn], rows: &[CompactRow], width: usize) 
     lines.join("\n")
 }
 
-/// Starts with the width that each column needs, and narrows the column with the most room to spare until all fit.
+/// Starts with the width that each column needs, and narrows the column with the most room to spare
+/// until all fit.
 fn column_widths(columns: &[CompactColumn], rows: &[CompactRow], width: usize) -> Vec<usize> {
     let needed = |(index, column): (usize, &CompactColumn)| {
         let cells = rows.iter().map(|row| row.cells[index].width());

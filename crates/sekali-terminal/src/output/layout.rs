@@ -1,7 +1,8 @@
-//! Fits a table to a width. It first shortens the times, then wraps prose, and finally prints each row as a record of labelled values.
+//! Fits a table to a width. It first shortens the times, then wraps prose, and finally prints each
+//! row as a record of labelled values.
 //!
-//! Only the columns in [`TIMES`] and [`PROSE`] are changed. Any other value may be an id that someone copies, so it stays whole, even
-//! if it is wider than the terminal.
+//! Only the columns in [`TIMES`] and [`PROSE`] are changed. Any other value may be an id that
+//! someone copies, so it stays whole, even if it is wider than the terminal.
 
 use comfy_table::{ContentArrangement, Table, presets};
 use unicode_width::UnicodeWidthStr;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-/// A status line on standard error, which is cleared on drop. Without a terminal, it prints a changed text every five seconds.
+/// A status line on standard error, which is cleared on drop.
+/// Without a terminal, it prints a changed text every five seconds.
 pub struct Spinner {
     bar: ProgressBar,
     last_period: AtomicU64,
@@ -22,7 +23,8 @@ impl Spinner {
         }
     }
 
-    /// Replaces the text. `is_wait` marks a text that explains a wait, which is printed at once even without a terminal.
+    /// Replaces the text. `is_wait` marks a text that explains a wait, which is printed at once
+    /// even without a terminal.
     pub fn show(&self, text: String, is_wait: bool) {
         let period = self.bar.elapsed().as_secs() / 5;
         let is_due = self.last_period.swap(period, Ordering::Relaxed) != period;

@@ -55,7 +55,8 @@ impl Flavor {
     pub(super) fn arguments(self) -> &'static [&'static str] {
         match self {
             Self::MariaDb => &[],
-            // The character set and collation are those of Oracle's builds. conda-forge compiles others in.
+            // The character set and collation are those of Oracle's builds. conda-forge compiles
+            // others in.
             Self::MySql => &[
                 "--user=root",
                 "--mysqlx=0",
@@ -123,7 +124,8 @@ impl Flavor {
     }
 }
 
-/// Looks in `SEKALI_MYSQL_BIN` if that is set. Otherwise looks in the PATH, and then where `./test` installs MySQL.
+/// Looks in `SEKALI_MYSQL_BIN` if that is set.
+/// Otherwise looks in the PATH, and then where `./test` installs MySQL.
 #[expect(
     clippy::disallowed_methods,
     reason = "another version is chosen for a whole run"

@@ -1,7 +1,8 @@
 //! `--set`: puts the user's own values into events.
 //!
-//! An id is replaced wherever it occurs. `--set /data/object/customer=cus_42` also changes `/data/object/id` in the event that
-//! creates that customer, so that the events still belong together.
+//! An id is replaced wherever it occurs. `--set /data/object/customer=cus_42` also changes
+//! `/data/object/id` in the event that creates that customer, so that the events still belong
+//! together.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,7 +15,8 @@ use sekali_verify::{Json, Pointer};
 
 use super::{Sample, edit};
 
-/// The length from which a value is treated as an id. A shorter one, such as 1, may equal a quantity by chance.
+/// The length from which a value is treated as an id.
+/// A shorter one, such as 1, may equal a quantity by chance.
 const SHORTEST_ID: usize = 5;
 
 /// One `--set`.
@@ -23,7 +25,8 @@ pub(crate) struct Assignment {
     written: String,
     target: AssignedField,
     value: String,
-    /// Whether the argument has `:=`, which makes its value JSON. Otherwise the value gets the type of the value that it replaces.
+    /// Whether the argument has `:=`, which makes its value JSON.
+    /// Otherwise the value gets the type of the value that it replaces.
     is_json: bool,
 }
 
@@ -109,7 +112,8 @@ impl Assignment {
         }
         old.retain(|value| value.len() >= SHORTEST_ID && ids.contains(value));
 
-        // An id is replaced wherever it occurs. Any other value is replaced only at the path, and a missing one is added.
+        // An id is replaced wherever it occurs.
+        // Any other value is replaced only at the path, and a missing one is added.
         let has_changed = match &Vec::from_iter(old)[..] {
             [] if has_value => edit_all(samples, |json| {
                 let old = at(json, path).filter(|value| **value != Json::Null)?;

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use sekali_verify::Json;
 
-/// Serializes a document, and lets `replace` substitute a JSON text for any value. Returns `None` if nothing was replaced.
+/// Serializes a document, and lets `replace` substitute a JSON text for any value.
+/// Returns `None` if nothing was replaced.
 pub(crate) fn rewrite(
     document: &Json<'_>,
     mut replace: impl FnMut(&Json<'_>) -> Option<String>,
@@ -17,7 +18,8 @@ pub(crate) fn rewrite(
     if has_changed { Some(text) } else { None }
 }
 
-/// Serializes a document with `new` in place of `old`, which must be a reference into that document.
+/// Serializes a document with `new` in place of `old`, which must be a reference into that
+/// document.
 pub(crate) fn replace(document: &Json<'_>, old: &Json<'_>, new: &str) -> Option<String> {
     rewrite(document, |value| {
         if is_same(value, old) {
@@ -28,7 +30,8 @@ pub(crate) fn replace(document: &Json<'_>, old: &Json<'_>, new: &str) -> Option<
     })
 }
 
-/// Returns whether two references point to the same place in a document, and not just to equal values.
+/// Returns whether two references point to the same place in a document, and not just to equal
+/// values.
 pub(crate) fn is_same(one: &Json<'_>, other: &Json<'_>) -> bool {
     std::ptr::addr_eq(one, other)
 }
@@ -100,7 +103,8 @@ pub(crate) fn text<'j>(value: &'j Json<'_>) -> Option<&'j str> {
     }
 }
 
-/// Formats a text as JSON of the same type as `old`. A text that is not valid for that type becomes a string.
+/// Formats a text as JSON of the same type as `old`.
+/// A text that is not valid for that type becomes a string.
 pub(crate) fn like(old: &Json<'_>, text: &str) -> String {
     if matches!(old, Json::String(_) | Json::Null) {
         return quoted(text);

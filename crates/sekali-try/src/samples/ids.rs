@@ -52,7 +52,8 @@ impl IdLocation {
         Ok(Self { header, body })
     }
 
-    /// Reads the id from a body. If the id is sent only in a header, derives it from the body's hash.
+    /// Reads the id from a body. If the id is sent only in a header, derives it from the body's
+    /// hash.
     pub(crate) fn id_for(&self, body: &[u8]) -> anyhow::Result<String> {
         match &self.body {
             Some(pointer) => {

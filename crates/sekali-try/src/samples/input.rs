@@ -10,10 +10,12 @@ use bytes::Bytes;
 use sekali_terminal::output;
 use tempfile::SpooledTempFile;
 
-/// The size limit for an event from a pipe or device, which may never end. Ten times GitHub's maximum payload.
+/// The size limit for an event from a pipe or device, which may never end.
+/// Ten times GitHub's maximum payload.
 const MAX_EVENT_BYTES: u64 = 256 << 20;
 
-/// A file or standard input that holds a single event, or one event per line. Indented JSON may take several lines.
+/// A file or standard input that holds a single event, or one event per line.
+/// Indented JSON may take several lines.
 pub struct EventInput {
     reader: BufReader<File>,
     name: String,
@@ -63,7 +65,8 @@ impl EventInput {
         }
     }
 
-    /// Returns the file's name. For a file with one event per line, adds the number of the line that was read last.
+    /// Returns the file's name. For a file with one event per line, adds the number of the line
+    /// that was read last.
     pub fn place(&self) -> String {
         if self.has_lines {
             format!("{}:{}", self.name, self.line)
@@ -87,8 +90,8 @@ impl EventInput {
             .with_context(|| format!("could not send line {} of {}", self.line, self.name))
     }
 
-    /// Validates and counts the events in a regular file, so that an invalid file is not partly sent. Returns `None`
-    /// for a pipe.
+    /// Validates and counts the events in a regular file, so that an invalid file is not partly
+    /// sent. Returns `None` for a pipe.
     pub(crate) fn check<T>(
         &mut self,
         prepare: impl Fn(Bytes) -> anyhow::Result<T>,
@@ -108,7 +111,8 @@ impl EventInput {
         Ok(Some(count))
     }
 
-    /// Reads to the end, and returns each event `copies` times in a random order. The bodies wait in a temporary file.
+    /// Reads to the end, and returns each event `copies` times in a random order.
+    /// The bodies wait in a temporary file.
     pub(crate) fn shuffled<T>(
         mut self,
         seed: u64,
@@ -193,7 +197,8 @@ impl EventInput {
 
 /// Returns whether a line starts a JSON value that continues on the next line.
 ///
-/// Such a line ends with a bracket or a comma. A line that was merely cut short usually ends with something else.
+/// Such a line ends with a bracket or a comma.
+/// A line that was merely cut short usually ends with something else.
 fn opens_indented(line: &[u8]) -> bool {
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     let line = line.trim_ascii();

@@ -1,4 +1,5 @@
-//! Generates the scenarios that all payment providers share, from one template event and its values in each payment state.
+//! Generates the scenarios that all payment providers share, from one template event and its values
+//! in each payment state.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,8 +9,9 @@ use super::scenarios::{FinalState, Scenario, ScenarioEvent};
 
 /// The `[payments]` of a scenario file.
 ///
-/// In `body` and `headers`, `$EVENT` is the event's number and `$ATTEMPT` that of its payment attempt. Each state gives the other
-/// variables their values, and may have its own `body`. A state for which the provider sends no event is left out.
+/// In `body` and `headers`, `$EVENT` is the event's number and `$ATTEMPT` that of its payment
+/// attempt. Each state gives the other variables their values, and may have its own `body`. A state
+/// for which the provider sends no event is left out.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PaymentScenario {
@@ -94,7 +96,8 @@ impl PaymentScenario {
             .filter_map(|(attempt, state, ending)| Some((attempt, (*state)?, *ending)))
             .collect();
 
-        // A story's only final event decides its outcome. Any event after it is about an attempt that loses.
+        // A story's only final event decides its outcome.
+        // Any event after it is about an attempt that loses.
         let final_events = steps
             .iter()
             .filter(|(_, _, ending)| *ending == Some(FinalState::Final));

@@ -1,15 +1,20 @@
-//! The scenarios of the presets. Each is a short story, in the form of the events that the provider would send.
+//! The scenarios of the presets. Each is a short story, in the form of the events that the provider
+//! would send.
 //!
-//! To add one, edit the preset's file in `scenarios`. A file has `[objects]`, each a body as JSON, and `[[scenario]]` tables. An event
-//! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
-//! `sekali-verify/src/payloads`, because `init` maps those. Six events or fewer get every order.
+//! To add one, edit the preset's file in `scenarios`. A file has `[objects]`, each a body as JSON,
+//! and `[[scenario]]` tables. An event is the object that `like` names, with the members of its own
+//! `body` merged in. Use the fields of the preset's file in `sekali-verify/src/payloads`, because
+//! `init` maps those. Six events or fewer get every order.
 //!
-//! One event of each entity has an `ending`. For the payment attempts of an order, only the event that the order should show has one.
+//! One event of each entity has an `ending`.
+//! For the payment attempts of an order, only the event that the order should show has one.
 //!
-//! `outcome` tells the user of a storm what a right application ends with. The storm checks the event that `decides` it, if one is marked:
-//! that event must show in the result, and later events must not undo it.
+//! `outcome` tells the user of a storm what a right application ends with. The storm checks the
+//! event that `decides` it, if one is marked: that event must show in the result, and later events
+//! must not undo it.
 //!
-//! A released scenario never changes, because users' expected files hold its values. Put a fuller story into a new one.
+//! A released scenario never changes, because users' expected files hold its values.
+//! Put a fuller story into a new one.
 //!
 //! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
 
@@ -105,7 +110,8 @@ pub struct Scenario {
     /// The objects that this scenario tests. `init` suggests it for a table that holds one of them.
     #[serde(default)]
     pub(crate) tests: Vec<String>,
-    /// The public sample or SDK type that its events were compared with. The objects in `tests` then count as checked.
+    /// The public sample or SDK type that its events were compared with.
+    /// The objects in `tests` then count as checked.
     pub(crate) shaped_after: Option<String>,
     pub(super) event: Vec<ScenarioEvent>,
 }
@@ -113,13 +119,15 @@ pub struct Scenario {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ScenarioEvent {
-    /// The object that the body is based on. In the file, this is the object's name. [`parse`] replaces it with the object's JSON.
+    /// The object that the body is based on. In the file, this is the object's name.
+    /// [`parse`] replaces it with the object's JSON.
     pub(super) like: Option<String>,
     #[serde(default)]
     pub(super) headers: HashMap<String, String>,
     pub(super) body: String,
     pub(super) ending: Option<FinalState>,
-    /// Whether this event brings about the story's outcome, which the events after it must not undo.
+    /// Whether this event brings about the story's outcome, which the events after it must not
+    /// undo.
     #[serde(default)]
     pub(super) decides: bool,
 }
@@ -132,7 +140,8 @@ pub enum FinalState {
     Final,
     /// The event deletes its entity for good.
     Gone,
-    /// The event is a payment that the next event refunds. An effect that ignores the refund may treat the payment as final.
+    /// The event is a payment that the next event refunds.
+    /// An effect that ignores the refund may treat the payment as final.
     Refunded,
 }
 
@@ -236,7 +245,8 @@ impl Scenario {
     }
 }
 
-/// Merges objects member by member, and lists element by element. A list keeps the length that it has in `changes`.
+/// Merges objects member by member, and lists element by element.
+/// A list keeps the length that it has in `changes`.
 fn merge<'a>(base: &mut Json<'a>, changes: Json<'a>) {
     match (base, changes) {
         (Json::Object(members), Json::Object(changes)) => {

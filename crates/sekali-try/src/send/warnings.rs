@@ -66,7 +66,8 @@ impl SendWarnings {
     }
 }
 
-/// Returns the offset of the first byte that UTF-8 text would not have. That includes NUL, the only sign of UTF-16 without a BOM.
+/// Returns the offset of the first byte that UTF-8 text would not have.
+/// That includes NUL, the only sign of UTF-16 without a BOM.
 fn first_foreign_byte(body: &[u8]) -> Option<usize> {
     match str::from_utf8(body) {
         Ok(text) => text.find('\0'),

@@ -1,6 +1,7 @@
 //! Signs requests, as the provider does and as an attacker would.
 //!
-//! An attack is sent only if Sekali's own verifier refuses it. If that accepts it, the scheme cannot detect it, and no endpoint is to blame.
+//! An attack is sent only if Sekali's own verifier refuses it.
+//! If that accepts it, the scheme cannot detect it, and no endpoint is to blame.
 
 use anyhow::Context as _;
 use http::Method;
@@ -146,7 +147,8 @@ impl<'s> Signer<'s> {
     }
 }
 
-/// Generates verifiers whose secret differs from the real one in one character, and so has the same form.
+/// Generates verifiers whose secret differs from the real one in one character, and so has the same
+/// form.
 fn forgers(verifier: &Verifier) -> impl Iterator<Item = Verifier> {
     let secret = verifier
         .secrets()
@@ -167,8 +169,9 @@ fn forgers(verifier: &Verifier) -> impl Iterator<Item = Verifier> {
     })
 }
 
-/// Generates requests that carry the real event under the signature of another, in which one field has another value. So an endpoint that
-/// accepts one applies the real event, which the check can see.
+/// Generates requests that carry the real event under the signature of another, in which one field
+/// has another value. So an endpoint that accepts one applies the real event, which the check can
+/// see.
 fn tampered<'v>(
     verifier: &'v Verifier,
     request: &'v Outgoing,

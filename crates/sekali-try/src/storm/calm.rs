@@ -1,10 +1,11 @@
 //! The calm rounds, which show the right result.
 //!
-//! The first sends each event once, and is watched for all of `--within`, because an endpoint may apply one part at once and another
-//! later. The second must end alike. That shows that the reset works, and what differs anyway, such as a time of creation.
+//! The first sends each event once, and is watched for all of `--within`, because an endpoint may
+//! apply one part at once and another later. The second must end alike. That shows that the reset
+//! works, and what differs anyway, such as a time of creation.
 //!
-//! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it have run, and none may be
-//! [skipped as late](super::late) or [lost].
+//! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it
+//! have run, and none may be [skipped as late](super::late) or [lost].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +20,8 @@ use super::round::{Baseline, MIN_QUIET, Player, Round, RoundResult, Route};
 use super::state::{State, Varying};
 use crate::trial::shortened;
 
-/// The least time for which the first result has to last. It lets `now()` differ in the second round, at a resolution of seconds.
+/// The least time for which the first result has to last.
+/// It lets `now()` differ in the second round, at a resolution of seconds.
 const FIRST_QUIET: Duration = Duration::from_secs(1);
 const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds \
                                 and storms, even after the reset; use `sekali test` to try that \
@@ -60,7 +62,8 @@ impl Observed {
     }
 }
 
-/// Plays the calm rounds, and again with later times if the endpoint seems to have seen newer events.
+/// Plays the calm rounds, and again with later times if the endpoint seems to have seen newer
+/// events.
 pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
     if player.follows_states() {
         warm_up(player).await?;
@@ -85,19 +88,22 @@ pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> an
 
 /// Sends the events once, without looking at the result.
 ///
-/// An earlier storm or `sekali send` may have paid the story's order, and the first calm round must not see that payment. The storm
-/// clears only the orders of events that it has sent itself, so it has to send them once before.
+/// An earlier storm or `sekali send` may have paid the story's order, and the first calm round must
+/// not see that payment. The storm clears only the orders of events that it has sent itself, so it
+/// has to send them once before.
 async fn warm_up(player: &mut Player<'_>) -> anyhow::Result<()> {
     let len = player.names.len();
     let mut round = player.begin(&Varying::new()).await?;
     round.send_all(0..len).await?;
 
-    // The handlers must finish before the next reset. That may take a while if the application has just started.
+    // The handlers must finish before the next reset.
+    // That may take a while if the application has just started.
     round.await_handled(None).await?;
     round.await_overtaken_prepares().await?;
     round.await_retries().await?;
 
-    // These events met old payments and raced each other, so what the handlers answered is not judged.
+    // These events met old payments and raced each other, so what the handlers answered is not
+    // judged.
     if let Some(sekali) = &mut player.sekali {
         sekali.start = sekali.mark().await?;
     }
@@ -248,7 +254,8 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         }
         add_places(&round, event, &mut places).await?;
 
-        // Any other endpoint may apply the event after its answer. The event may also change nothing, so the wait is short.
+        // Any other endpoint may apply the event after its answer.
+        // The event may also change nothing, so the wait is short.
         let answered = *waiting_since.get_or_insert_with(Instant::now);
         let mut found = round.check().await?;
         if found == state {
@@ -264,7 +271,8 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         state = found;
     }
 
-    // The first round does not know the right result, so it watches for all of `--within`. The second ends once it looks like the first.
+    // The first round does not know the right result, so it watches for all of `--within`.
+    // The second ends once it looks like the first.
     let sent = Instant::now();
     let (found, took) = match first {
         None => round.settle(|_| true, within.max(FIRST_QUIET)).await?,

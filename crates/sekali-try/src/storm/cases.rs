@@ -1,4 +1,5 @@
-//! The cases of a storm. To add one, add it to [`all`]; a new [`DeliveryPattern`] also needs its requests in `round` and its words in `verdict` and `remedy`.
+//! The cases of a storm. To add one, add it to [`all`]; a new [`DeliveryPattern`] also needs its
+//! requests in `round` and its words in `verdict` and `remedy`.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::trial::orders::DeliveryOrder;
 
 /// How many shuffled orders are sent.
 const SHUFFLES: usize = 4;
-/// How many swaps of neighbours are sent. With more events, the shuffled orders have to find the rest.
+/// How many swaps of neighbours are sent.
+/// With more events, the shuffled orders have to find the rest.
 const MAX_SWAPS: usize = 20;
 /// More concurrent requests would overflow the backlog of a development server.
 pub(super) const MAX_AT_ONCE: usize = 5;
@@ -20,8 +22,8 @@ pub(super) const MAX_AT_ONCE: usize = 5;
 const BURSTS: usize = 4;
 /// The twins of each case: how many copies, and how many milliseconds apart.
 const TWINS: [(usize, u64); 4] = [(2, 0), (2, 3), (2, 15), (MAX_AT_ONCE, 1)];
-/// How many more cases send as many twins as possible at the same moment. The gap between a check and an insert can be very short, and a
-/// busy machine often runs the twins one after the other.
+/// How many more cases send as many twins as possible at the same moment. The gap between a check
+/// and an insert can be very short, and a busy machine often runs the twins one after the other.
 const CLOSEST_RACES: usize = 16;
 
 /// The groups in which cases are reported.
@@ -73,7 +75,8 @@ impl Kind {
         }
     }
 
-    /// Returns whether it finds a fault only if the endpoint handles two requests at the same moment.
+    /// Returns whether it finds a fault only if the endpoint handles two requests at the same
+    /// moment.
     pub(super) fn is_race(self) -> bool {
         matches!(self, Self::Twins | Self::Burst)
     }
@@ -135,7 +138,8 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
             apart: Duration::from_millis(ms),
         });
 
-    // The sample has the calm order, then every swap of neighbours, then the rest. Drop the first, and the swaps above the limit.
+    // The sample has the calm order, then every swap of neighbours, then the rest.
+    // Drop the first, and the swaps above the limit.
     let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
     orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
 

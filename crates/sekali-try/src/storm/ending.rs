@@ -1,8 +1,9 @@
 //! Compares the calm result with how the scenario's story should end.
 //!
-//! The storm does not know what the check's columns mean, so it cannot say that "expired" is the wrong value. But a scenario marks the
-//! event that decides its outcome, and the calm round has read the check after each event. If a later event takes back what the deciding
-//! one wrote, the result is suspect, even if every order ends with it.
+//! The storm does not know what the check's columns mean, so it cannot say that "expired" is the
+//! wrong value. But a scenario marks the event that decides its outcome, and the calm round has
+//! read the check after each event. If a later event takes back what the deciding one wrote, the
+//! result is suspect, even if every order ends with it.
 //!
 //! | event                      | the check says |                          |
 //! | -------------------------- | -------------- | ------------------------ |
@@ -10,11 +11,12 @@
 //! | attempt `a` is paid        | paid           | decides the outcome      |
 //! | attempt `b` has expired    | expired        | takes back "paid"        |
 //!
-//! The result is also suspect if the deciding event changes nothing. At Midtrans, the payment of `a` has the time at which `a` began, so
-//! an endpoint that skips older events never sees it.
+//! The result is also suspect if the deciding event changes nothing. At Midtrans, the payment of
+//! `a` has the time at which `a` began, so an endpoint that skips older events never sees it.
 //!
-//! Both are notes, because a column may be meant to show the last attempt. One result is a fault: each of a user's two purchases has
-//! changed the check, and the end of the first puts all of it back to where it began. The user then has nothing for the second.
+//! Both are notes, because a column may be meant to show the last attempt. One result is a fault:
+//! each of a user's two purchases has changed the check, and the end of the first puts all of it
+//! back to where it began. The user then has nothing for the second.
 
 use sekali_verify::{NumberUnit, parse_any};
 
@@ -101,7 +103,8 @@ pub(super) fn report(
     }
 }
 
-/// Finds a final event that reached no handler, such as the deletion of a subscription whose creation did.
+/// Finds a final event that reached no handler, such as the deletion of a subscription whose
+/// creation did.
 fn find_unhandled_ending(
     endings: &[Option<FinalState>],
     baseline: &Baseline,
@@ -117,7 +120,8 @@ fn find_unhandled_ending(
 }
 
 impl Aftermath {
-    /// Reads it from the endings of the events after the deciding one. A payment attempt that loses has none.
+    /// Reads it from the endings of the events after the deciding one.
+    /// A payment attempt that loses has none.
     fn of(endings: &[Option<FinalState>]) -> Self {
         if endings.is_empty() {
             Self::Nothing
@@ -142,7 +146,8 @@ impl<'b> Turn<'b> {
         &self.baseline.steps[self.deciding]
     }
 
-    /// Returns whether each of two purchases has changed the check, and the end of the first has undone both.
+    /// Returns whether each of two purchases has changed the check, and the end of the first has
+    /// undone both.
     fn has_lost_both_purchases(&self) -> bool {
         let start = &self.baseline.before;
         let first_changed_check = self.previous() != start;
@@ -159,8 +164,9 @@ impl<'b> Turn<'b> {
             return self.find_lost_value();
         }
 
-        // A payment or a refund has to show in the check. A second subscription need not: the first may have set `is_member` already.
-        // But then the end of the first one must change nothing either.
+        // A payment or a refund has to show in the check. A second subscription need not: the first
+        // may have set `is_member` already. But then the end of the first one must change nothing
+        // either.
         let changes_later = differs_in_more_than_times(self.decided(), &self.baseline.after);
         if self.aftermath == Aftermath::EarlierPurchaseEnds && !changes_later {
             return None;
@@ -170,8 +176,8 @@ impl<'b> Turn<'b> {
 
     /// Finds the first column that has lost a value of the outcome.
     ///
-    /// Rows have no identity here, so this counts the rows that have a value. It is lost if no more rows have it at the end than after
-    /// the reset. A table with a row for each order then passes.
+    /// Rows have no identity here, so this counts the rows that have a value. It is lost if no more
+    /// rows have it at the end than after the reset. A table with a row for each order then passes.
     fn find_lost_value(&self) -> Option<Doubt<'b>> {
         let Baseline {
             before,
@@ -204,10 +210,12 @@ impl<'b> Turn<'b> {
         None
     }
 
-    /// Returns whether a value that the check has after the deciding event is a part of the outcome.
+    /// Returns whether a value that the check has after the deciding event is a part of the
+    /// outcome.
     ///
-    /// Usually the event must have brought it: more rows have it than ever before. So a count of open attempts may go 1, 2, 1, 0.
-    /// But a user's only row also keeps what the first purchase wrote, such as the status "active", for the second.
+    /// Usually the event must have brought it: more rows have it than ever before. So a count of
+    /// open attempts may go 1, 2, 1, 0. But a user's only row also keeps what the first purchase
+    /// wrote, such as the status "active", for the second.
     fn belongs_to_outcome(&self, column: usize, value: &str) -> bool {
         let decided = self.decided();
         let is_users_row =
@@ -218,7 +226,8 @@ impl<'b> Turn<'b> {
         })
     }
 
-    /// Returns whether later events are meant to change a value: a time, a count of events, or a total of several payments.
+    /// Returns whether later events are meant to change a value: a time, a count of events, or a
+    /// total of several payments.
     ///
     /// Any other number may be a status.
     fn may_move_on(&self, column: usize, value: &str) -> bool {
@@ -258,7 +267,8 @@ impl<'b> Turn<'b> {
     }
 }
 
-/// Compares two results. A time that replaces another is no difference, because a column such as `updated_at` changes with any event.
+/// Compares two results. A time that replaces another is no difference, because a column such as
+/// `updated_at` changes with any event.
 fn differs_in_more_than_times(one: &State, other: &State) -> bool {
     let differs = |column: usize| {
         let ones = one.column(column);
@@ -280,7 +290,8 @@ mod tests {
     use super::Aftermath::{EarlierPurchaseEnds, FailedAttempt, Nothing, RefundedAttempt};
     use super::*;
 
-    /// Describes the doubt about results such as `paid,1;expired,2`. The first is from before the events, and the second event decides.
+    /// Describes the doubt about results such as `paid,1;expired,2`.
+    /// The first is from before the events, and the second event decides.
     fn doubt(results: &[&str], aftermath: Aftermath) -> String {
         let states: Vec<State> = results.iter().map(|rows| State::parse(rows)).collect();
         let baseline = Baseline {

@@ -1,7 +1,8 @@
 //! The only way out of a storm: requests to one address on this machine.
 //!
-//! The host is resolved once, and only loopback addresses are ever connected to. No proxy is used and no redirect is followed. Each request
-//! has its own connection, so that it can be held back or cut.
+//! The host is resolved once, and only loopback addresses are ever connected to. No proxy is used
+//! and no redirect is followed. Each request has its own connection, so that it can be held back or
+//! cut.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -29,9 +30,11 @@ use tokio_rustls::rustls::pki_types::ServerName;
 const MAX_REQUESTS: usize = 20_000;
 /// How long the endpoint may take to answer. Few providers wait longer.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A library's answer must fit. It may hold a response of 64 KiB in Base64, and a list of all handlers.
+/// A library's answer must fit. It may hold a response of 64 KiB in Base64, and a list of all
+/// handlers.
 const MAX_ANSWER_BYTES: usize = 256 << 10;
-/// How long concurrent requests wait for each other. A server that takes one connection at a time never lets them all in.
+/// How long concurrent requests wait for each other.
+/// A server that takes one connection at a time never lets them all in.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection stays open after its last byte before it is cut.
 const CUT_AFTER: Duration = Duration::from_millis(2);
@@ -58,7 +61,8 @@ pub(super) enum Cut {
 #[derive(Clone, Copy)]
 pub(super) enum SendMode<'b> {
     Plain,
-    /// Like `Plain`, but if no answer comes within this time, the request ends as [`Answer::TimedOut`] and the storm goes on.
+    /// Like `Plain`, but if no answer comes within this time, the request ends as
+    /// [`Answer::TimedOut`] and the storm goes on.
     MayHang(Duration),
     /// Its last byte is held back until the other requests are as far, and then for this long.
     Together(&'b Barrier, Duration),
@@ -139,7 +143,8 @@ impl Endpoint {
             None => default_port,
         };
 
-        // No name is looked up, because its address could change, and the lookup would leave this machine.
+        // No name is looked up, because its address could change, and the lookup would leave this
+        // machine.
         let name = host.to_ascii_lowercase();
         let host_to_reach = if name.ends_with(".localhost") {
             "localhost"
@@ -181,7 +186,8 @@ impl Endpoint {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Waits for an endpoint that is starting. This comes before the first reset, so that a wrong URL destroys nothing.
+    /// Waits for an endpoint that is starting.
+    /// This comes before the first reset, so that a wrong URL destroys nothing.
     pub(super) async fn await_start(&self, within: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + within;
         loop {
@@ -210,7 +216,8 @@ impl Endpoint {
         Ok(Box::new(secured))
     }
 
-    /// Sends a signed request to `path`. Fails if the endpoint hangs, or the storm has used up its requests.
+    /// Sends a signed request to `path`.
+    /// Fails if the endpoint hangs, or the storm has used up its requests.
     pub(super) async fn send(
         &self,
         request: &Outgoing,

@@ -1,7 +1,9 @@
-//! Reports what an application's handlers answered during the storm, if the endpoint is Sekali itself.
+//! Reports what an application's handlers answered during the storm, if the endpoint is Sekali
+//! itself.
 //!
-//! The check cannot show an `after` handler that fails, or an event that no handler matches. Nor does it show a `latest` handler that
-//! fails for every event but the last, since that one leaves the right result. Sekali's store has every attempt.
+//! The check cannot show an `after` handler that fails, or an event that no handler matches. Nor
+//! does it show a `latest` handler that fails for every event but the last, since that one leaves
+//! the right result. Sekali's store has every attempt.
 //!
 //! | a handler has                                                    | is       |
 //! | ---------------------------------------------------------------- | -------- |
@@ -31,7 +33,8 @@ use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 const NAME: &str = "handlers";
 const POLL: Duration = Duration::from_millis(100);
 
-/// Judges the handlers' answers since the storm began: once after the calm rounds, and once at the end.
+/// Judges the handlers' answers since the storm began: once after the calm rounds, and once at the
+/// end.
 #[derive(Default)]
 pub(super) struct HandlerJudge {
     rejected_when_calm: BTreeSet<Culprit>,
@@ -69,7 +72,8 @@ enum CallOutcome {
     /// A newer event ran first, so the retry skipped the handler that had failed.
     Overtaken,
     Rejected,
-    /// The application did not answer, and the retry skipped a handler as late. That handler may hang, or the machine was busy.
+    /// The application did not answer, and the retry skipped a handler as late.
+    /// That handler may hang, or the machine was busy.
     OvertakenAfterSilence,
     /// A retry of the same event got past the error.
     Mended,
@@ -139,7 +143,8 @@ impl HandlerJudge {
         player: &Player<'_>,
         findings: &mut Findings,
     ) -> Vec<(CallOutcome, String)> {
-        // Each round repeats the errors of the one before it, perhaps with other ids in their texts. The first one is shown.
+        // Each round repeats the errors of the one before it, perhaps with other ids in their
+        // texts. The first one is shown.
         let mut first_errors = BTreeMap::new();
         for call in calls {
             let culprit = Culprit::of(call, player);
@@ -177,13 +182,15 @@ impl HandlerJudge {
     }
 }
 
-/// Adds notes for the events that wait or have no handler. Returns the messages that could never be sent, which are faults.
+/// Adds notes for the events that wait or have no handler.
+/// Returns the messages that could never be sent, which are faults.
 fn judge_messages(
     messages: &[MessageRow],
     player: &Player<'_>,
     findings: &mut Findings,
 ) -> Vec<(CallOutcome, String)> {
-    // A resend for `latest` matches no handler if the event has only `each` handlers. That says nothing about the event.
+    // A resend for `latest` matches no handler if the event has only `each` handlers.
+    // That says nothing about the event.
     let has_no_handler =
         |message: &MessageRow| message.reason.as_deref() == Some(Reason::NoEffect.code());
     let handled: BTreeSet<i64> = messages
@@ -277,8 +284,9 @@ fn fault_of(mut faults: Vec<(CallOutcome, String)>) -> Option<TrialCase> {
 
 /// Parses an error that a call has stored.
 ///
-/// A forward stores a rejection with the same reason code as a failure, so only the text can tell them apart. A handler's own message
-/// may have either wording, as in "pay rejected the event: the card failed: expired". The wording that comes first counts.
+/// A forward stores a rejection with the same reason code as a failure, so only the text can tell
+/// them apart. A handler's own message may have either wording, as in "pay rejected the event: the
+/// card failed: expired". The wording that comes first counts.
 fn parse_error(error: &str) -> Option<RequestError<'_>> {
     let rejection = RequestError::parse(Reason::MessageRefused, error);
     let failure = RequestError::parse(Reason::HandlerFailed, error);
@@ -317,7 +325,8 @@ impl CallOutcome {
             return Self::Rejected;
         }
 
-        // A retry that waits or rejects has got past the error. Its own answer is judged separately.
+        // A retry that waits or rejects has got past the error.
+        // Its own answer is judged separately.
         let last_answer = call.last_answer.as_deref().unwrap_or_default();
         if call.status == Some(Status::Received) || is_rejection(last_answer) {
             return Self::Mended;
@@ -338,7 +347,8 @@ impl CallOutcome {
                 handler: Some(failed),
                 ..
             }) if !skipped.contains(&failed) => Self::Mended,
-            // An application that crashed has named no handler, so any that was skipped may be the one.
+            // An application that crashed has named no handler, so any that was skipped may be the
+            // one.
             Some(
                 RequestError::Failed {
                     handler: Some(_), ..

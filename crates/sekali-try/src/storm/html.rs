@@ -1,4 +1,5 @@
-//! `--html`: the report as one page that needs no other file and no script, with a timeline of each failing case.
+//! `--html`: the report as one page that needs no other file and no script, with a timeline of each
+//! failing case.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sekali_model::text::unsafe_text::escape;

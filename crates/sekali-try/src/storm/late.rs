@@ -1,8 +1,10 @@
-//! Finds the events of a calm round that were skipped as late because of an event from before that round. Pure.
+//! Finds the events of a calm round that were skipped as late because of an event from before that
+//! round. Pure.
 //!
-//! Such a round shows a wrong result, and every other order would show the same. But a story may also have late events of its own: if it
-//! tells of 10:05 and then of 10:00, or twice of one second, the second event is rightly skipped. With `follow_states`, so is the expiry
-//! of a payment attempt that follows a payment.
+//! Such a round shows a wrong result, and every other order would show the same. But a story may
+//! also have late events of its own: if it tells of 10:05 and then of 10:00, or twice of one
+//! second, the second event is rightly skipped. With `follow_states`, so is the expiry of a payment
+//! attempt that follows a payment.
 
 use sekali_status::reports::EventRow;
 
@@ -14,12 +16,14 @@ pub(super) struct Stored {
     pub(super) request: usize,
     /// Its index among the events of that request.
     pub(super) part: usize,
-    /// Whether it was still waiting when the next request was sent, which may then have overtaken it.
+    /// Whether it was still waiting when the next request was sent, which may then have overtaken
+    /// it.
     pub(super) has_waited: bool,
     pub(super) fate: Fate,
 }
 
-/// Lists the requests whose events were skipped as late, although nothing in their round explains that.
+/// Lists the requests whose events were skipped as late, although nothing in their round explains
+/// that.
 pub(super) fn find(round: &[Stored], follows_states: bool) -> Vec<usize> {
     let mut requests: Vec<usize> = round
         .iter()
@@ -69,7 +73,8 @@ fn is_same_entity(event: &EventRow, other: &EventRow) -> bool {
         == (&other.scope, &other.entity_type, &other.entity_id)
 }
 
-/// Compares events of one entity by version. Those of different entities may write one row, and are then compared by time.
+/// Compares events of one entity by version.
+/// Those of different entities may write one row, and are then compared by time.
 fn is_surely_newer(event: &EventRow, other: &EventRow) -> bool {
     let time = |row: &EventRow| {
         let arrival = row.received_at.saturating_mul(1_000_000);

@@ -1,4 +1,5 @@
-//! Notices if the machine has no free core. An endpoint's threads then run one after the other, which hides races.
+//! Notices if the machine has no free core.
+//! An endpoint's threads then run one after the other, which hides races.
 
 /// Counts the races that passed, and those that had no free core.
 #[derive(Default)]

@@ -1,4 +1,5 @@
-//! Resets the endpoint's data and reads it, with SQL or with shell commands. It refuses a first reset that could destroy data.
+//! Resets the endpoint's data and reads it, with SQL or with shell commands.
+//! It refuses a first reset that could destroy data.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -85,7 +86,8 @@ impl Probe {
             Action::Sql(db, sql) => {
                 let script = async {
                     db.script(sql).await?;
-                    // The statements may have begun a transaction and left it open. Without one, this fails or does nothing.
+                    // The statements may have begun a transaction and left it open.
+                    // Without one, this fails or does nothing.
                     let _ = db.script("commit").await;
                     anyhow::Ok(())
                 };

@@ -1,4 +1,5 @@
-//! Says how to mend the fault of a case: in a hand-written endpoint, or in the handlers behind Sekali.
+//! Says how to mend the fault of a case: in a hand-written endpoint, or in the handlers behind
+//! Sekali.
 
 use super::attacks::Attack;
 use super::cases::{DeliveryPattern, Kind, StormCase};
@@ -76,14 +77,16 @@ pub(super) fn for_ending(aftermath: Aftermath, baseline: &Baseline, player: &Pla
     }
 }
 
-/// Chooses the advice by what the order has swapped: events of one entity, of different ones, or both.
+/// Chooses the advice by what the order has swapped: events of one entity, of different ones, or
+/// both.
 fn for_order(
     order: &[usize],
     round: &RoundResult,
     baseline: &Baseline,
     player: &Player<'_>,
 ) -> String {
-    // An event without a handler changes nothing, wherever it is in the order. There are no routes if the store could not be read.
+    // An event without a handler changes nothing, wherever it is in the order.
+    // There are no routes if the store could not be read.
     let mut order = order.to_vec();
     if !baseline.routes.is_empty() {
         order.retain(|event| baseline.reaches_handler(*event));

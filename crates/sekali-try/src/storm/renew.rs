@@ -1,7 +1,9 @@
-//! Gives the events of each round new ids, times and versions, because the receiver may remember the old ones.
+//! Gives the events of each round new ids, times and versions, because the receiver may remember
+//! the old ones.
 //!
-//! The source's mapping says where those are. Their order and their spelling stay, and so do the ids of entities, which the reset and the
-//! check name. A check may return the new values, so each round can also translate them back.
+//! The source's mapping says where those are. Their order and their spelling stay, and so do the
+//! ids of entities, which the reset and the check name. A check may return the new values, so each
+//! round can also translate them back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,8 @@ use super::timeline::Timeline;
 use crate::samples::{Sample, edit, is_form};
 use crate::trial::noise::replace_words;
 
-/// New numbers are seconds of the timeline minus these. That keeps versions, ids and times apart, and all within 32 bits.
+/// New numbers are seconds of the timeline minus these.
+/// That keeps versions, ids and times apart, and all within 32 bits.
 const VERSIONS_BELOW: i64 = 1_000_000_000;
 const IDS_BELOW: i64 = 500_000_000;
 
@@ -108,7 +111,8 @@ impl<'s> Renewer<'s> {
         })
     }
 
-    /// Returns whether two rounds share no event id, and with `keeps_entities` also whether they are about the same entities.
+    /// Returns whether two rounds share no event id, and with `keeps_entities` also whether they
+    /// are about the same entities.
     fn renews_ids(&self, keeps_entities: bool) -> anyhow::Result<bool> {
         let events = |start| -> anyhow::Result<Vec<NewEvent>> {
             let samples = self.renew(start).samples;
@@ -148,7 +152,8 @@ impl<'s> Renewer<'s> {
         self.source
     }
 
-    /// Returns the events of a round once more, with the same times and other ids. Ids that are numbers stay.
+    /// Returns the events of a round once more, with the same times and other ids.
+    /// Ids that are numbers stay.
     pub(super) fn with_other_ids(&self, round: &Renewed) -> Vec<Sample> {
         match round.start {
             Some(start) => self.renew(start).samples,
@@ -161,8 +166,8 @@ impl<'s> Renewer<'s> {
         &self.samples
     }
 
-    /// Moves the times ahead of the clock, in case the receiver has seen recent events. Returns `false` if the events have none, or
-    /// if they are ahead already.
+    /// Moves the times ahead of the clock, in case the receiver has seen recent events.
+    /// Returns `false` if the events have none, or if they are ahead already.
     pub(super) fn move_to_present(&mut self) -> bool {
         let can_move = self.timeline.is_some() && !self.is_ahead && !self.seconds().is_empty();
         if can_move {
@@ -445,7 +450,8 @@ fn shift(time: &str, seconds: i64) -> Option<String> {
 }
 
 impl Renewed {
-    /// Translates a value that a check returned into what it would be for the events as they were read.
+    /// Translates a value that a check returned into what it would be for the events as they were
+    /// read.
     pub(super) fn translate(&self, value: &str) -> String {
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let mut value = replace_words(value, |word| self.old_time(word));

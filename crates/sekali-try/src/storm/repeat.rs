@@ -9,7 +9,8 @@ use crate::trial::has_password;
 /// How often a race is repeated, because it does not show every time.
 const RACES: u8 = 10;
 
-/// Returns the storm's own command, for one case or for all. It confirms the reset, since the storm has left rows behind. It has no password.
+/// Returns the storm's own command, for one case or for all.
+/// It confirms the reset, since the storm has left rows behind. It has no password.
 pub(super) fn command(storm: &Storm, probe: &Probe, case: Option<&StormCase>) -> String {
     let mut command = CommandLine::storm(&storm.url, &storm.files);
     if storm.as_written {

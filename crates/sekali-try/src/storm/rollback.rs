@@ -1,8 +1,10 @@
-//! The case `rollback`: an application runs its handlers for an event and rolls back, and its data must be unchanged.
+//! The case `rollback`: an application runs its handlers for an event and rolls back, and its data
+//! must be unchanged.
 //!
-//! A write beside the transaction shows in no other case, because it is only repeated after a crash, an error or a `Wait`. The storm signs
-//! this request itself, and sends it as it sends all others, through an [`Endpoint`]. Each event is then delivered for real, since the next
-//! one needs what it leaves.
+//! A write beside the transaction shows in no other case, because it is only repeated after a
+//! crash, an error or a `Wait`. The storm signs this request itself, and sends it as it sends all
+//! others, through an [`Endpoint`]. Each event is then delivered for real, since the next one needs
+//! what it leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -141,7 +143,8 @@ async fn try_each(
     Ok(Verdict::Right(notes))
 }
 
-/// Builds the applications that got events in the calm round. Fails with the reason for skipping the case.
+/// Builds the applications that got events in the calm round.
+/// Fails with the reason for skipping the case.
 fn targets(
     player: &Player<'_>,
     baseline: &Baseline,
@@ -185,7 +188,8 @@ fn targets(
         .context("could not sign its request")
 }
 
-/// Returns the result of the check if it differs from `before`, unless the retry of one of the `pending` events explains that.
+/// Returns the result of the check if it differs from `before`, unless the retry of one of the
+/// `pending` events explains that.
 async fn change(
     round: &mut Round<'_, '_>,
     before: &State,
@@ -243,8 +247,8 @@ impl Target {
             return Ok(reply);
         }
 
-        // Only Sekali knows the key that follows a tie or an entity's reset. The highest one comes second, because a handler that
-        // commits would store it, and make all later events late.
+        // Only Sekali knows the key that follows a tie or an entity's reset. The highest one comes
+        // second, because a handler that commits would store it, and make all later events late.
         trial.placed.sort_key = HIGHEST_KEY.to_owned();
         self.handlers.ask(&trial, &LibraryAction::Rollback).await
     }

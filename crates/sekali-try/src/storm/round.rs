@@ -1,4 +1,5 @@
-//! Plays one case: resets the data, sends the events, retries as the provider would, and waits for the result.
+//! Plays one case: resets the data, sends the events, retries as the provider would, and waits for
+//! the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,15 +21,18 @@ use super::state::{State, Varying};
 use super::store::{App, Mark, SekaliStore, Work};
 use crate::samples::Sample;
 
-/// The pause before each retry. A provider's own are minutes, but it would not go on for longer than this in a test.
+/// The pause before each retry. A provider's own are minutes, but it would not go on for longer
+/// than this in a test.
 const RETRY_PAUSES_MS: [u64; 6] = [25, 50, 100, 300, 1000, 2000];
 /// The pause between a cut and its retry.
 const CUT_PAUSE: Duration = Duration::from_millis(20);
 /// The least time for which a right result has to stay right.
 pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
-/// The time that Sekali gets to record a handler's answer. It records them together, twice a second.
+/// The time that Sekali gets to record a handler's answer.
+/// It records them together, twice a second.
 const RECORD_DELAY: Duration = Duration::from_secs(1);
-/// How long a round waits for events whose `prepare` was overtaken. Sekali sends them again after 1, 3, 7, 15, 31 and 63 s.
+/// How long a round waits for events whose `prepare` was overtaken.
+/// Sekali sends them again after 1, 3, 7, 15, 31 and 63 s.
 const MAX_PREPARE_WAIT: Duration = Duration::from_secs(70);
 /// A result that keeps changing is watched for at most this many times `--within`.
 const MAX_EXTENSIONS: u32 = 6;
@@ -52,7 +56,8 @@ pub(super) struct Player<'s> {
     pub(super) sent_ids: BTreeMap<String, usize>,
     /// The newest rows of Sekali's store before the last round.
     pub(super) last_mark: Option<Mark>,
-    /// Whether an attack has gone unanswered. Later attacks then get only `--within` for their answer.
+    /// Whether an attack has gone unanswered.
+    /// Later attacks then get only `--within` for their answer.
     pub(super) has_hung: bool,
 }
 
@@ -88,7 +93,8 @@ pub(super) struct RoundResult {
     pub(super) found: State,
     /// Set if the round ended at an attack, before the real events were sent.
     pub(super) attack_fault: Option<AttackFault>,
-    /// Whether a `latest` handler skipped an event. It is only read for a wrong result of another order.
+    /// Whether a `latest` handler skipped an event.
+    /// It is only read for a wrong result of another order.
     pub(super) has_late_handler: bool,
     /// An event that was never answered with a success.
     pub(super) unanswered: Option<(String, Answer)>,
@@ -245,7 +251,8 @@ impl<'s> Player<'s> {
 
     /// Makes Sekali forget the payments of the last round, if its handlers follow states.
     ///
-    /// Only events that this storm has sent to the store count. So a store that does not belong to the endpoint is never changed.
+    /// Only events that this storm has sent to the store count.
+    /// So a store that does not belong to the endpoint is never changed.
     async fn forget_last_round(&self) -> anyhow::Result<()> {
         let (Some(sekali), Some(mark)) = (&self.sekali, self.last_mark) else {
             return Ok(());
@@ -254,7 +261,8 @@ impl<'s> Player<'s> {
             return Ok(());
         }
 
-        // Wait until Sekali has applied the last round's events. Otherwise one could add its payment after the history is cleared.
+        // Wait until Sekali has applied the last round's events.
+        // Otherwise one could add its payment after the history is cleared.
         let began = Instant::now();
         let mut work = sekali.work(mark).await?;
         while work.has_queued_event() && began.elapsed() < self.within {
@@ -314,7 +322,8 @@ impl<'s> Player<'s> {
 
         round.retry().await?;
 
-        // If a handler has `prepare` and `lock`, a burst makes some events wait. They belong to this round's result.
+        // If a handler has `prepare` and `lock`, a burst makes some events wait.
+        // They belong to this round's result.
         if case.kind == Kind::Burst && baseline.has_handlers {
             round.await_handled(None).await?;
             round.await_overtaken_prepares().await?;
@@ -433,8 +442,8 @@ impl Round<'_, '_> {
 
     /// Sends events one after the other, each with the pattern of its case.
     ///
-    /// Handlers run concurrently, so each event waits until the one before it has shown its change. Otherwise they would not keep
-    /// the order, and a race would fail every case.
+    /// Handlers run concurrently, so each event waits until the one before it has shown its change.
+    /// Otherwise they would not keep the order, and a race would fail every case.
     async fn send_each(
         &mut self,
         order: impl IntoIterator<Item = usize>,
@@ -443,10 +452,12 @@ impl Round<'_, '_> {
     ) -> anyhow::Result<()> {
         let mut sent = BTreeSet::new();
         for event in order {
-            // An event that changed nothing in the calm round is usually not awaited, because Sekali's store takes a while to show
-            // that it is done. But it has to finish before an older event is sent, or the case would not test its order.
+            // An event that changed nothing in the calm round is usually not awaited, because
+            // Sekali's store takes a while to show that it is done. But it has to finish before an
+            // older event is sent, or the case would not test its order.
             //
-            // Example: a handler ignores refunds. The refund is sent first, and must have run to make the payment late.
+            // Example: a handler ignores refunds.
+            // The refund is sent first, and must have run to make the payment late.
             let is_first_copy = sent.insert(event);
             let overtakes = (0..event).any(|older| !sent.contains(&older));
             let matters =
@@ -473,7 +484,8 @@ impl Round<'_, '_> {
         Ok(())
     }
 
-    /// Sends events concurrently, each `apart` after the one before. Copies of one event share their signature.
+    /// Sends events concurrently, each `apart` after the one before.
+    /// Copies of one event share their signature.
     async fn send_at_once(
         &mut self,
         events: &[usize],
@@ -507,7 +519,8 @@ impl Round<'_, '_> {
         self.send(event, Role::Retry, SendMode::Plain).await
     }
 
-    /// Sends every event as an attack. Returns the first fault, with the result of the check at that moment.
+    /// Sends every event as an attack.
+    /// Returns the first fault, with the result of the check at that moment.
     ///
     /// The result must stay at `before`, also for the time `quiet` after the last attack.
     async fn attack(
@@ -562,7 +575,8 @@ impl Round<'_, '_> {
         Ok(None)
     }
 
-    /// Lists the last request of each event that the endpoint has not accepted, in the order in which they were sent.
+    /// Lists the last request of each event that the endpoint has not accepted, in the order in
+    /// which they were sent.
     pub(super) fn unanswered(&self) -> Vec<&Request> {
         let genuine = self
             .requests
@@ -583,7 +597,8 @@ impl Round<'_, '_> {
         last
     }
 
-    /// Sends the events again that were not accepted, if the provider would. Fails if the endpoint is down.
+    /// Sends the events again that were not accepted, if the provider would.
+    /// Fails if the endpoint is down.
     pub(super) async fn retry(&mut self) -> anyhow::Result<()> {
         let pauses_ms: &[u64] = if self.player.signer.retries() {
             &RETRY_PAUSES_MS
@@ -633,9 +648,11 @@ impl Round<'_, '_> {
         Ok(false)
     }
 
-    /// Waits until Sekali has run the effects and handlers of the events so far, for at most `--within`.
+    /// Waits until Sekali has run the effects and handlers of the events so far, for at most
+    /// `--within`.
     ///
-    /// Sekali records an answer with [a delay](RECORD_DELAY). So this also ends when the check differs from `before`, and then returns `true`.
+    /// Sekali records an answer with [a delay](RECORD_DELAY).
+    /// So this also ends when the check differs from `before`, and then returns `true`.
     pub(super) async fn await_handled(&mut self, before: Option<&State>) -> anyhow::Result<bool> {
         let began = Instant::now();
         while self.mark.is_some() && !self.has_given_up {
@@ -656,7 +673,8 @@ impl Round<'_, '_> {
         Ok(false)
     }
 
-    /// Waits for the retries that Sekali makes within `--within`, so that they do not reach the next round.
+    /// Waits for the retries that Sekali makes within `--within`, so that they do not reach the
+    /// next round.
     pub(super) async fn await_retries(&self) -> anyhow::Result<()> {
         let began = Instant::now();
         let within = self.player.within;
@@ -670,7 +688,8 @@ impl Round<'_, '_> {
         Ok(())
     }
 
-    /// Waits for the events that have to run their `prepare` again, because other events overtook it. Returns whether there were any.
+    /// Waits for the events that have to run their `prepare` again, because other events overtook
+    /// it. Returns whether there were any.
     pub(super) async fn await_overtaken_prepares(&self) -> anyhow::Result<bool> {
         let began = Instant::now();
         let mut has_waited = false;
@@ -703,8 +722,8 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result, and how long
-    /// that took to appear.
+    /// Waits until the result is right and stays so, or has been wrong and unchanged for
+    /// `--within`. Returns the last result, and how long that took to appear.
     ///
     /// A right result may not last: a queue that has applied an event may still hold its duplicate.
     /// So the result has to stay for `quiet`, and for longer than it took to appear.

@@ -68,8 +68,9 @@ impl State {
         state
     }
 
-    /// Adds how it differs from another calm round to `varying`. Fails with the name of what differs if that does not look like a time or
-    /// a generated key. A count or an amount that differs is no noise: it shows that the reset is incomplete. Nor is a status.
+    /// Adds how it differs from another calm round to `varying`. Fails with the name of what
+    /// differs if that does not look like a time or a generated key. A count or an amount that
+    /// differs is no noise: it shows that the reset is incomplete. Nor is a status.
     pub(super) fn learn(&self, other: &Self, varying: &mut Varying) -> Result<(), String> {
         if self.rows.len() != other.rows.len() {
             return Err("the number of rows".to_owned());
@@ -104,8 +105,9 @@ impl State {
         }
     }
 
-    /// Finds a column `id` that a counter fills in new rows. If the reset restarts that counter, calm rounds get the same numbers, and other
-    /// orders do not. `entities` has the events' own ids.
+    /// Finds a column `id` that a counter fills in new rows. If the reset restarts that counter,
+    /// calm rounds get the same numbers, and other orders do not. `entities` has the events' own
+    /// ids.
     pub(super) fn counter(
         &self,
         before: &Self,
@@ -129,7 +131,8 @@ impl State {
         }
     }
 
-    /// Returns whether two states would be equal without the columns that are named like ids and hold small numbers.
+    /// Returns whether two states would be equal without the columns that are named like ids and
+    /// hold small numbers.
     pub(super) fn differs_only_in_keys(&self, other: &Self) -> bool {
         let mut keys = Varying::new();
         for (index, name) in self.columns.iter().enumerate() {

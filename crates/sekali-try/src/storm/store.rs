@@ -1,4 +1,5 @@
-//! Reads Sekali's store, if the endpoint is Sekali itself. The store shows when an event is finished, and what became of it.
+//! Reads Sekali's store, if the endpoint is Sekali itself.
+//! The store shows when an event is finished, and what became of it.
 //!
 //! [`late`](super::late), [`lost`](super::lost) and [`handlers`](super::handlers) judge what this
 //! module finds. It writes only to make `follow_states` forget the payments of an earlier round.
@@ -22,7 +23,8 @@ use sekali_status::reports::messages::{MessageRow, NewestMessages};
 use sekali_status::reports::{EventRow, ListEvents, ShowEvent};
 use serde::Deserialize;
 
-/// What every library says if it makes an event wait because its `prepare` was overtaken. Such a wait ends by itself.
+/// What every library says if it makes an event wait because its `prepare` was overtaken.
+/// Such a wait ends by itself.
 const OVERTAKEN_PREPARE: &str = "other events with the same lock kept committing";
 
 /// One source of a configuration, and its store.
@@ -100,7 +102,8 @@ struct Decision {
 }
 
 impl SekaliStore {
-    /// Returns `None` if nothing suggests that the endpoint at `path` is Sekali. Opening a SQLite file would add tables to it.
+    /// Returns `None` if nothing suggests that the endpoint at `path` is Sekali.
+    /// Opening a SQLite file would add tables to it.
     pub(super) async fn open(
         config: Config,
         source: &Source,
@@ -161,7 +164,8 @@ impl SekaliStore {
         self.store.is_ok() && self.source.effects.iter().any(Effect::follows_states)
     }
 
-    /// Makes the orders of these stored events start afresh, as if no event had told of their payments.
+    /// Makes the orders of these stored events start afresh, as if no event had told of their
+    /// payments.
     pub(super) async fn forget_payments(&self, seqs: Vec<i64>) -> anyhow::Result<()> {
         let store = self.database()?;
         let source = self.source.clone();
@@ -250,7 +254,8 @@ impl SekaliStore {
             None => Vec::new(),
         };
 
-        // The handlers' answer to a forward is stored with the event, and their answer to a message with that message.
+        // The handlers' answer to a forward is stored with the event, and their answer to a message
+        // with that message.
         let mut apps = Vec::new();
         let mut summaries = Vec::new();
         let is_forwarded = self.has_app_forward
@@ -313,7 +318,8 @@ impl Outcome {
         }
     }
 
-    /// Reads the lines that Sekali stores of the applications' answers, such as `ran pay; skipped as late: keep_plan`.
+    /// Reads the lines that Sekali stores of the applications' answers, such as
+    /// `ran pay; skipped as late: keep_plan`.
     fn of_handlers(summaries: &[String]) -> Self {
         let has_part = |start: &str| {
             let mut parts = summaries.iter().flat_map(|summary| summary.split("; "));

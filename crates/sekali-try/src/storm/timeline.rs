@@ -1,8 +1,9 @@
 //! Hands out the seconds at which the events of each round claim to have happened.
 //!
-//! A receiver may remember the newest event of each entity, so every round needs later times than all before it, also those of earlier
-//! storms. Times must not be in the future either, and a round uses several seconds in a fraction of one. So the times start in the past and
-//! run faster than the clock, and a file remembers how far they have got.
+//! A receiver may remember the newest event of each entity, so every round needs later times than
+//! all before it, also those of earlier storms. Times must not be in the future either, and a round
+//! uses several seconds in a fraction of one. So the times start in the past and run faster than
+//! the clock, and a file remembers how far they have got.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -12,9 +13,11 @@ use sekali_model::clock::Clock;
 use sekali_node::config::environment;
 
 const DAY_MS: i64 = 86_400_000;
-/// How much faster than the clock the earliest start moves within a day. That keeps storms in order if the file is lost.
+/// How much faster than the clock the earliest start moves within a day.
+/// That keeps storms in order if the file is lost.
 const SPEED: i64 = 100;
-/// How far in the future a time may be, in seconds. Sekali holds an event that is more than five minutes ahead.
+/// How far in the future a time may be, in seconds.
+/// Sekali holds an event that is more than five minutes ahead.
 const MAX_AHEAD: i64 = 240;
 /// A time that is nearer than this could be mistaken for the endpoint's own `now()`.
 const MIN_AHEAD: i64 = 60;

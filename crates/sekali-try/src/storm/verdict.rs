@@ -97,7 +97,8 @@ pub(super) fn lost(played: &RoundResult, losses: &[Loss], names: &[String]) -> T
     }
 }
 
-/// Formats a rollback of the event `name` that has left a change, or in which the library saw a write beside the transaction.
+/// Formats a rollback of the event `name` that has left a change, or in which the library saw a
+/// write beside the transaction.
 pub(super) fn not_rolled_back(name: &str, reply: &AppReply, played: RoundResult) -> Verdict {
     let beside = reply.report.beside.join(", ");
     let (verdict, remedy) = if beside.is_empty() {
@@ -129,7 +130,8 @@ pub(super) fn not_rolled_back(name: &str, reply: &AppReply, played: RoundResult)
     Verdict::Fault((case, played).into())
 }
 
-/// Notes a change that has stayed after a rollback of the event `name`, in which `handlers` used `outside`.
+/// Notes a change that has stayed after a rollback of the event `name`, in which `handlers` used
+/// `outside`.
 pub(super) fn changed_outside(name: &str, handlers: &[String]) -> String {
     format!(
         "rollback: a change for {name} stays, and {} used `outside`; a retry repeats such a write",

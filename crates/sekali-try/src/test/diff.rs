@@ -15,7 +15,8 @@ pub(super) struct RowDifference {
     pub(super) row: String,
     /// `None` if a whole row is missing on one side.
     pub(super) column: Option<String>,
-    /// The value on each side. If a whole row is missing on one side, the other side has all the values of that row.
+    /// The value on each side. If a whole row is missing on one side, the other side has all the
+    /// values of that row.
     pub(super) values: [Option<String>; 2],
 }
 
@@ -67,7 +68,8 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Ve
         };
         let whole = |row: &TestRow| Some(name(row, &[], None));
 
-        // Pair each row of the left side with one of the right side. The rows that remain exist on one side only.
+        // Pair each row of the left side with one of the right side.
+        // The rows that remain exist on one side only.
         for row in left {
             let Some(index) = counterpart(row, &right, keys) else {
                 differences.push(difference(row, None, [whole(row), None]));

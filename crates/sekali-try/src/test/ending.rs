@@ -1,10 +1,12 @@
 //! Compares the rows with the ending of a scenario's story.
 //!
-//! The engine itself computes what a final event writes to a column. After the story, that event is applied once more, by copies of
-//! the effects that no order, state or condition stops. If the row already shows the ending, nothing changes.
+//! The engine itself computes what a final event writes to a column. After the story, that event is
+//! applied once more, by copies of the effects that no order, state or condition stops. If the row
+//! already shows the ending, nothing changes.
 //!
-//! Example: an order is paid, and then its second payment attempt expires. An effect without `states` leaves the status `expire`.
-//! The payment is the final event, and applying it again changes the status to `settlement`. So the row was wrong.
+//! Example: an order is paid, and then its second payment attempt expires. An effect without
+//! `states` leaves the status `expire`. The payment is the final event, and applying it again
+//! changes the status to `settlement`. So the row was wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +30,13 @@ pub(super) struct WrongEnding {
     /// The indexes of the effects that write them.
     effects: Vec<usize>,
     differences: Vec<RowDifference>,
-    /// Whether the story leaves exactly one row in the table. With more rows, the row that an event writes may not be its entity's.
+    /// Whether the story leaves exactly one row in the table.
+    /// With more rows, the row that an event writes may not be its entity's.
     is_certain: bool,
 }
 
-/// Applies each final event again after the given order, and returns the columns that this changes although it should not.
+/// Applies each final event again after the given order, and returns the columns that this changes
+/// although it should not.
 pub(super) async fn find_wrong(
     runner: &Runner<'_>,
     given: &OrderResult,
@@ -60,7 +64,8 @@ pub(super) async fn find_wrong(
             .get(table)
             .is_some_and(|left| left.rows.len() == 1)
     };
-    // The final events of several entities may write the same column. The column is right if it shows any of them.
+    // The final events of several entities may write the same column.
+    // The column is right if it shows any of them.
     let shows_any = |difference: &RowDifference| {
         let writes = |event: usize| !writers(subject, event, difference).is_empty();
         changes.iter().any(|(event, changed)| {
@@ -93,7 +98,8 @@ pub(super) async fn find_wrong(
     Ok(wrong)
 }
 
-/// Returns whether a column should show the final event at `index`, and whether applying that event again can test this.
+/// Returns whether a column should show the final event at `index`, and whether applying that event
+/// again can test this.
 fn is_due(subject: &TestSubject, given: &OrderResult, index: usize, place: &RowDifference) -> bool {
     let last = &subject.events[index];
     let later: Vec<&TestEvent> = (index + 1..subject.events.len())
@@ -101,14 +107,15 @@ fn is_due(subject: &TestSubject, given: &OrderResult, index: usize, place: &RowD
         .map(|other| &subject.events[other])
         .collect();
 
-    // The final event must win against later events of its entity, and a payment against all other attempts of its order. An ending
-    // says nothing about the later events of other entities.
+    // The final event must win against later events of its entity, and a payment against all other
+    // attempts of its order. An ending says nothing about the later events of other entities.
     let must_lose = |other: &&TestEvent| {
         other.event.entity_id == last.event.entity_id
             || (is_payment(subject, last) && is_payment(subject, other))
     };
 
-    // Running a statement such as `set previous = status` again changes a correct row too, so that proves nothing.
+    // Running a statement such as `set previous = status` again changes a correct row too, so that
+    // proves nothing.
     let has_run_last = |effect: &usize| {
         let status = given.deliveries[index]
             .result
@@ -126,9 +133,10 @@ fn is_due(subject: &TestSubject, given: &OrderResult, index: usize, place: &RowD
 
 /// Lists the effects whose rows should show an event if it is final.
 ///
-/// An effect whose condition reads the status that it writes counts too, even if that condition filters the event out.
-/// Example: with `.status == "active"` and a column `status`, a cancelled subscription stays active. Payments are exempt, because a
-/// table of settled payments filters in the same way on purpose.
+/// An effect whose condition reads the status that it writes counts too, even if that condition
+/// filters the event out. Example: with `.status == "active"` and a column `status`, a cancelled
+/// subscription stays active. Payments are exempt, because a table of settled payments filters in
+/// the same way on purpose.
 fn mirroring(subject: &TestSubject, event: &TestEvent) -> Vec<usize> {
     let effects = subject.source.effects.iter().enumerate();
     let is_meant = |(index, effect): &(usize, &Effect)| {
@@ -177,7 +185,8 @@ fn writes_table(subject: &TestSubject, event: &TestEvent, table: &str) -> bool {
     })
 }
 
-/// Returns whether the final event alone decides a value, so that it does not depend on a sum, a clock or a guard.
+/// Returns whether the final event alone decides a value, so that it does not depend on a sum, a
+/// clock or a guard.
 fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDifference) -> bool {
     let table = &difference.table;
     let Some(column) = &difference.column else {
@@ -202,7 +211,8 @@ fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDiffer
     })
 }
 
-/// Returns the passed case `ending`, if no ending is wrong, no event was lost, and an effect handles a final event.
+/// Returns the passed case `ending`, if no ending is wrong, no event was lost, and an effect
+/// handles a final event.
 pub(super) fn passed(subject: &TestSubject, found: &SearchResult) -> Option<TrialCase> {
     let mut finals = subject.events.iter().filter(|event| event.ending.is_some());
     let is_compared =
@@ -268,8 +278,8 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
         .collect()
 }
 
-/// Returns notes about the wrong endings that are uncertain, and about final events that reach no effect or miss a table of their
-/// entity.
+/// Returns notes about the wrong endings that are uncertain, and about final events that reach no
+/// effect or miss a table of their entity.
 pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
     let effects = || subject.source.effects.iter().enumerate();
     let mut notes = Vec::new();
@@ -314,7 +324,8 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
                  there"
             ));
         } else if handling_effects.peek().is_none() {
-            // Only the last event is noted, because a story also has entities without a table. The plain notes list their events.
+            // Only the last event is noted, because a story also has entities without a table.
+            // The plain notes list their events.
             if number == subject.events.len() && subject.source.forward().is_none() {
                 notes.push(format!("no effect handles the final event {name}"));
             }
@@ -337,7 +348,8 @@ fn has_rows(found: &SearchResult, table: &str) -> bool {
         .any(|name| is_same_table(name, table))
 }
 
-/// Returns whether an effect writes a deletion just like any other event, so that the row is neither deleted nor marked.
+/// Returns whether an effect writes a deletion just like any other event, so that the row is
+/// neither deleted nor marked.
 fn is_blind_to_deletion(subject: &TestSubject, effect: &Effect, deletion: &TestEvent) -> bool {
     let tells_apart = |from: String| {
         ["delet", "type", "action"]

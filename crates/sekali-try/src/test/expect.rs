@@ -86,7 +86,8 @@ pub(super) fn compare(path: &Path, expected: &TableContents, found: &SearchResul
     }
 }
 
-/// Writes the file, unless the report has a fault. The rows of a faulty run must not become the expected ones.
+/// Writes the file, unless the report has a fault.
+/// The rows of a faulty run must not become the expected ones.
 pub(super) fn update(
     path: &Path,
     found: &SearchResult,
@@ -146,7 +147,8 @@ fn key(name: &str) -> String {
     }
 }
 
-/// Formats a TOML string. Prefers a literal string for text with quotes, such as JSON, which is easier to read without escapes.
+/// Formats a TOML string. Prefers a literal string for text with quotes, such as JSON, which is
+/// easier to read without escapes.
 fn quoted(text: &str) -> String {
     let is_plain = !text.contains(['\'', '\n']) && escape_json(text) == text;
     if is_plain && text.contains(['"', '\\']) {

@@ -26,7 +26,8 @@ const MAX_LOSSES: usize = 10;
 const NEEDS_IDS: &str = "the source cannot tell a duplicate from a new event; set map.event_id \
                          to the provider's id, or to \"hash:body\"";
 
-/// Adds the cases `events`, `duplicates` and `orders` to the report, together with the notes and the resulting rows.
+/// Adds the cases `events`, `duplicates` and `orders` to the report, together with the notes and
+/// the resulting rows.
 pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut TrialReport) {
     let (ran, differing) = found.orders;
     let rows = found.rows(false);
@@ -334,7 +335,8 @@ fn explain_pair(subject: &TestSubject, found: &SearchResult, pair: &DifferingOrd
     }
 }
 
-/// Lists the effects that the pair's events match and that may write what differs, each with its index.
+/// Lists the effects that the pair's events match and that may write what differs, each with its
+/// index.
 fn writers<'s>(
     subject: &'s TestSubject,
     found: &SearchResult,
@@ -367,7 +369,8 @@ fn writers<'s>(
             .any(|table| is_same_table(table, name))
     };
 
-    // Widen the search until it finds an effect: those that write the column, then those that write the table, then a view.
+    // Widen the search until it finds an effect: those that write the column, then those that write
+    // the table, then a view.
     let criteria: [&dyn Fn(&Effect) -> bool; 3] = [
         &writes_column,
         // A row that is deleted and created again loses the columns that no effect writes.
@@ -432,7 +435,8 @@ fn remedy(
         };
     }
 
-    // Small numbers in a column such as `customer_id` may just be generated keys that were not recognised.
+    // Small numbers in a column such as `customer_id` may just be generated keys that were not
+    // recognised.
     let is_number = |value: &Option<String>| {
         value
             .as_ref()

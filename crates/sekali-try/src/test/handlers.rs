@@ -1,4 +1,5 @@
-//! Says that the test has run no handler. Otherwise "every order ends with the same rows" would seem to be about their rows too.
+//! Says that the test has run no handler.
+//! Otherwise "every order ends with the same rows" would seem to be about their rows too.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -13,8 +14,8 @@ use crate::trial::{CaseResult, TrialCase};
 /// Takes the place of a secret that is not set. It is valid as text, as hex and as Base64.
 const PLACEHOLDER_SECRET: &[u8] = b"0123456789abcdef0123456789abcdef";
 
-/// Returns the line for a source whose events go to an application's handlers, with the storm that would run them.
-/// If that storm would be refused, the line says what to change instead.
+/// Returns the line for a source whose events go to an application's handlers, with the storm that
+/// would run them. If that storm would be refused, the line says what to change instead.
 pub(super) fn skipped(test: &TestArgs, subject: &TestSubject) -> Option<TrialCase> {
     let source = &subject.source;
     if !source.feeds_app() {
@@ -113,7 +114,8 @@ fn is_signable(subject: &TestSubject) -> bool {
 fn storm_command(test: &TestArgs, subject: &TestSubject) -> String {
     let source = &subject.source;
 
-    // A storm reaches only this machine, whichever address the server listens on. That address may be in a variable that is not set here.
+    // A storm reaches only this machine, whichever address the server listens on.
+    // That address may be in a variable that is not set here.
     let config = &subject.config;
     let scheme = if config.tls.is_some() {
         "https"

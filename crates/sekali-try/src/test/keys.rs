@@ -1,16 +1,20 @@
-//! Renames generated keys, so that two runs are equal if they differ only in which row got which key.
+//! Renames generated keys, so that two runs are equal if they differ only in which row got which
+//! key.
 //!
-//! One run leaves the customers `(1, cus_a), (2, cus_b)` and an invoice of customer 1. Another leaves `(1, cus_b), (2, cus_a)` and an
-//! invoice of customer 2. In both, the customers lose their `id`, and the invoice's customer becomes `<customers cus_a>`.
+//! One run leaves the customers `(1, cus_a), (2, cus_b)` and an invoice of customer 1. Another
+//! leaves `(1, cus_b), (2, cus_a)` and an invoice of customer 2. In both, the customers lose their
+//! `id`, and the invoice's customer becomes `<customers cus_a>`.
 //!
-//! If a row has no other unique key, it gets a number, as in `<orders #1>`. The number depends only on the row's values and on the
-//! rows that refer to it. Such a row keeps its key if `--before` created it, because events may name it by that key.
+//! If a row has no other unique key, it gets a number, as in `<orders #1>`. The number depends only
+//! on the row's values and on the rows that refer to it. Such a row keeps its key if `--before`
+//! created it, because events may name it by that key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::rows::{Normalizer, RawTables, TableAndColumn, TableContents, TestRow, values};
 
-/// The most references that a row's name follows. The limit is needed because references may form a cycle.
+/// The most references that a row's name follows.
+/// The limit is needed because references may form a cycle.
 const MAX_DEPTH: usize = 8;
 
 /// A value that is not NULL.
@@ -19,7 +23,8 @@ enum KeyCell<'t> {
     Text(&'t str),
     /// The row's own generated key.
     OwnKey,
-    /// The generated key of the row with this index. While rows are numbered, it is that row's class instead.
+    /// The generated key of the row with this index.
+    /// While rows are numbered, it is that row's class instead.
     Reference(usize),
 }
 
@@ -60,7 +65,8 @@ pub(super) fn rename(
     renamed
 }
 
-/// Returns the name that replaces a row's generated key, such as `<customers cus_a>` or `<orders #1>`.
+/// Returns the name that replaces a row's generated key, such as `<customers cus_a>` or
+/// `<orders #1>`.
 fn name(
     rows: &[KeyedRow<'_>],
     numbers: &HashMap<usize, usize>,
@@ -167,7 +173,8 @@ fn link<'t>(
                 natural_key,
             };
 
-            // A generated key stays text if an event gave it, or if `--before` created the row and it has no other unique key.
+            // A generated key stays text if an event gave it, or if `--before` created the row and
+            // it has no other unique key.
             for (name, column, value) in cells {
                 let is_old = old_keys.get(column).is_some_and(|old| old.contains(value));
                 let stays_text =
@@ -216,8 +223,9 @@ fn link<'t>(
 
 /// Numbers some of the rows, within each table.
 ///
-/// Rows are sorted into classes by their values, then by the classes of the rows that they refer to and that refer to them, until no
-/// class splits any more. If two rows still share a class, nothing distinguishes them, so either may come first.
+/// Rows are sorted into classes by their values, then by the classes of the rows that they refer to
+/// and that refer to them, until no class splits any more. If two rows still share a class, nothing
+/// distinguishes them, so either may come first.
 fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, usize> {
     let mut classes = vec![0; rows.len()];
     let mut sorted = Vec::from_iter(unnamed.iter().copied());
@@ -251,7 +259,8 @@ fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, us
     numbers
 }
 
-/// Splits the classes until all rows of a class have the same values, and the same classes at both ends of their references.
+/// Splits the classes until all rows of a class have the same values, and the same classes at both
+/// ends of their references.
 fn refine(rows: &[KeyedRow<'_>], classes: &mut Vec<usize>) {
     loop {
         let mut referrers = vec![Vec::new(); rows.len()];

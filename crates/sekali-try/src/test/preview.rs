@@ -1,4 +1,5 @@
-//! Applies events once, to tables in a scratch database, so that `init` can show what its file does.
+//! Applies events once, to tables in a scratch database, so that `init` can show what its file
+//! does.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +69,8 @@ pub async fn preview(
     Ok(lines)
 }
 
-/// Replaces the text and the error of a failed jq filter. The user has not written that filter, so they would explain nothing.
+/// Replaces the text and the error of a failed jq filter.
+/// The user has not written that filter, so they would explain nothing.
 fn without_filter(cause: String, subject: &TestSubject) -> String {
     let rows = subject.source.effects.iter().filter_map(Effect::any_row);
     for (column, value) in rows.flat_map(|row| row.names().zip(row.columns())) {

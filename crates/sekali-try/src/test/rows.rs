@@ -1,7 +1,7 @@
 //! Turns the tables that a run left into rows that can be compared with those of another run.
 //!
-//! Two things differ between runs without being a fault. Generated keys are [renamed](super::keys). Values such as `now()` are found
-//! by repeating one order, and are [masked](crate::trial::noise).
+//! Two things differ between runs without being a fault. Generated keys are [renamed](super::keys).
+//! Values such as `now()` are found by repeating one order, and are [masked](crate::trial::noise).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,8 @@ pub(super) struct Normalizer {
     pub(super) random: BTreeMap<TableAndColumn, Noise>,
     /// The column that each referring column takes its values from.
     pub(super) references: BTreeMap<TableAndColumn, TableAndColumn>,
-    /// The referring columns that were recognised only by their names, such as `customer_id` without a foreign key.
+    /// The referring columns that were recognised only by their names, such as `customer_id`
+    /// without a foreign key.
     pub(super) guessed: BTreeSet<TableAndColumn>,
     /// The columns whose values differ between runs of the same order, and how to mask them.
     pub(super) varying: BTreeMap<TableAndColumn, Noise>,
@@ -85,7 +86,8 @@ impl Normalizer {
             }
         }
 
-        // The tables' definitions show the foreign keys, the unique keys, and the counters that no effect overrides.
+        // The tables' definitions show the foreign keys, the unique keys, and the counters that no
+        // effect overrides.
         for (name, table) in described {
             for key in &table.foreign_keys {
                 for (column, parent_column) in &key.columns {
@@ -142,7 +144,8 @@ impl Normalizer {
         normalizer
     }
 
-    /// Finds the counted key that a column such as `customer_id` refers to without a foreign key, as Rails and Laravel allow.
+    /// Finds the counted key that a column such as `customer_id` refers to without a foreign key,
+    /// as Rails and Laravel allow.
     fn key_named_by(&self, column: &TableAndColumn, filled: &[&str]) -> Option<TableAndColumn> {
         let (_, name) = column;
         if !names_an_id(name) || self.counted.contains(column) {
@@ -158,7 +161,8 @@ impl Normalizer {
         let keys = self.counted.iter().filter(|key| is_named(&key.0));
         let key = keys.min_by_key(|key| key.0.len())?;
 
-        // The column may instead refer to a table that had rows from the start, whose keys are the same in every run.
+        // The column may instead refer to a table that had rows from the start, whose keys are the
+        // same in every run.
         let is_better_match = |table: &&str| is_named(table) && table.len() <= key.0.len();
         if filled.iter().any(is_better_match) {
             return None;
@@ -216,7 +220,8 @@ impl Normalizer {
         !self.varying.is_empty() || !self.random.is_empty()
     }
 
-    /// Learns from several runs of the same order which columns differ regardless of the order, and how.
+    /// Learns from several runs of the same order which columns differ regardless of the order, and
+    /// how.
     pub(super) fn learn(&mut self, runs: &[(&RawTables, &RunPeriod)]) {
         let first = runs[0].0;
         let columns = first.iter().flat_map(|(name, table)| {
@@ -232,7 +237,8 @@ impl Normalizer {
                     .any(|(other, _)| sorted_values(other, column) != values)
             });
 
-        // A unique column that differs, and that is neither a counter nor a reference, is a random key.
+        // A unique column that differs, and that is neither a counter nor a reference, is a random
+        // key.
         for column in &differing {
             let is_unique = self
                 .unique
@@ -245,7 +251,8 @@ impl Normalizer {
             self.guessed.remove(column);
         }
 
-        // Any other column that differs refers to a generated key if exactly one key has all its values. Otherwise it just varies.
+        // Any other column that differs refers to a generated key if exactly one key has all its
+        // values. Otherwise it just varies.
         for column in &differing {
             if self.varying.contains_key(column) || self.key_of(column).is_some() {
                 continue;
@@ -261,7 +268,8 @@ impl Normalizer {
                 .chain(self.random.keys())
                 .filter(holds)
                 .collect();
-            // The counter of the column's own table may have the same values by coincidence, so prefer the keys of other tables.
+            // The counter of the column's own table may have the same values by coincidence, so
+            // prefer the keys of other tables.
             if keys.len() > 1 {
                 keys.retain(|key| key.0 != column.0);
             }
@@ -273,7 +281,8 @@ impl Normalizer {
             }
         }
 
-        // Learn from the columns that are alike too, because a column that varies in one order may hold the events' values in another.
+        // Learn from the columns that are alike too, because a column that varies in one order may
+        // hold the events' values in another.
         for column in differing.iter().chain(&alike) {
             if let Some(noise) = self.varying.get_mut(column).or(self.random.get_mut(column)) {
                 let values = runs
@@ -284,7 +293,8 @@ impl Normalizer {
         }
     }
 
-    /// Returns the rows in a form that is equal for two runs if they ended alike. `before` has the rows from before the first event.
+    /// Returns the rows in a form that is equal for two runs if they ended alike.
+    /// `before` has the rows from before the first event.
     pub(super) fn normalize(
         &self,
         tables: &RawTables,

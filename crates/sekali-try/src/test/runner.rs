@@ -1,4 +1,5 @@
-//! Delivers the events in one order to the real engine, and reads their outcomes and the resulting tables.
+//! Delivers the events in one order to the real engine, and reads their outcomes and the resulting
+//! tables.
 //!
 //! The events arrive a millisecond apart. Then the clock leaps ahead until no event waits any more.
 
@@ -24,9 +25,11 @@ use crate::trial::orders::DeliveryOrder;
 
 /// The resolution of `current_timestamp` on SQLite and MySQL.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
-/// How much later the events arrive after each [`Runner::repeat`]. It changes every part of a date and time but the year and month.
+/// How much later the events arrive after each [`Runner::repeat`].
+/// It changes every part of a date and time but the year and month.
 const LATER_MS: i64 = ((24 + 1) * 3600 + 61) * 1000 + 1;
-/// How far the clock leaps after each round in which no waiting event was finished, in seconds. The last one passes any timeout.
+/// How far the clock leaps after each round in which no waiting event was finished, in seconds.
+/// The last one passes any timeout.
 const LEAPS_SECS: [i64; 7] = [1, 4, 16, 300, 7200, 2 * 86_400, 400 * 86_400];
 
 pub(super) struct Runner<'s> {
@@ -124,10 +127,12 @@ impl<'s> Runner<'s> {
         Ok(runner)
     }
 
-    /// Runs each order twice more, and learns what differs from its first run. Returns the new runs.
+    /// Runs each order twice more, and learns what differs from its first run.
+    /// Returns the new runs.
     ///
-    /// The new runs are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a database
-    /// server, the second run also gets other keys from the counters.
+    /// The new runs are in a new transaction, in which `now()` has another value, and their events
+    /// arrive on another day. On a database server, the second run also gets other keys from the
+    /// counters.
     pub(super) async fn repeat(
         &mut self,
         firsts: &[&OrderResult],
@@ -158,7 +163,8 @@ impl<'s> Runner<'s> {
             .collect()
     }
 
-    /// Starts a transaction, runs the setup SQL and `--before`, and marks the state to which each order rewinds.
+    /// Starts a transaction, runs the setup SQL and `--before`, and marks the state to which each
+    /// order rewinds.
     async fn begin(&mut self) -> anyhow::Result<()> {
         let sandbox = self.sandbox;
         let subject = self.subject;
@@ -196,7 +202,8 @@ impl<'s> Runner<'s> {
             .await
     }
 
-    /// Runs an order from the start, and then delivers further events to a [variant](TestSubject::variant) of the source.
+    /// Runs an order from the start, and then delivers further events to a
+    /// [variant](TestSubject::variant) of the source.
     pub(super) async fn run_with(
         &self,
         order: &[usize],
@@ -311,7 +318,8 @@ impl<'s> Runner<'s> {
         }
     }
 
-    /// Advances the clock until no event is pending, or the pending events have outlasted every timeout.
+    /// Advances the clock until no event is pending, or the pending events have outlasted every
+    /// timeout.
     ///
     /// `stored` maps each event's number in the inbox to its index in `deliveries`.
     async fn finish_waits(
@@ -431,7 +439,8 @@ fn as_table(messages: &[CapturedMessage]) -> TextRows {
     }
 }
 
-/// Adds the rule that the statements of `--before` have broken, if any. The database servers' own errors are hard to understand.
+/// Adds the rule that the statements of `--before` have broken, if any.
+/// The database servers' own errors are hard to understand.
 fn before_failed(name: &str, error: sekali_db::error::Error) -> anyhow::Error {
     let error = anyhow::Error::new(error);
     let text = format!("{error:#}");

@@ -1,7 +1,7 @@
 //! Runs all orders, and finds the shortest pairs of them that end differently.
 //!
-//! Every order is compared with the given one. Before a difference counts, both orders are run again, which shows the columns that
-//! differ for another reason.
+//! Every order is compared with the given one. Before a difference counts, both orders are run
+//! again, which shows the columns that differ for another reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,8 @@ pub(super) struct SearchResult {
     pub(super) given: OrderResult,
     /// Whether the given order changes a row at any point, or queues a message.
     pub(super) has_effect: bool,
-    /// How many orders were run, without those that have duplicates, and how many of them ended differently.
+    /// How many orders were run, without those that have duplicates, and how many of them ended
+    /// differently.
     pub(super) orders: (usize, usize),
     pub(super) pairs: Vec<DifferingOrders>,
     /// The events that were lost in any order, by their index and the kind of loss.
@@ -193,8 +194,9 @@ impl<'s> OrderSearch<'s> {
         // Repeat the given order, to learn which values vary even if no order has differed.
         search.repeat(&[]).await?;
 
-        // A mask may hide a real difference: another order may leave an event's value where the given order has a varying one.
-        // Repeating those orders shows that their values are stable, so they are compared again.
+        // A mask may hide a real difference: another order may leave an event's value where the
+        // given order has a varying one. Repeating those orders shows that their values are stable,
+        // so they are compared again.
         if search.runner.normalizer.has_masks() {
             search
                 .repeat(&Vec::from_iter(lasts.values().map(Arc::as_ref)))
@@ -206,7 +208,8 @@ impl<'s> OrderSearch<'s> {
             }
         }
 
-        // Skip these checks if an event was lost. That is already a fault, and would be the cause of what they find.
+        // Skip these checks if an event was lost.
+        // That is already a fault, and would be the cause of what they find.
         let mut wrong_endings = Vec::new();
         let mut idle_effects = Vec::new();
         let has_lost_event = search
@@ -252,13 +255,15 @@ impl<'s> OrderSearch<'s> {
 
     /// Returns whether a run ended differently from the given order.
     ///
-    /// If it differs in a place that no pair explains yet, this also finds and records a short pair of orders that shows it.
+    /// If it differs in a place that no pair explains yet, this also finds and records a short pair
+    /// of orders that shows it.
     async fn compare(&mut self, run: &OrderResult, has_duplicates: bool) -> anyhow::Result<bool> {
         if !has_duplicates && rows(&self.runner.normalizer, run, false) == self.expected {
             return Ok(false);
         }
 
-        // Before a difference counts, rule out noise: repeat the given order, and if the difference stays, this run's order too.
+        // Before a difference counts, rule out noise: repeat the given order, and if the difference
+        // stays, this run's order too.
         let unexplained =
             |search: &Self| &search.places(&search.given, run, has_duplicates) - &search.explained;
         if !unexplained(self).is_empty() {
@@ -288,7 +293,8 @@ impl<'s> OrderSearch<'s> {
         all.iter().map(RowDifference::place).collect()
     }
 
-    /// Repeats the given order and those of `others`. Fails if the results of one order cannot be made equal.
+    /// Repeats the given order and those of `others`.
+    /// Fails if the results of one order cannot be made equal.
     async fn repeat(&mut self, others: &[&OrderResult]) -> anyhow::Result<()> {
         let firsts = [&[&self.given], others].concat();
         for (first, again) in firsts.iter().zip(self.runner.repeat(&firsts).await?) {
@@ -309,8 +315,9 @@ impl<'s> OrderSearch<'s> {
 
     /// Finds the fewest events that show a difference in one of these places.
     ///
-    /// It first drops events from `order`, in chunks that get smaller. The rest may still be longer than the shortest pair. So if there
-    /// are few enough events, it then tries every order of every smaller set.
+    /// It first drops events from `order`, in chunks that get smaller. The rest may still be longer
+    /// than the shortest pair. So if there are few enough events, it then tries every order of
+    /// every smaller set.
     async fn shorten(
         &self,
         order: &DeliveryOrder,

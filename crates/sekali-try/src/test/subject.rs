@@ -38,14 +38,16 @@ pub(super) struct TestSubject {
     sources: Sources,
 }
 
-/// One event. Those of a batch count one by one, because a provider may batch them differently when it retries.
+/// One event. Those of a batch count one by one, because a provider may batch them differently when
+/// it retries.
 pub(super) struct TestEvent {
     pub(super) name: String,
     pub(super) event: NewEvent,
     /// Whether the source has no event ids, and so generates another id for each delivery.
     pub(super) has_random_id: bool,
     pub(super) ending: Option<FinalState>,
-    /// For each effect, the values that it finds in this event. `None` if the effect does not match the event's type.
+    /// For each effect, the values that it finds in this event.
+    /// `None` if the effect does not match the event's type.
     pub(super) readings: Vec<Option<EffectValues>>,
     /// Whether the event belongs to an environment (live or test) that the source does not run.
     pub(super) is_kept_out: bool,
@@ -111,7 +113,8 @@ impl TestSubject {
         })
     }
 
-    /// Creates a subject without setup SQL or `--before`. `load` returns the requests, each with its events.
+    /// Creates a subject without setup SQL or `--before`.
+    /// `load` returns the requests, each with its events.
     pub(super) fn new(
         config: Config,
         id: Option<&str>,
@@ -133,7 +136,8 @@ impl TestSubject {
             .check_destinations(&destinations)
             .map_err(|error| config.placed(error))?;
 
-        // Each sample is read a second time. An id that differs between the two readings is a generated one.
+        // Each sample is read a second time.
+        // An id that differs between the two readings is a generated one.
         let mut events = Vec::new();
         let mut samples = Vec::new();
         for (sample, parts) in load(&source)? {
@@ -173,7 +177,8 @@ impl TestSubject {
         })
     }
 
-    /// Builds a copy of the source with other effects. It has another id, so no event is a duplicate or late for it.
+    /// Builds a copy of the source with other effects.
+    /// It has another id, so no event is a duplicate or late for it.
     ///
     /// The copy has the effects whose indexes `keep` accepts, each as `edit` returns it.
     pub(super) fn variant(
@@ -236,7 +241,8 @@ impl TestSubject {
 
     /// Returns a time at which all events have happened, in milliseconds UTC.
     ///
-    /// It is not in the same second as any event, so a time of arrival in a column cannot be mistaken for an event's time.
+    /// It is not in the same second as any event, so a time of arrival in a column cannot be
+    /// mistaken for an event's time.
     pub(super) fn arrival_ms(&self) -> i64 {
         let latest_ms = self
             .events

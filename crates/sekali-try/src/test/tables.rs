@@ -1,7 +1,7 @@
 //! Decides which tables a test watches, and refuses to start if it would write one that has rows.
 //!
-//! A trigger or a function may write any table. So every table that is empty at the start is watched, and the others are only
-//! checked for changes.
+//! A trigger or a function may write any table. So every table that is empty at the start is
+//! watched, and the others are only checked for changes.
 
 use anyhow::{bail, ensure};
 use sekali_db::{Database, Sandbox, TableName, is_same_table};
@@ -113,8 +113,8 @@ impl FilledTables {
 
 /// Finds the tables that the source writes.
 ///
-/// Fails if the role cannot read one of them. Also fails if changes cannot be undone in one of them, or in a table that `--before`
-/// or a trigger names.
+/// Fails if the role cannot read one of them. Also fails if changes cannot be undone in one of
+/// them, or in a table that `--before` or a trigger names.
 async fn written<'t>(
     sandbox: &Sandbox,
     subject: &TestSubject,
@@ -182,7 +182,8 @@ pub(super) async fn read(sandbox: &Sandbox, watched: &[TableName]) -> anyhow::Re
     Ok(tables)
 }
 
-/// Finds a table by the name that an effect or a foreign key gives it. One in the search path wins over one in another schema.
+/// Finds a table by the name that an effect or a foreign key gives it.
+/// One in the search path wins over one in another schema.
 pub(super) fn find<'t>(tables: &'t [TableName], name: &str) -> Option<&'t TableName> {
     let matching = tables
         .iter()

@@ -1,7 +1,8 @@
-//! Reports what never happened in a test: types that no event had, paths that were never found, and effects that did nothing.
+//! Reports what never happened in a test: types that no event had, paths that were never found, and
+//! effects that did nothing.
 //!
-//! A few events cannot prove that a setting is wrong, so these are only notes. A name is a fault only if the preset knows that no
-//! event of the provider can ever match it.
+//! A few events cannot prove that a setting is wrong, so these are only notes.
+//! A name is a fault only if the preset knows that no event of the provider can ever match it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use super::search::{SearchResult, differences};
 use super::subject::TestSubject;
 use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 
-/// Finds the effects that look for a row, and without which the given order ends with the same rows.
+/// Finds the effects that look for a row, and without which the given order ends with the same
+/// rows.
 pub(super) async fn find_idle(
     runner: &Runner<'_>,
     given: &OrderResult,
@@ -70,7 +72,8 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         let paths = found_paths(&readings);
 
         for unknown in effect.unknown_names(&payloads) {
-            // The preset may be out of date. If an event has the name, the provider has added it since.
+            // The preset may be out of date.
+            // If an event has the name, the provider has added it since.
             let has_occurred = [&types, &paths]
                 .iter()
                 .any(|seen| seen.get(&*unknown.written) == Some(&true));
@@ -118,7 +121,8 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
     }
 }
 
-/// Warns of the events' types that the preset's list lacks. Providers add types faster than releases come, so that is no fault.
+/// Warns of the events' types that the preset's list lacks.
+/// Providers add types faster than releases come, so that is no fault.
 fn report_unlisted_types(subject: &TestSubject, listed: &[String], report: &mut TrialReport) {
     let is_listed = |event_type: &str| {
         event_type == "unknown"

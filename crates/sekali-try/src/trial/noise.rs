@@ -1,9 +1,10 @@
 //! Masks what differs between two runs without being a fault, such as `now()` or a random token.
 //!
-//! As little as possible is masked, because a mask could hide a fault. A column with the default `now()` may also hold dates from
-//! events, and a JSON document may hold a time beside the status that matters. So a value that was the same in all runs is never
-//! masked, and other values are masked with the finest [`MaskUnit`] that makes those runs alike. A [plain word](plain) is not masked
-//! with any unit.
+//! As little as possible is masked, because a mask could hide a fault. A column with the default
+//! `now()` may also hold dates from events, and a JSON document may hold a time beside the status
+//! that matters. So a value that was the same in all runs is never masked, and other values are
+//! masked with the finest [`MaskUnit`] that makes those runs alike. A [plain word](plain) is not
+//! masked with any unit.
 
 use std::collections::BTreeSet;
 
@@ -24,14 +25,16 @@ const SKEW_SECS: i64 = 5;
 /// When a run took place, in seconds UTC.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunPeriod {
-    /// The run's first and last second by the real clock. If the engine's clock is simulated, a second entry has them by that clock.
+    /// The run's first and last second by the real clock.
+    /// If the engine's clock is simulated, a second entry has them by that clock.
     clocks: Vec<[i64; 2]>,
 }
 
 /// What is masked, from fine to coarse. Each unit also masks what those before it do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MaskUnit {
-    /// Times that are at a known distance from the present. `now() + 30 days` still differs from `now() + 365 days`.
+    /// Times that are at a known distance from the present.
+    /// `now() + 30 days` still differs from `now() + 365 days`.
     #[default]
     Present,
     /// Long words, such as a UUID.
@@ -94,7 +97,8 @@ impl Noise {
         }
     }
 
-    /// Learns from the column's values in runs that should be alike. The runs must be at least a second apart.
+    /// Learns from the column's values in runs that should be alike.
+    /// The runs must be at least a second apart.
     pub(crate) fn learn(&mut self, runs: &[(Vec<&str>, &RunPeriod)], cause: NoiseCause) {
         let stable = common(runs, |values, _| {
             let all = values.iter().flat_map(|value| words(value).chain([*value]));
@@ -144,9 +148,11 @@ impl Noise {
         self.stable.contains(text)
     }
 
-    /// Returns whether a person wrote a word: it looks plain, and has not the shape of a generated token.
+    /// Returns whether a person wrote a word: it looks plain, and has not the shape of a generated
+    /// token.
     ///
-    /// Example: `inv_kemabo` looks plain, but among tokens such as `inv_x7k2m9` it is just another token.
+    /// Example: `inv_kemabo` looks plain, but among tokens such as `inv_x7k2m9` it is just another
+    /// token.
     fn is_written(&self, word: &str) -> bool {
         is_plain(word) && !self.shapes.contains(&TokenShape::of(word))
     }
@@ -198,7 +204,8 @@ fn common<T: Ord + Clone>(
     all.reduce(|one, other| &one & &other).unwrap_or_default()
 }
 
-/// Parses a word that is a date with its time, or a Unix time in seconds or milliseconds. Returns Unix seconds.
+/// Parses a word that is a date with its time, or a Unix time in seconds or milliseconds.
+/// Returns Unix seconds.
 fn second(word: &str) -> Option<i64> {
     let digits = word.bytes().take_while(u8::is_ascii_digit).count();
     let is_unix_time = [10, 13].contains(&digits);
@@ -208,7 +215,8 @@ fn second(word: &str) -> Option<i64> {
     Some(parse_any(word, NumberUnit::Auto, Some("Z"))? / 1_000_000_000)
 }
 
-/// Replaces masks such as `<varies +1440 min>` with [`VARIES`]. The minutes depend on the time zone, and on the length of this month.
+/// Replaces masks such as `<varies +1440 min>` with [`VARIES`].
+/// The minutes depend on the time zone, and on the length of this month.
 pub(crate) fn without_offsets(text: &str) -> String {
     let mut pieces = text.split("<varies ");
     let first = pieces.next().unwrap_or_default().to_owned();

@@ -23,7 +23,8 @@ pub(crate) fn all(events: &[usize]) -> Vec<DeliveryOrder> {
     orders
 }
 
-/// Counts the pairs of events that are out of order. That is the number of swaps of neighbours that the order needs.
+/// Counts the pairs of events that are out of order.
+/// That is the number of swaps of neighbours that the order needs.
 fn inversions(order: &[usize]) -> usize {
     let late = |(at, event): (usize, &usize)| {
         order[..at]
@@ -53,7 +54,8 @@ pub(crate) fn shuffles(len: usize, seed: u64) -> impl Iterator<Item = DeliveryOr
     })
 }
 
-/// Lists the given order, every swap of neighbours, the reverse order, and at most `count` random ones. None is listed twice.
+/// Lists the given order, every swap of neighbours, the reverse order, and at most `count` random
+/// ones. None is listed twice.
 pub(crate) fn sample(len: usize, seed: u64, count: usize) -> Vec<DeliveryOrder> {
     let given = std::iter::once(DeliveryOrder::from_iter(0..len));
     let reversed = DeliveryOrder::from_iter((0..len).rev());
@@ -66,7 +68,8 @@ pub(crate) fn sample(len: usize, seed: u64, count: usize) -> Vec<DeliveryOrder> 
         .collect()
 }
 
-/// Returns two orders with duplicates: each event twice in a row, and all events followed by all in reverse.
+/// Returns two orders with duplicates: each event twice in a row, and all events followed by all in
+/// reverse.
 pub(crate) fn with_duplicates(len: usize) -> [DeliveryOrder; 2] {
     [
         (0..len).flat_map(|event| [event, event]).collect(),

@@ -77,7 +77,8 @@ struct JsonStyle {
 }
 
 impl JsonStyle {
-    /// The styles of JavaScript and Go, of Python, and of pretty printers with two and with four spaces.
+    /// The styles of JavaScript and Go, of Python, and of pretty printers with two and with four
+    /// spaces.
     const ALL: [Self; 4] = [
         Self::of(0, "", ""),
         Self::of(0, " ", " "),

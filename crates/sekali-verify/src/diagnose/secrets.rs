@@ -4,7 +4,8 @@ use super::{DiagnosisInput, Finding, finding};
 use crate::scheme::{KeyForm, Scheme};
 use crate::secret::Secret;
 
-/// Ways to derive a key from a secret: finding code, key form, whether the prefix is stripped, and message.
+/// Ways to derive a key from a secret: finding code, key form, whether the prefix is stripped, and
+/// message.
 const FORMS: [(&str, KeyForm, bool, &str); 5] = [
     (
         "secret_as_text",
@@ -57,7 +58,8 @@ impl DiagnosisInput<'_> {
         }
     }
 
-    /// Checks whether the sender derives its key from the secret in another way. Reports only the first way that works.
+    /// Checks whether the sender derives its key from the secret in another way.
+    /// Reports only the first way that works.
     pub(super) fn secret_forms(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         for (code, form, strips_prefix, sentence) in FORMS {

@@ -7,7 +7,8 @@ use crate::request::Request;
 use crate::scheme::{Algorithm, Encoding, RequestField, Scheme, TimeUnit};
 
 impl DiagnosisInput<'_> {
-    /// Checks whether the signature has another encoding or algorithm than the scheme says, or lacks its label.
+    /// Checks whether the signature has another encoding or algorithm than the scheme says, or
+    /// lacks its label.
     pub(super) fn signature_forms(&self) -> Vec<Finding> {
         let changed_schemes = |change: &dyn Fn(&Scheme) -> Scheme| -> Vec<Scheme> {
             self.suspect.schemes.iter().map(change).collect()

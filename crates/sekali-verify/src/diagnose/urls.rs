@@ -34,7 +34,8 @@ pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
         }
     }
 
-    // A proxy that changes the port or the path may change the scheme too, so both schemes are tried.
+    // A proxy that changes the port or the path may change the scheme too, so both schemes are
+    // tried.
     for front in [front, &swapped] {
         let port_colon = front
             .rfind(':')

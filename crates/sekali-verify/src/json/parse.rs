@@ -45,8 +45,8 @@ pub(super) struct Parser<'a> {
     depth: usize,
     /// The number of values so far.
     values: usize,
-    /// A stack with the members of all open objects. When an object ends, its members are split off. So each object allocates once,
-    /// with the right size.
+    /// A stack with the members of all open objects. When an object ends, its members are split
+    /// off. So each object allocates once, with the right size.
     members: Vec<(Text<'a>, Json<'a>)>,
 }
 
@@ -68,7 +68,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses an array or an object with `container`, and limits the depth so that no document can exhaust the stack.
+    /// Parses an array or an object with `container`, and limits the depth so that no document can
+    /// exhaust the stack.
     fn nested(
         &mut self,
         container: fn(&mut Self) -> Result<Json<'a>, JsonError>,

@@ -1,7 +1,7 @@
 //! JSON pointers (RFC 6901).
 //!
-//! A pointer selects one value and has no wildcards. It is validated when parsed, so a mistake in the configuration is
-//! reported before the first event arrives.
+//! A pointer selects one value and has no wildcards. It is validated when parsed, so a mistake in
+//! the configuration is reported before the first event arrives.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,7 +13,8 @@ use thiserror::Error;
 
 use super::{Ambiguous, Json};
 
-/// A parsed JSON pointer. Each step starts with `/`, and the empty pointer selects the whole document.
+/// A parsed JSON pointer. Each step starts with `/`, and the empty pointer selects the whole
+/// document.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Pointer {
@@ -45,8 +46,8 @@ impl Pointer {
 
     /// Finds a value in unparsed JSON, so that the value keeps its bytes.
     ///
-    /// This is more lenient than [`Json::get`]. Of duplicate keys, the last one counts. An index may have leading zeros, because
-    /// existing API descriptions may have such pointers.
+    /// This is more lenient than [`Json::get`]. Of duplicate keys, the last one counts.
+    /// An index may have leading zeros, because existing API descriptions may have such pointers.
     #[doc(hidden)]
     pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
         match self.walk(document) {
@@ -55,8 +56,8 @@ impl Pointer {
         }
     }
 
-    /// Returns whether the document explicitly clears the value: the path reaches a null, or goes past the end of an
-    /// array. A missing object key does not clear it.
+    /// Returns whether the document explicitly clears the value: the path reaches a null, or goes
+    /// past the end of an array. A missing object key does not clear it.
     pub fn is_cleared_in(&self, document: &Json<'_>) -> bool {
         matches!(
             self.walk(document),

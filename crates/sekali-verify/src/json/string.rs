@@ -1,6 +1,7 @@
 //! Parses JSON strings and their escapes.
 //!
-//! Strings are scanned eight bytes at a time, and copied only if they contain an escape. Lone surrogates are preserved.
+//! Strings are scanned eight bytes at a time, and copied only if they contain an escape.
+//! Lone surrogates are preserved.
 
 use super::parse::Parser;
 use super::{JsonError, Text};
@@ -75,7 +76,8 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Finds the first quote, backslash or control character. All are ASCII, so the result is a character boundary.
+/// Finds the first quote, backslash or control character.
+/// All are ASCII, so the result is a character boundary.
 fn plain_end(bytes: &[u8], mut at: usize) -> usize {
     const ONES: u64 = u64::MAX / 255;
     while let Some(chunk) = bytes[at..].first_chunk::<8>() {
@@ -83,9 +85,9 @@ fn plain_end(bytes: &[u8], mut at: usize) -> usize {
         let quote = word ^ (ONES * b'"' as u64);
         let backslash = word ^ (ONES * b'\\' as u64);
 
-        // This tests eight bytes at once. After the XOR, a quote or a backslash is a zero byte. `(x - n) & !x` sets the high bit of each
-        // byte of `x` that is less than `n`. A borrow can set it wrongly, but only in the bytes after a true match. So the lowest mark
-        // is exact.
+        // This tests eight bytes at once. After the XOR, a quote or a backslash is a zero byte.
+        // `(x - n) & !x` sets the high bit of each byte of `x` that is less than `n`. A borrow can
+        // set it wrongly, but only in the bytes after a true match. So the lowest mark is exact.
         let marks = (quote.wrapping_sub(ONES) & !quote)
             | (backslash.wrapping_sub(ONES) & !backslash)
             | (word.wrapping_sub(ONES * 0x20) & !word);

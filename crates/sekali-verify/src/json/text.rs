@@ -1,7 +1,7 @@
 //! The strings of a JSON document.
 //!
-//! Strings borrow from the document if possible. Lone surrogates are kept as bytes, so that two different strings never
-//! compare equal.
+//! Strings borrow from the document if possible.
+//! Lone surrogates are kept as bytes, so that two different strings never compare equal.
 
 use std::hash::{Hash, Hasher};
 

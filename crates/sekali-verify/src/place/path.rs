@@ -53,7 +53,8 @@ impl Path {
 /// A value and its name in the parent object. The name is empty if there is none.
 type Member<'j, 'a> = (&'j str, &'j Json<'a>);
 
-/// Follows `steps` from `current`. The pointer of a [`PathStep::At`] starts at the root, which is `document`.
+/// Follows `steps` from `current`.
+/// The pointer of a [`PathStep::At`] starts at the root, which is `document`.
 fn walk<'j, 'a>(
     document: &'j Json<'a>,
     current: Member<'j, 'a>,

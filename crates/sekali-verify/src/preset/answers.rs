@@ -1,4 +1,5 @@
-//! The JSON answers that a provider expects for some of its requests. A preset writes each as `[[answer.form]]`.
+//! The JSON answers that a provider expects for some of its requests.
+//! A preset writes each as `[[answer.form]]`.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,11 @@ pub struct AnswerForm {
     path_end: String,
     /// A field of the body that identifies them if their path matches no form.
     has: Option<Pointer>,
-    /// The answer's members. `{status}` is its status code, and `{message}` is "Successful" or the name of that code.
+    /// The answer's members. `{status}` is its status code, and `{message}` is "Successful" or the
+    /// name of that code.
     members: BTreeMap<String, String>,
-    /// Further members of a successful answer. Each is an object that copies the listed members of the request.
+    /// Further members of a successful answer.
+    /// Each is an object that copies the listed members of the request.
     #[serde(default)]
     echo: BTreeMap<String, Vec<String>>,
     /// The header that has the time of the answer.
@@ -58,7 +61,8 @@ impl AnswerForm {
         })
     }
 
-    /// Returns the answer's body. A refusal copies nothing from the request, because that request may be forged.
+    /// Returns the answer's body. A refusal copies nothing from the request, because that request
+    /// may be forged.
     pub fn body(&self, status: StatusCode, request: &[u8]) -> String {
         let mut members = Map::new();
         let mut message = status.canonical_reason().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! How a provider's event types name their entities.
 //!
-//! `sekali init` uses this to find the event types that update a table, given the table's name. It plays no part in
-//! reading deliveries.
+//! `sekali init` uses this to find the event types that update a table, given the table's name.
+//! It plays no part in reading deliveries.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use serde::Deserialize;
 
 use crate::json::Pointer;
 
-/// Templates for the event types of an entity. Empty if all of the provider's events concern one kind of entity.
+/// Templates for the event types of an entity.
+/// Empty if all of the provider's events concern one kind of entity.
 ///
-/// For a pull request, `{thing}` expands to `pull_request`, `{things}` to `pull_requests`, `{Thing}` to `Pull_Request`
-/// and `{THING}` to `PULL_REQUEST`. `*` matches any text.
+/// For a pull request, `{thing}` expands to `pull_request`, `{things}` to `pull_requests`,
+/// `{Thing}` to `Pull_Request` and `{THING}` to `PULL_REQUEST`. `*` matches any text.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EntityNaming {
@@ -31,7 +32,8 @@ pub struct EntityNaming {
 }
 
 impl EntityNaming {
-    /// Lists the event types that change an entity, given its singular name. Empty if all events do.
+    /// Lists the event types that change an entity, given its singular name.
+    /// Empty if all events do.
     pub fn changing(&self, entity: &str) -> Vec<String> {
         match self.apart.get(entity) {
             Some(types) => types.clone(),

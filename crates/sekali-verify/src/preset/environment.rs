@@ -34,7 +34,8 @@ pub struct EnvironmentMark {
     pub live: Vec<String>,
     /// Its values in test events.
     pub test: Vec<String>,
-    /// The environment of a source that does not configure one. Without a default, such a source applies all events.
+    /// The environment of a source that does not configure one.
+    /// Without a default, such a source applies all events.
     pub default: Option<Environment>,
 }
 

@@ -31,7 +31,8 @@ impl PresetFile {
         })
     }
 
-    /// Parses the file into two structs, because a new field in the public `Preset` or `Map` would be a breaking change.
+    /// Parses the file into two structs, because a new field in the public `Preset` or `Map` would
+    /// be a breaking change.
     fn parse(&self) -> Result<(Preset, PresetRules), toml::de::Error> {
         let (rules, mut preset): (toml::Table, toml::Table) = self
             .text

@@ -1,10 +1,10 @@
 //! Describes a provider's payloads: the main objects, their fields, and the maximum body size.
 //!
-//! `sekali init` matches columns to these fields, `sekali check` compares effects with them, and a customer's page shows some of
-//! them. They play no part in reading deliveries.
+//! `sekali init` matches columns to these fields, `sekali check` compares effects with them, and a
+//! customer's page shows some of them. They play no part in reading deliveries.
 //!
-//! To describe another provider, add a file to `src/payloads` and its name to the list here. List only fields that you saw in its API
-//! description, SDK or samples.
+//! To describe another provider, add a file to `src/payloads` and its name to the list here.
+//! List only fields that you saw in its API description, SDK or samples.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -95,27 +95,32 @@ pub struct Payloads {
     pub confirmed: Vec<String>,
     /// The largest body that the provider sends, if that is more than receivers accept by default.
     pub max_body_bytes: Option<usize>,
-    /// A jq filter that is true for the events whose objects belong in a mirror. Without one, all do.
+    /// A jq filter that is true for the events whose objects belong in a mirror.
+    /// Without one, all do.
     #[doc(hidden)]
     pub mirror_condition: Option<String>,
     /// What it means if an event lacks a field.
     pub missing: Missing,
-    /// The number of decimals of each currency in which the provider's minor units differ from ISO 4217.
+    /// The number of decimals of each currency in which the provider's minor units differ from
+    /// ISO 4217.
     pub currency_exponents: BTreeMap<String, u8>,
-    /// The names of the fields that are amounts in minor units, at any depth. Their currency is the nearest field
-    /// named `currency` or `currency_code`, beside them or above them.
+    /// The names of the fields that are amounts in minor units, at any depth. Their currency is the
+    /// nearest field named `currency` or `currency_code`, beside them or above them.
     pub minor_units: Vec<String>,
     /// Maps the name of an amount to the value source of its currency, if that is elsewhere.
     pub currencies: BTreeMap<String, String>,
-    /// Maps a field of any object to another that a column of the same name often holds, as GitHub's `url` to `html_url`.
+    /// Maps a field of any object to another that a column of the same name often holds, as
+    /// GitHub's `url` to `html_url`.
     #[doc(hidden)]
     pub often_means: BTreeMap<String, String>,
     /// Like [`PayloadObject::replaced_by`], for any object that has the field.
     #[doc(hidden)]
     pub replaced_by: BTreeMap<String, String>,
-    /// The paths of the fields that are known to identify a person or to hold contact details, in the syntax of `admin.private`.
+    /// The paths of the fields that are known to identify a person or to hold contact details, in
+    /// the syntax of `admin.private`.
     pub personal: Vec<String>,
-    /// Every event type of every API version, or nothing if no complete list is known. `*` matches any text.
+    /// Every event type of every API version, or nothing if no complete list is known.
+    /// `*` matches any text.
     pub types: Vec<String>,
     /// The event types that can each report the same successful payment.
     pub paid_types: Vec<String>,
@@ -154,8 +159,8 @@ pub struct PayloadObject {
     pub at: String,
     /// The field that the preset reads as the entity id.
     pub id: String,
-    /// Whether the object belongs to another entity, as a refund belongs to a payment. `id` then identifies the row,
-    /// and no ordering applies.
+    /// Whether the object belongs to another entity, as a refund belongs to a payment.
+    /// `id` then identifies the row, and no ordering applies.
     pub is_part: bool,
     /// The event types that carry it. Empty if all do.
     pub changed: Vec<String>,
@@ -169,16 +174,17 @@ pub struct PayloadObject {
     /// The events that report it with other fields.
     #[serde(rename = "form")]
     pub forms: Vec<PayloadForm>,
-    /// The events that report a refund of it, if they do not say whether all of it was refunded. Their `state` is a literal.
-    /// `init` writes their effect as a comment.
+    /// The events that report a refund of it, if they do not say whether all of it was refunded.
+    /// Their `state` is a literal. `init` writes their effect as a comment.
     #[doc(hidden)]
     pub refund: Option<PayloadForm>,
-    /// Whether a table holds this object unless its name suggests another. That is implied if all events carry it.
+    /// Whether a table holds this object unless its name suggests another.
+    /// That is implied if all events carry it.
     pub is_default: bool,
     /// The known limitations of a table of these objects: what it does not show.
     pub limits: Vec<String>,
-    /// Maps a prefix such as `/data/object/` to every name that can follow it in any API version. A prefix without a complete list
-    /// is left out.
+    /// Maps a prefix such as `/data/object/` to every name that can follow it in any API version.
+    /// A prefix without a complete list is left out.
     pub members: BTreeMap<String, Vec<String>>,
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
@@ -194,10 +200,11 @@ pub struct PayloadObject {
     pub flags: BTreeMap<String, String>,
     /// Maps the name of a text column that no field fills to a jq filter that computes it.
     pub computed: BTreeMap<String, String>,
-    /// Where events have the id that applications store, if that is not the entity id. It is a value source, or a jq filter if it
-    /// starts with a dot.
+    /// Where events have the id that applications store, if that is not the entity id.
+    /// It is a value source, or a jq filter if it starts with a dot.
     pub key: Option<String>,
-    /// Maps a field to a value source that is read first, because some events have the new value there.
+    /// Maps a field to a value source that is read first, because some events have the new value
+    /// there.
     pub replaced_by: BTreeMap<String, String>,
     /// Its states, if it is a payment, an invoice or a message.
     pub states: Option<PayloadStates>,
@@ -208,10 +215,11 @@ pub struct PayloadObject {
     pub shown: ShownFields,
     /// Maps a field to its name in older versions of the API, which endpoints may be pinned to.
     pub formerly: BTreeMap<String, String>,
-    /// Maps a field that keeps its original value to the field that is updated by edits and refunds.
+    /// Maps a field that keeps its original value to the field that is updated by edits and
+    /// refunds.
     pub current: BTreeMap<String, String>,
-    /// Maps a list that the provider may truncate to the jq filter that is true if it did. A list next to `"has_more": true` needs
-    /// no filter.
+    /// Maps a list that the provider may truncate to the jq filter that is true if it did.
+    /// A list next to `"has_more": true` needs no filter.
     pub incomplete_if: BTreeMap<String, String>,
     text: Vec<String>,
     integer: Vec<String>,
@@ -223,7 +231,8 @@ pub struct PayloadObject {
 
 /// The fields that get a column of their own in a mirror, beside `id` and `data`.
 ///
-/// Each is written as `field` or as `field as column`. It must be among the object's typed or computed fields.
+/// Each is written as `field` or as `field as column`.
+/// It must be among the object's typed or computed fields.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -234,8 +243,8 @@ pub struct MirrorColumns {
     pub values: Vec<String>,
 }
 
-/// Another shape in which some event types report an object. For example, a refund's event also reports its payment. Each form
-/// needs a separate effect.
+/// Another shape in which some event types report an object.
+/// For example, a refund's event also reports its payment. Each form needs a separate effect.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -246,11 +255,13 @@ pub struct PayloadForm {
     pub changed: Vec<String>,
     /// A jq filter that is true if such an event changes the object.
     pub condition: Option<String>,
-    /// Whether these events have a different object at the usual path. They then cannot fill a column that stores the whole object.
+    /// Whether these events have a different object at the usual path.
+    /// They then cannot fill a column that stores the whole object.
     pub is_other_object: bool,
     /// The object's fields that these events have in the usual place.
     pub same: Vec<String>,
-    /// Maps further fields of the object to a value source, or to a jq filter, which starts with a dot.
+    /// Maps further fields of the object to a value source, or to a jq filter, which starts with a
+    /// dot.
     pub read: BTreeMap<String, String>,
     /// Replaces [`PayloadStates::state`]. It gives one of the object's states.
     pub state: Option<String>,
@@ -276,7 +287,8 @@ pub struct ShownFields {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PayloadStates {
-    /// The value sources of the state, in order of preference, or one jq filter, which starts with a dot.
+    /// The value sources of the state, in order of preference, or one jq filter, which starts with
+    /// a dot.
     pub state: Vec<String>,
     /// The value source that identifies a payment attempt, if an order can have several.
     pub attempt: Option<String>,
@@ -311,8 +323,8 @@ pub enum FieldKind {
 }
 
 impl PayloadForm {
-    /// Translates a value source of `object`'s usual events into the one for events of this form. Returns `None` if these events
-    /// lack the field.
+    /// Translates a value source of `object`'s usual events into the one for events of this form.
+    /// Returns `None` if these events lack the field.
     pub fn place(&self, object: &PayloadObject, usual: &str) -> Option<String> {
         let Some(field) = usual.strip_prefix(&object.at) else {
             let is_whole_object = usual == object.at.trim_end_matches('/');
@@ -369,7 +381,8 @@ impl PayloadObject {
             .chain(self.changed.is_empty().then_some("*"))
     }
 
-    /// Lists the fields. A nested one is named like `address/city`, and one in the elements of a list like `items/0/sku`.
+    /// Lists the fields. A nested one is named like `address/city`, and one in the elements of a
+    /// list like `items/0/sku`.
     pub fn fields(&self) -> impl Iterator<Item = (&str, FieldKind)> {
         [
             (&self.text, FieldKind::Text),

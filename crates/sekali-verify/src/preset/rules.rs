@@ -1,8 +1,9 @@
 //! Rules that override a preset's `[map]` for some events.
 //!
-//! The results of a released `[map]` must not change: ids are deduplication keys, entity ids are primary keys, and
-//! types are routing keys. A correction is therefore a `[[rule]]` on top of the map, so the engine can still compute an
-//! event's former keys. CONTRIBUTING.md says which corrections need a revision.
+//! The results of a released `[map]` must not change: ids are deduplication keys, entity ids are
+//! primary keys, and types are routing keys. A correction is therefore a `[[rule]]` on top of the
+//! map, so the engine can still compute an event's former keys. CONTRIBUTING.md says which
+//! corrections need a revision.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +69,8 @@ impl PresetRules {
     ];
 }
 
-/// How events name the customer or user whom they concern. No key or order depends on it, so it has no revisions.
+/// How events name the customer or user whom they concern.
+/// No key or order depends on it, so it has no revisions.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -85,14 +87,17 @@ pub struct Customers {
     pub prefix: String,
 }
 
-/// Something that an unsigned field says and a signed field must confirm, such as that an order is paid.
+/// Something that an unsigned field says and a signed field must confirm, such as that an order is
+/// paid.
 ///
-/// Anyone who has seen one delivery can change its unsigned fields. So if the signed field contradicts the claim, no effect runs.
+/// Anyone who has seen one delivery can change its unsigned fields.
+/// So if the signed field contradicts the claim, no effect runs.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Claim {
-    /// The values that make the claim, in lower case. The letter case and surrounding spaces of an event's value are ignored.
+    /// The values that make the claim, in lower case.
+    /// The letter case and surrounding spaces of an event's value are ignored.
     pub when: FieldValues,
     /// The values that make an exception: an event that has one of them does not make the claim.
     pub unless: Option<FieldValues>,
@@ -111,7 +116,8 @@ pub struct FieldValues {
     pub is: Vec<String>,
 }
 
-/// States that an entity passes through in one direction only. For example, an invoice is open before it is paid.
+/// States that an entity passes through in one direction only.
+/// For example, an invoice is open before it is paid.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -123,7 +129,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns the position of an event's state in the list, counting from 1, or 0 if it is not listed.
+    /// Returns the position of an event's state in the list, counting from 1, or 0 if it is not
+    /// listed.
     pub fn stage(&self, entity_type: &str, event: &Json<'_>) -> usize {
         let Ok(Some(Json::String(state))) = event.get(&self.at) else {
             return 0;
@@ -195,19 +202,22 @@ pub struct MapRule {
     pub version: Option<ValueSources>,
     /// Where the time of the event is.
     pub occurred_at: Option<ValueSources>,
-    /// Whether an event without version and time is ordered directly after its entity's latest event.
+    /// Whether an event without version and time is ordered directly after its entity's latest
+    /// event.
     pub untimed: bool,
-    /// Whether an untimed event removes its entity, so that events dated before its arrival are stale. Handlers and
-    /// soft deletes need this flag, because they leave no tombstone.
+    /// Whether an untimed event removes its entity, so that events dated before its arrival are
+    /// stale. Handlers and soft deletes need this flag, because they leave no tombstone.
     pub deletes: bool,
-    /// Whether the event undoes an untimed event, such as a deletion, even if it is dated before that event's arrival.
+    /// Whether the event undoes an untimed event, such as a deletion, even if it is dated before
+    /// that event's arrival.
     pub restores: bool,
     /// A value that is appended to the event id, after an `@`.
     pub event_id_suffix: Option<ValueSources>,
-    /// The id of the delivery, which its retries repeat. It is appended after the suffix and another `@`.
+    /// The id of the delivery, which its retries repeat.
+    /// It is appended after the suffix and another `@`.
     pub delivery_id: Option<ValueSources>,
-    /// Why different events can have equal bodies. Without `types`, a body may repeat only under the same type, and `has`
-    /// must name a signed field.
+    /// Why different events can have equal bodies. Without `types`, a body may repeat only under
+    /// the same type, and `has` must name a signed field.
     pub repeats: Option<Repeats>,
     /// Where the signed body names its tenant. If this is set, `repeats` applies only to events of
     /// that tenant, but whatever the type of the earlier event with this body was.

@@ -1,4 +1,5 @@
-//! The rules for a body that is one signed token, whose header carries the certificate chain of its key.
+//! The rules for a body that is one signed token, whose header carries the certificate chain of its
+//! key.
 
 use serde::{Deserialize, Deserializer, de};
 use x509_cert::der::oid::ObjectIdentifier;
@@ -9,17 +10,20 @@ use crate::json::Pointer;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChainRules {
-    /// The SHA-256 of each trusted root certificate, in hex and separated by spaces. May contain `{setting}` placeholders.
+    /// The SHA-256 of each trusted root certificate, in hex and separated by spaces.
+    /// May contain `{setting}` placeholders.
     pub(crate) roots: String,
     /// The extension that the leaf certificate must have. It allows the leaf to sign such tokens.
     #[serde(deserialize_with = "object_identifier")]
     pub(crate) leaf_purpose: ObjectIdentifier,
-    /// The extension that the leaf's issuer must have. It allows the issuer to issue such certificates.
+    /// The extension that the leaf's issuer must have.
+    /// It allows the issuer to issue such certificates.
     #[serde(deserialize_with = "object_identifier")]
     pub(crate) issuer_purpose: ObjectIdentifier,
     /// The claim that says when the token was signed, in milliseconds.
     pub(crate) signed_at: Pointer,
-    /// The claims that are tokens themselves. Each is verified in the same way, and replaced by its claims.
+    /// The claims that are tokens themselves.
+    /// Each is verified in the same way, and replaced by its claims.
     #[serde(default)]
     pub(crate) nested: Vec<Pointer>,
     #[serde(default)]
@@ -34,7 +38,8 @@ pub(crate) struct ClaimRule {
     pub(crate) at: Vec<Pointer>,
     /// The setting that they must equal, if the source has it.
     pub(crate) setting: Option<String>,
-    /// Whether at least one of the claims must be present. If the rule names a setting, the source must then have it too.
+    /// Whether at least one of the claims must be present.
+    /// If the rule names a setting, the source must then have it too.
     #[serde(default)]
     pub(crate) needed: bool,
 }

@@ -95,7 +95,8 @@ pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), Declar
     }
 }
 
-/// Checks that the rules for tokens and for fetched keys are present if they are needed, and absent otherwise.
+/// Checks that the rules for tokens and for fetched keys are present if they are needed, and absent
+/// otherwise.
 pub(super) fn check_outside(
     algorithm: Algorithm,
     key: KeyForm,
@@ -151,7 +152,8 @@ pub(super) fn check_chain(
     Ok(())
 }
 
-/// Checks that a label can occur in an entry. A label with a separator in it never could, because entries are split there.
+/// Checks that a label can occur in an entry.
+/// A label with a separator in it never could, because entries are split there.
 pub(super) fn check_label(entries: &Entries) -> Result<(), DeclarationError> {
     let is_allowed = |character: char| {
         (character.is_ascii_graphic() || character == ' ') && !entries.separator.contains(character)

@@ -37,9 +37,11 @@ pub struct OutsideKeys {
     pub path_suffix: Option<String>,
     /// A certificate must have one of these names. `*.` matches any subdomain.
     pub names: Vec<String>,
-    /// Whether a certificate without its issuer chain is trusted because it came from an allowed host.
+    /// Whether a certificate without its issuer chain is trusted because it came from an allowed
+    /// host.
     pub alone: bool,
-    /// The members of a JSON object to POST. Values may contain `{kid}` and `{setting}` placeholders. Empty means GET.
+    /// The members of a JSON object to POST.
+    /// Values may contain `{kid}` and `{setting}` placeholders. Empty means GET.
     pub post: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,5 @@
-//! The receiver's requirements for HTTP Message Signatures, in which the sender chooses what to sign.
+//! The receiver's requirements for HTTP Message Signatures, in which the sender chooses what to
+//! sign.
 
 use serde::Deserialize;
 

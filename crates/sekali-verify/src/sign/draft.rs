@@ -21,7 +21,8 @@ pub(super) struct DraftRequest<'s> {
 }
 
 impl DraftRequest<'_> {
-    /// Adds the fields that the scheme signs: the time, missing ids in the headers and body, and the body hash.
+    /// Adds the fields that the scheme signs: the time, missing ids in the headers and body, and
+    /// the body hash.
     pub(super) fn complete(&mut self, id: &str, time: Option<&str>) -> Option<()> {
         if matches!(self.scheme.signature.spot, RequestField::Form(_)) && !self.is_form() {
             self.wrap_in_form()?;
@@ -245,7 +246,8 @@ impl DraftRequest<'_> {
     }
 }
 
-/// Sets a member, creating missing parent objects. Digits are written as a number, unless they replace a string.
+/// Sets a member, creating missing parent objects.
+/// Digits are written as a number, unless they replace a string.
 fn set<'a>(json: &mut Json<'a>, steps: &[String], text: &'a str) -> Option<()> {
     let Some((step, rest)) = steps.split_first() else {
         let is_number =

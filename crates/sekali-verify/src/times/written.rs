@@ -22,8 +22,9 @@ pub struct WrittenTime {
 }
 
 impl WrittenTime {
-    /// Parses RFC 2822 or RFC 3339. The latter may have a space instead of `T` or before the offset, and may omit the
-    /// seconds. Its offset may also be `+0700`, `+07`, `UTC`, `GMT` or absent.
+    /// Parses RFC 2822 or RFC 3339. The latter may have a space instead of `T` or before the
+    /// offset, and may omit the seconds. Its offset may also be `+0700`, `+07`, `UTC`, `GMT` or
+    /// absent.
     pub fn parse(text: &str) -> Option<Self> {
         Self::parse_iso(text).or_else(|| {
             let zoned = jiff::fmt::rfc2822::parse(text).ok()?;
@@ -74,7 +75,8 @@ impl WrittenTime {
         })
     }
 
-    /// Reads a Unix time: seconds below 100 000 000 000, and milliseconds from there on. It may have a sign and a fraction.
+    /// Reads a Unix time: seconds below 100 000 000 000, and milliseconds from there on.
+    /// It may have a sign and a fraction.
     pub fn parse_unix(text: &str) -> Option<Self> {
         let (sign, digits) = text
             .strip_prefix('-')
@@ -100,8 +102,9 @@ impl WrittenTime {
         self.local.date().to_string()
     }
 
-    /// Formats the time in UTC for SQL, like `2026-01-02 03:04:05.5`. A time without an offset uses `default_offset`,
-    /// such as `+07:00` or `Africa/Cairo`. Returns `None` if both are missing, or if the time is after the year 9999.
+    /// Formats the time in UTC for SQL, like `2026-01-02 03:04:05.5`. A time without an offset uses
+    /// `default_offset`, such as `+07:00` or `Africa/Cairo`. Returns `None` if both are missing, or
+    /// if the time is after the year 9999.
     pub fn to_utc(&self, default_offset: Option<&str>) -> Option<String> {
         let utc = self.utc(default_offset)?;
         Some(format!("{} {}", utc.date(), utc.time()))
@@ -122,7 +125,8 @@ impl WrittenTime {
     }
 }
 
-/// Finds a time zone by its name. Only the built-in rules count, so that nodes agree whatever files their systems have.
+/// Finds a time zone by its name.
+/// Only the built-in rules count, so that nodes agree whatever files their systems have.
 pub(crate) fn find_zone(name: &str) -> Option<TimeZone> {
     let zone = TimeZoneDatabase::bundled().get(name).ok()?;
     (!zone.is_unknown()).then_some(zone)
@@ -130,8 +134,9 @@ pub(crate) fn find_zone(name: &str) -> Option<TimeZone> {
 
 /// Returns a zone's offset at a local time, in seconds.
 ///
-/// A local time that is skipped or repeated by a change of the clocks gets the offset from before the change, as in RFC 5545. A
-/// repeated hour is thus read as its first occurrence, so it is never in the future.
+/// A local time that is skipped or repeated by a change of the clocks gets the offset from before
+/// the change, as in RFC 5545. A repeated hour is thus read as its first occurrence, so it is never
+/// in the future.
 fn offset_in(zone: &str, local: DateTime) -> Option<i32> {
     let offset = match find_zone(zone)?.to_ambiguous_timestamp(local).offset() {
         AmbiguousOffset::Unambiguous { offset } => offset,

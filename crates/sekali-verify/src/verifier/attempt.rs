@@ -65,7 +65,8 @@ impl SchemeAttempt<'_> {
         Ok(proof)
     }
 
-    /// Verifies the usual kind of scheme, which signs a text that is put together from parts of the request.
+    /// Verifies the usual kind of scheme, which signs a text that is put together from parts of the
+    /// request.
     fn verify_text(
         &self,
         context: &VerificationContext<'_, '_>,
@@ -152,7 +153,8 @@ impl SchemeAttempt<'_> {
                 }
 
                 if key.verifies(scheme.algorithm, &signed, signatures) {
-                    // Such a scheme signs no text. The body is added so that different requests get different digests.
+                    // Such a scheme signs no text. The body is added so that different requests get
+                    // different digests.
                     if scheme.algorithm == Algorithm::Equals {
                         signed.push(request.body.clone());
                     }
@@ -214,13 +216,15 @@ fn is_repeated_header(context: &VerificationContext<'_, '_>, field: &RequestFiel
 
 /// Returns whether the joined pieces are valid UTF-8, which prevents length extension attacks.
 ///
-/// An attacker who knows the plain hash of a key and a text can compute the hash of a longer text. That text must
-/// include the hash's padding, which starts with the byte 0x80. No UTF-8 character starts with that byte.
+/// An attacker who knows the plain hash of a key and a text can compute the hash of a longer text.
+/// That text must include the hash's padding, which starts with the byte 0x80. No UTF-8 character
+/// starts with that byte.
 fn is_utf8(pieces: &[Bytes]) -> bool {
     std::str::from_utf8(&pieces.concat()).is_ok()
 }
 
-/// Returns the timestamp as it was received. The signed text needs it, so a missing timestamp is a signature error.
+/// Returns the timestamp as it was received.
+/// The signed text needs it, so a missing timestamp is a signature error.
 fn time_text(
     context: &VerificationContext<'_, '_>,
     time: &Time,

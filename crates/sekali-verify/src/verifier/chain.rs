@@ -1,7 +1,9 @@
-//! Verifies a token whose header carries the certificate chain of its key, as the App Store's notifications do.
+//! Verifies a token whose header carries the certificate chain of its key, as the App Store's
+//! notifications do.
 //!
-//! The chain is the signing certificate, its issuer and the root, in that order. The root is trusted for its fingerprint alone.
-//! Revocation is not checked, because that would need the network.
+//! The chain is the signing certificate, its issuer and the root, in that order. The root is
+//! trusted for its fingerprint alone. Revocation is not checked, because that would need the
+//! network.
 
 use std::time::Duration;
 
@@ -27,11 +29,13 @@ use crate::verify::Proof;
 
 /// How far in the past a certificate's validity may be checked.
 ///
-/// A retry keeps its signature, so a certificate counts if it was valid when the token was signed. But the token itself says when
-/// that was. Without a limit, an expired key could sign for ever by dating its tokens back. The limit leaves time for all retries.
+/// A retry keeps its signature, so a certificate counts if it was valid when the token was signed.
+/// But the token itself says when that was. Without a limit, an expired key could sign for ever by
+/// dating its tokens back. The limit leaves time for all retries.
 const MAX_AGE_MS: i64 = 7 * 24 * 3_600_000;
 
-/// The DER of id-kp-codeSigning. A certificate that limits its usage must allow code signing, so a TLS certificate is refused.
+/// The DER of id-kp-codeSigning. A certificate that limits its usage must allow code signing, so a
+/// TLS certificate is refused.
 const CODE_SIGNING: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 3];
 
 impl SchemeAttempt<'_> {
@@ -116,7 +120,8 @@ fn check_token(
     Ok(())
 }
 
-/// Returns the leaf's public key, if the root has certified the issuer, the issuer has certified the leaf, and both are valid at `at_ms`.
+/// Returns the leaf's public key, if the root has certified the issuer, the issuer has certified
+/// the leaf, and both are valid at `at_ms`.
 fn certified_key(
     leaf: &CertificateDer<'_>,
     issuer: &CertificateDer<'_>,
@@ -126,8 +131,8 @@ fn certified_key(
     let certificate = EndEntityCert::try_from(leaf).ok()?;
     let anchors = [anchor_from_trusted_cert(root).ok()?];
 
-    // The path must lead through the issuer. Otherwise the root could have signed the leaf itself, and the issuer's purpose would
-    // mean nothing.
+    // The path must lead through the issuer. Otherwise the root could have signed the leaf itself,
+    // and the issuer's purpose would mean nothing.
     let require_issuer = |path: &VerifiedPath<'_>| match path.intermediate_certificates().next() {
         Some(_) => Ok(()),
         None => Err(webpki::Error::UnknownIssuer),

@@ -1,4 +1,5 @@
-//! Verifies RFC 9421 schemes: finds a matching signature, then checks the content digest and the time.
+//! Verifies RFC 9421 schemes: finds a matching signature, then checks the content digest and the
+//! time.
 
 use super::attempt::SchemeAttempt;
 use crate::context::VerificationContext;
@@ -35,7 +36,8 @@ impl SchemeAttempt<'_> {
             .find(is_valid)
             .ok_or(SignatureProblem::WrongSignature)?;
 
-        // The signature covers the body only through `Content-Digest`, so that header must match the body.
+        // The signature covers the body only through `Content-Digest`, so that header must match
+        // the body.
         if signed.has_digest && !message::digest_matches(request)? {
             return Err(SignatureProblem::WrongSignature.into());
         }

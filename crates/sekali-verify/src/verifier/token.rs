@@ -49,7 +49,8 @@ impl SchemeAttempt<'_> {
             return Err(SignatureProblem::WrongSignature.into());
         }
 
-        // The rules may have the placeholders `{url}` and `{audience}`. The audience defaults to the URL.
+        // The rules may have the placeholders `{url}` and `{audience}`.
+        // The audience defaults to the URL.
         let claims = token.claims().ok_or(SignatureProblem::Malformed)?;
         let mut settings = context.settings.clone();
         settings.insert("url", request.url);
@@ -65,7 +66,8 @@ impl SchemeAttempt<'_> {
         Ok(proof)
     }
 
-    /// Returns whether the token's signature is valid. Tries the configured keys first, and then the key set at the scheme's URL.
+    /// Returns whether the token's signature is valid.
+    /// Tries the configured keys first, and then the key set at the scheme's URL.
     ///
     /// Fails if no key is found for the token, or if the caller has to fetch a key set first.
     fn verify_token_signature(
@@ -154,7 +156,8 @@ impl SchemeAttempt<'_> {
             return Ok(Some(stale_time(start_secs, StaleReason::InFuture)));
         }
 
-        // A time claim that the scheme names is required, and must be within the window like any signed timestamp.
+        // A time claim that the scheme names is required, and must be within the window like any
+        // signed timestamp.
         if let Some((name, unit)) = &rules.time {
             let timestamp = jwt::date(claims, name).ok_or(SignatureProblem::WrongSignature)?;
             let text = timestamp.to_string();

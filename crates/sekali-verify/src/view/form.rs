@@ -7,8 +7,8 @@ use percent_encoding::percent_decode;
 
 use crate::request::{Pairs, Request};
 
-/// Parses a form. Valid UTF-8 is read as UTF-8 regardless of the declared character set. Some clients mislabel it as
-/// ISO-8859-1, and text in another character set is hardly ever valid UTF-8.
+/// Parses a form. Valid UTF-8 is read as UTF-8 regardless of the declared character set. Some
+/// clients mislabel it as ISO-8859-1, and text in another character set is hardly ever valid UTF-8.
 pub(super) fn parse<'a>(request: &Request<'a>) -> Pairs<'a> {
     let pairs: Pairs<'a> = form_urlencoded::parse(request.body).collect();
     match charset(request, &pairs) {
@@ -30,7 +30,8 @@ pub(super) fn parse<'a>(request: &Request<'a>) -> Pairs<'a> {
     }
 }
 
-/// Finds the declared character set: in `Content-Type`, or else in the fields that browsers (`_charset_`) and PayPal (`charset`) send.
+/// Finds the declared character set: in `Content-Type`, or else in the fields that browsers
+/// (`_charset_`) and PayPal (`charset`) send.
 fn charset(request: &Request<'_>, pairs: &Pairs<'_>) -> Option<&'static Encoding> {
     request
         .headers

@@ -1,7 +1,7 @@
 //! Finds the text of an XML element by its path.
 //!
-//! Supports only elements and text, which is all that Braintree sends. Custom entities and document type declarations
-//! are not expanded.
+//! Supports only elements and text, which is all that Braintree sends.
+//! Custom entities and document type declarations are not expanded.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;

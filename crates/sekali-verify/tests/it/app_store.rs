@@ -47,7 +47,8 @@ fn params(name: &str, purpose: &[u64], is_ca: bool) -> CertificateParams {
 }
 
 impl Chain {
-    /// Generates a chain with Apple's curves. With `skips_issuer`, the root signs the signing certificate itself.
+    /// Generates a chain with Apple's curves.
+    /// With `skips_issuer`, the root signs the signing certificate itself.
     fn with(edit: Edit, skips_issuer: bool) -> Self {
         let mut leaf = params("fake leaf", &[11, 1], false);
         let mut issuer = params("fake issuer", &[2, 1], true);

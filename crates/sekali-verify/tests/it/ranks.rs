@@ -1,5 +1,5 @@
-//! Checks that `rank` patterns use the notation of the provider's event types. A pattern that never matches would
-//! silently have no effect.
+//! Checks that `rank` patterns use the notation of the provider's event types.
+//! A pattern that never matches would silently have no effect.
 
 use sekali_verify::Preset;
 

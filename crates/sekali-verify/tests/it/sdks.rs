@@ -1,4 +1,5 @@
-//! Recorded requests that official SDKs signed. Each must verify, and must fail if a signed body is changed.
+//! Recorded requests that official SDKs signed.
+//! Each must verify, and must fail if a signed body is changed.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};

@@ -1,7 +1,8 @@
-//! Test vectors for all providers: published examples, and requests computed with the official algorithms.
+//! Test vectors for all providers: published examples, and requests computed with the official
+//! algorithms.
 //!
-//! Each vector goes through handshake detection, verification and mapping. The results are compared with all its
-//! expected values.
+//! Each vector goes through handshake detection, verification and mapping.
+//! The results are compared with all its expected values.
 
 use std::sync::LazyLock;
 
@@ -455,7 +456,8 @@ fn coverage_and_replay_guard_are_what_the_schemes_say() {
     }
 }
 
-/// With `secrets_query`, a request is worth a new look-up only if a verifier without secrets finds its signature.
+/// With `secrets_query`, a request is worth a new look-up only if a verifier without secrets finds
+/// its signature.
 #[test]
 fn a_genuine_request_has_a_wrong_signature_for_a_verifier_without_secrets() {
     let mut checked = 0;

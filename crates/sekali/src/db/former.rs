@@ -1,4 +1,5 @@
-//! Types of earlier releases. Programs build them with struct literals, so they never get another field.
+//! Types of earlier releases. Programs build them with struct literals, so they never get another
+//! field.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! The released [`EventRow`] and [`MessageRow`], the results that contain them, and their queries. Programs build these
-//! with struct literals, so they never get another field. Each wraps the item of the same name in `sekali_status`.
+//! The released [`EventRow`] and [`MessageRow`], the results that contain them, and their queries.
+//! Programs build these with struct literals, so they never get another field. Each wraps the item
+//! of the same name in `sekali_status`.
 
 use std::collections::HashMap;
 
@@ -19,7 +20,8 @@ mod reports {
     };
 }
 
-/// Declares structs, and converts to each from its namesake. A field that ends in `= f` is passed through `f`.
+/// Declares structs, and converts to each from its namesake.
+/// A field that ends in `= f` is passed through `f`.
 macro_rules! released {
     ($($(#[$meta:meta])* pub struct $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty $(= $convert:path)?,)+ })+) => {$(
         #[doc = concat!("See [`reports::", stringify!($name), "`].")]
@@ -177,7 +179,8 @@ impl Serialize for EventRow {
     }
 }
 
-/// Gives structs the schema of their namesakes, whose JSON they have except for `status_detail` and an event's result, which are optional.
+/// Gives structs the schema of their namesakes, whose JSON they have except for `status_detail` and
+/// an event's result, which are optional.
 macro_rules! same_schema {
     ($($name:ident),+) => {$(
         #[cfg(feature = "schema")]

@@ -54,8 +54,8 @@ impl Transaction for ListVariants {
     }
 }
 
-/// Stores a variant as a new event that bypasses the equal-version rule. Its id is `<id>#<first 16 hex digits of its
-/// hash>`.
+/// Stores a variant as a new event that bypasses the equal-version rule.
+/// Its id is `<id>#<first 16 hex digits of its hash>`.
 #[derive(Clone, Debug)]
 pub struct AcceptVariant {
     /// The variant's id.

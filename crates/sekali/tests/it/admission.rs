@@ -1,4 +1,5 @@
-//! Admission stores each delivery once or refuses it with a reason. A bad row fails only its own delivery.
+//! Admission stores each delivery once or refuses it with a reason.
+//! A bad row fails only its own delivery.
 
 use sekali::event::{Receipt, Rejected};
 use sekali::{Error, Limits, Outcome, Reason, Result};
@@ -6,7 +7,8 @@ use tokio::task::JoinSet;
 
 use super::support::{self, Options, Rig, START_MS, docs, source, sources, update};
 
-/// Queues the bodies behind a blocked writer, so that they share a batch. Returns the receipts in order.
+/// Queues the bodies behind a blocked writer, so that they share a batch.
+/// Returns the receipts in order.
 async fn admit_together(rig: &Rig, bodies: Vec<String>) -> Vec<Result<Receipt>> {
     let held = rig.hold_writer().await;
     let mut admitted = JoinSet::new();

@@ -1,4 +1,5 @@
-//! Events that wait for a row are not tried while it is absent, and yet every wait ends as it would with tries.
+//! Events that wait for a row are not tried while it is absent, and yet every wait ends as it would
+//! with tries.
 
 use sekali::store::Erase;
 use serde_json::{Value, json};

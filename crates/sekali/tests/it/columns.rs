@@ -1,4 +1,5 @@
-//! Column types in users' tables: numbers that do not fit, and collations that treat different ids as equal.
+//! Column types in users' tables: numbers that do not fit, and collations that treat different ids
+//! as equal.
 
 use super::support::{Options, Rig, sources, store_name};
 

@@ -1,4 +1,5 @@
-//! The store's queries for the console: tokens, sessions, the audit log, entities and table descriptions.
+//! The store's queries for the console: tokens, sessions, the audit log, entities and table
+//! descriptions.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Duplicates, variants, replay attacks and late retries. A known event is never new again, and different content under
-//! its id is kept.
+//! Duplicates, variants, replay attacks and late retries.
+//! A known event is never new again, and different content under its id is kept.
 
 use sekali::{Outcome, Reason};
 use sekali_verify::{SignatureProblem, StaleReason, TimestampProblem};

@@ -24,7 +24,8 @@ const KINDS: [(&str, EffectKind, &str); 5] = [
     ("message", EffectKind::Message, "to = 'there'"),
 ];
 
-/// Each key that only some kinds take: its name, a value, the value that counts as absent, and those kinds.
+/// Each key that only some kinds take: its name, a value, the value that counts as absent, and
+/// those kinds.
 const KEYS: [(&str, &str, Option<&str>, &[&str]); 17] = [
     (
         "table",
@@ -60,7 +61,8 @@ const KEYS: [(&str, &str, Option<&str>, &[&str]); 17] = [
     ("column", "'state'", None, &["transition"]),
 ];
 
-/// Builds a source's only effect as the server does and as programs of both releases do. All three must agree.
+/// Builds a source's only effect as the server does and as programs of both releases do.
+/// All three must agree.
 fn build(effect: &str) -> Result<(EffectKind, String), String> {
     let text = format!(
         "id = 'a'\nunsigned = true\nmap = {{ event_id = '/id', entity_id = '/doc', version = '/version' }}\n[[effect]]\n{effect}"

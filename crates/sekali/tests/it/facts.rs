@@ -1,4 +1,5 @@
-//! Each fact about an event has a column, and still the marker that 0.1.1 reads. Either of them is enough.
+//! Each fact about an event has a column, and still the marker that 0.1.1 reads.
+//! Either of them is enough.
 
 use sekali::event::{Delivery, EventOrigin};
 use sekali::outbox::{Answer, Message};

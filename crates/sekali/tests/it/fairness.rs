@@ -1,4 +1,5 @@
-//! Fairness and isolation. Slow or failing events do not hold up other sources or the rest of their batch.
+//! Fairness and isolation. Slow or failing events do not hold up other sources or the rest of their
+//! batch.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -83,7 +84,8 @@ fn quick(prefix: &str, len: usize) -> Vec<String> {
 
 /// Starts an engine and warms it up, so that the scheduler considers both sources fast.
 ///
-/// It never polls. A retry that is due is thus claimed together with the next events that are queued.
+/// It never polls. A retry that is due is thus claimed together with the next events that are
+/// queued.
 async fn rig(lease: Duration) -> (Rig, SleepingHandler) {
     let handler = SleepingHandler::default();
     let handled = |source: Source| source.handled_by(&["work"], handler.clone());

@@ -1,4 +1,5 @@
-//! Failures while applying. Only the faulty event fails, and it is retried or becomes a dead letter.
+//! Failures while applying. Only the faulty event fails, and it is retried or becomes a dead
+//! letter.
 
 use std::time::Duration;
 

@@ -12,7 +12,8 @@ fn declarations() -> &'static [&'static str] {
     }
 }
 
-/// Starts a rig in which a document's title names its parent. `events` are stored before a worker runs, so they share a batch.
+/// Starts a rig in which a document's title names its parent.
+/// `events` are stored before a worker runs, so they share a batch.
 async fn start(declaration: &str, settings: &str, events: &[String]) -> Rig {
     let mut rig = Rig::with(
         sources(&docs("")),

@@ -1,4 +1,5 @@
-//! Requests that carry a group of events. The group is stored atomically, and each event gets its own receipt.
+//! Requests that carry a group of events.
+//! The group is stored atomically, and each event gets its own receipt.
 
 use sekali::event::{Delivery, Receipt};
 use sekali::{Error, Limits, Outcome, Reason, Result};

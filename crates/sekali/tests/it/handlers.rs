@@ -176,7 +176,8 @@ async fn a_panic_or_swallowed_error_does_not_block_other_events() {
         let event = rig.settled(id, "failed").await;
         assert_eq!(event.reason.as_deref(), Some("handler_failed"));
     }
-    // SQLite and MySQL continue the transaction after a failed statement, so the earlier credit commits.
+    // SQLite and MySQL continue the transaction after a failed statement, so the earlier credit
+    // commits.
     let hidden = if super::support::store_name() == "postgres" {
         "failed"
     } else {

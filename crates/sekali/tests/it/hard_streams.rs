@@ -1,4 +1,5 @@
-//! Generates event streams that are hard to order. Their expected results are computed without the engine's comparison.
+//! Generates event streams that are hard to order.
+//! Their expected results are computed without the engine's comparison.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +94,8 @@ impl Stream {
                 events.push(random_event(&mut rng, number, unversioned));
             }
 
-            // Add a tie at the highest position, with a new id. On every other entity, the type may differ too.
+            // Add a tie at the highest position, with a new id.
+            // On every other entity, the type may differ too.
             let of_entity = &events[first..];
             let mut tied = of_entity
                 .iter()

@@ -76,7 +76,8 @@ async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
          lease_until = {until}, next_attempt_at = {until} where event_id = new.event; end"
     );
     rig.script(&steals).await.unwrap();
-    // MariaDB cannot find the trigger's table from a statement that was prepared before the trigger existed.
+    // MariaDB cannot find the trigger's table from a statement that was prepared before the trigger
+    // existed.
     let rig = rig.restart(sources(&docs("")), &[]).await.unwrap();
     let bodies = (0..10).map(|n| update(&format!("e-{n}"), &format!("d-{n}"), 1));
     for body in bodies.chain([update("s", "stolen", 1), update("after", "after", 1)]) {
@@ -95,7 +96,8 @@ async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
             .await,
         "0"
     );
-    // The entity may have an empty row: a batch creates rows to lock them, even for events that it has no time left for.
+    // The entity may have an empty row: a batch creates rows to lock them, even for events that it
+    // has no time left for.
     let positions = "select count(last_event_id) from webhook_entities where entity_id = 'stolen'";
     assert_eq!(rig.column(positions).await, "0");
     rig.script("drop trigger steals").await.unwrap();

@@ -1,8 +1,10 @@
-//! A model test on several nodes, with random deliveries, crashes, lost leases, clock jumps and restarts.
+//! A model test on several nodes, with random deliveries, crashes, lost leases, clock jumps and
+//! restarts.
 //!
-//! A seed determines the steps of a run. The model knows only the requests and their answers, not leases, batches or
-//! tables. After each step, the database is checked against the [`invariants`] of `ARCHITECTURE.md`. At the end, every
-//! answered event must be stored and the user's table must match the model.
+//! A seed determines the steps of a run. The model knows only the requests and their answers, not
+//! leases, batches or tables. After each step, the database is checked against the [`invariants`]
+//! of `ARCHITECTURE.md`. At the end, every answered event must be stored and the user's table must
+//! match the model.
 
 use std::time::Duration;
 
@@ -67,7 +69,8 @@ fn step(rng: &mut fastrand::Rng) -> Step {
 fn whatever_happens_every_event_is_applied_once_and_in_order() {
     let mut unanswered = [0, 0];
     let usual: Vec<u64> = seeds(1).collect();
-    // Timing also decides which side of a commit a crash hits. Run more seeds until both sides have been hit.
+    // Timing also decides which side of a commit a crash hits.
+    // Run more seeds until both sides have been hit.
     for (number, seed) in usual.iter().copied().chain(MORE_SEEDS).enumerate() {
         if number >= usual.len() && !unanswered.contains(&0) {
             break;

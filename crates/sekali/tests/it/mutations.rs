@@ -1,4 +1,5 @@
-//! Mutation tests for the permutation tests. Each ordering rule is disabled in turn, and some stream must then fail.
+//! Mutation tests for the permutation tests.
+//! Each ordering rule is disabled in turn, and some stream must then fail.
 
 use sekali::Source;
 use sekali::effect::EffectKind;

@@ -1,4 +1,5 @@
-//! Operator actions (redrive, replay, erase, prune, accept a variant, retire a source) and startup checks.
+//! Operator actions (redrive, replay, erase, prune, accept a variant, retire a source) and startup
+//! checks.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! Delivery to destinations. A message written with an event's effects arrives despite failures, in order if
-//! configured.
+//! Delivery to destinations. A message written with an event's effects arrives despite failures, in
+//! order if configured.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -72,7 +72,8 @@ pub(super) fn destination(id: &str, publisher: Arc<dyn Publisher>) -> Destinatio
     }
 }
 
-/// Returns the `docs` source with an extra effect that delivers its events to the destination `there`.
+/// Returns the `docs` source with an extra effect that delivers its events to the destination
+/// `there`.
 pub(super) fn delivering_source(more: &str) -> String {
     format!(
         "{}[[source.effect]]\nkind = \"message\"\nto = \"there\"\n{more}\n",

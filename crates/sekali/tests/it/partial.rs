@@ -31,7 +31,8 @@ fn config(settings: &str) -> String {
     format!("{SOURCE}{settings}{}{VIEWS}", contacts::EFFECTS)
 }
 
-/// Starts an engine on `contacts::TABLE`. `change` is a `[from, to]` replacement in the table's definition.
+/// Starts an engine on `contacts::TABLE`.
+/// `change` is a `[from, to]` replacement in the table's definition.
 async fn start(config: &str, change: Option<[&str; 2]>) -> Rig {
     let [from, to] = change.unwrap_or_default();
     let setup = (contacts::TABLE.replace(from, to) + crate::support::DOCS).leak();

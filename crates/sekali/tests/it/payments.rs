@@ -434,7 +434,8 @@ parameters = { id = "event:id", amount = { from = "/amount", type = "decimal" } 
     }
 }
 
-/// Returns a stream's final state by a naive method: every early transition is retried after each step.
+/// Returns a stream's final state by a naive method: every early transition is retried after each
+/// step.
 fn final_state(machine: &Machine, stream: &[&str]) -> String {
     let mut state = machine.initial().to_owned();
     let mut waiting = Vec::new();

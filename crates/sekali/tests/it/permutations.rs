@@ -1,4 +1,5 @@
-//! The same events reach one final state in any order, with any repetition, over several connections.
+//! The same events reach one final state in any order, with any repetition, over several
+//! connections.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -154,7 +155,8 @@ pub(crate) async fn shuffled_mismatches(
     mismatches
 }
 
-/// Delivers a stream one event at a time, and expects the first arrival to win among equal versions.
+/// Delivers a stream one event at a time, and expects the first arrival to win among equal
+/// versions.
 pub(crate) async fn sequential_mismatches(
     sources: Vec<sekali::Source>,
     stream: &Stream,

@@ -1,4 +1,5 @@
-//! How each preset orders two events with the same timestamp, in both arrival orders and both id orders.
+//! How each preset orders two events with the same timestamp, in both arrival orders and both id
+//! orders.
 
 use sekali::order::Tie;
 use sekali_verify::Preset;
@@ -38,7 +39,8 @@ columns = {{ event = "event:id" }}
     )
 }
 
-/// Starts a rig with one source per preset. The presets must not map a version, which would override the time.
+/// Starts a rig with one source per preset.
+/// The presets must not map a version, which would override the time.
 async fn rig(presets: &[&Preset]) -> Rig {
     let options = Options {
         setup: "create table last (entity text primary key, event text)",

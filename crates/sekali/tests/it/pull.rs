@@ -1,5 +1,5 @@
-//! Pull destinations. A message is leased to one worker at a time, in order if configured. It is delivered again if the
-//! worker never answers.
+//! Pull destinations. A message is leased to one worker at a time, in order if configured.
+//! It is delivered again if the worker never answers.
 
 use std::collections::{BTreeMap, HashSet};
 use std::future::poll_fn;
@@ -258,7 +258,8 @@ async fn a_long_poll_gets_new_messages_and_a_paused_destination_has_none() {
 
 /// Polls a future up to `times` times, and returns its output if it finishes.
 ///
-/// Otherwise returns `None` when the future is next woken. Its last step has then ended, but it has not seen the result.
+/// Otherwise returns `None` when the future is next woken.
+/// Its last step has then ended, but it has not seen the result.
 async fn poll_at_most<F: Future>(mut future: Pin<&mut F>, mut times: usize) -> Option<F::Output> {
     poll_fn(|cx| {
         let Some(left) = times.checked_sub(1) else {
@@ -336,7 +337,8 @@ async fn entity_order_survives_crashing_and_failing_workers() {
                 let entity = lent.message.entity_id.clone();
                 let before = highest.lock().unwrap().get(&entity).copied();
                 if before >= Some(lent.fence) {
-                    // The lease expired in transit, and a later holder already has a higher fencing token.
+                    // The lease expired in transit, and a later holder already has a higher fencing
+                    // token.
                     assert!(done(&rig, &lent).await.is_err(), "its lease was lost");
                     continue;
                 }
@@ -350,7 +352,8 @@ async fn entity_order_survives_crashing_and_failing_workers() {
                         let _ = pull(&rig).answer("workers", &lent.lease, failed).await;
                     }
                     _ => {
-                        // Record it first. After the acknowledgement, another worker may fetch the next message.
+                        // Record it first. After the acknowledgement, another worker may fetch the
+                        // next message.
                         let event_id = &lent.message.event_id;
                         finished.lock().unwrap().push(event_id.clone());
                         if done(&rig, &lent).await.is_err() {

@@ -1,4 +1,5 @@
-//! Rebuilding a table from stored events produces the same rows as the workers did, even while they keep running.
+//! Rebuilding a table from stored events produces the same rows as the workers did, even while they
+//! keep running.
 
 use sekali::store::SwapTables;
 use sekali::{Error, Rebuild, Sources};

@@ -1,4 +1,5 @@
-//! Replays apply or deliver each stored event once more, however many processes run. They never undo newer state.
+//! Replays apply or deliver each stored event once more, however many processes run.
+//! They never undo newer state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Reports for operators and alerts: alert conditions, gaps, latency and column changes. Also idempotent admin
-//! requests.
+//! Reports for operators and alerts: alert conditions, gaps, latency and column changes.
+//! Also idempotent admin requests.
 
 use sekali::changes;
 use sekali::reason::Role;
@@ -157,7 +157,8 @@ async fn reports_show_alert_conditions_latest_events_and_latency() {
 
 #[tokio::test]
 async fn entity_history_shows_what_each_event_changed() {
-    // With this unordered effect, a stale event is `processed` although it leaves the `docs` row unchanged.
+    // With this unordered effect, a stale event is `processed` although it leaves the `docs` row
+    // unchanged.
     let log = "[[source.effect]]\nkind = \"upsert\"\ntable = \"seen\"\nkey = { event = \"event:id\" }\norder = \"none\"\n";
     let options = Options {
         setup: "create table docs (entity text primary key, version bigint, title text, event text); \

@@ -1,4 +1,5 @@
-//! Handshakes and rejected requests. Only each source's newest are kept, and no longer than the audit retention.
+//! Handshakes and rejected requests.
+//! Only each source's newest are kept, and no longer than the audit retention.
 
 use sekali::Reason;
 use sekali::store::{

@@ -1,4 +1,5 @@
-//! Effects on the tables that applications have: one case for each rule. [`super::worlds`] combines them.
+//! Effects on the tables that applications have: one case for each rule.
+//! [`super::worlds`] combines them.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -15,7 +16,8 @@ mod renames;
 mod statements;
 mod values;
 
-/// Returns the source `app` of edition 2. `effects` has one inline table on each line, without its braces.
+/// Returns the source `app` of edition 2.
+/// `effects` has one inline table on each line, without its braces.
 fn app(effects: &str) -> Vec<Source> {
     sources(&config("edition = 2", effects))
 }
@@ -63,7 +65,8 @@ impl Shop {
         }
     }
 
-    /// Sends an event that happened at a second, and waits until it is settled or waits. Returns its id.
+    /// Sends an event that happened at a second, and waits until it is settled or waits.
+    /// Returns its id.
     async fn send(&self, at: i64, kind: &str, entity: &str, body: Value) -> String {
         let id = self.admit(at, kind, entity, body).await;
         self.rig.rest().await;

@@ -1,4 +1,5 @@
-//! Users' SQL statements, run for a batch of events, have the same result as if the events ran one by one.
+//! Users' SQL statements, run for a batch of events, have the same result as if the events ran one
+//! by one.
 
 use futures_util::future::join_all;
 

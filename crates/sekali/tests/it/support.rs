@@ -38,9 +38,9 @@ pub(crate) const LEASE: Duration = Duration::from_hours(14 * 24);
 
 /// Returns the limits of a test's engine.
 ///
-/// Budgets, timeouts and the renewal of leases follow real time, and not the test's clock. On a slow
-/// machine they would split batches, or fail an event whose retry then waits for a clock that stands
-/// still. So they are out of reach here. A test that is about one of them sets it.
+/// Budgets, timeouts and the renewal of leases follow real time, and not the test's clock. On a
+/// slow machine they would split batches, or fail an event whose retry then waits for a clock that
+/// stands still. So they are out of reach here. A test that is about one of them sets it.
 pub(crate) fn limits() -> Limits {
     Limits {
         apply_budget: NEVER,
@@ -150,7 +150,8 @@ pub(crate) struct TestDatabase {
 }
 
 impl TestDatabase {
-    /// Creates a database on the store that `SEKALI_TEST_STORE` names: `sqlite`, `postgres`, `mariadb` or `mysql`.
+    /// Creates a database on the store that `SEKALI_TEST_STORE` names: `sqlite`, `postgres`,
+    /// `mariadb` or `mysql`.
     pub(crate) fn new() -> Self {
         sekali_model::timings::lengthen_timeouts();
         let (database, dir) = match store_name().as_str() {

@@ -1,5 +1,5 @@
-//! Events with the same timestamp. Ordering information from the sender wins. Without any, arrival order decides, and
-//! the attempt records that.
+//! Events with the same timestamp. Ordering information from the sender wins.
+//! Without any, arrival order decides, and the attempt records that.
 
 use super::support::{Rig, sources};
 

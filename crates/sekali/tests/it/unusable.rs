@@ -1,4 +1,5 @@
-//! Correctly signed deliveries that are unusable or early. They are refused, stored or scheduled, always with a reason.
+//! Correctly signed deliveries that are unusable or early.
+//! They are refused, stored or scheduled, always with a reason.
 
 use sekali::event::Receipt;
 use sekali::{Outcome, Reason, Result};

@@ -10,7 +10,10 @@ use ReflectionClass;
 use ReflectionMethod;
 use UnexpectedValueException;
 
-/** Turns what an application registers into a `Callback`: a callable, a class name, or a class with a method. */
+/**
+ * Turns what an application registers into a `Callback`: a callable, a class name, or a class with
+ * a method.
+ */
 final class Callbacks
 {
     /** @var array<string, Closure> One for each method, so that `Handler::isSame` finds a second registration. */
@@ -100,7 +103,8 @@ final class Callbacks
     }
 
     /**
-     * Returns a function that builds an object each time, so that no state is left from an earlier event or try.
+     * Returns a function that builds an object each time, so that no state is left from an earlier
+     * event or try.
      *
      * @param Closure(string): mixed $build
      */

@@ -7,7 +7,8 @@ namespace Sekali\App\Internal;
 use PDO;
 
 /**
- * The calls of tasks in `sekali_receipts`. The ids of an event's calls share a prefix, and end in 23 digits.
+ * The calls of tasks in `sekali_receipts`.
+ * The ids of an event's calls share a prefix, and end in 23 digits.
  *
  * @phpstan-type Stored array{task: string, arguments: list<mixed>, number: int, source: string, event: string}
  * @phpstan-type Call array{
@@ -31,8 +32,8 @@ final class Calls
     }
 
     /**
-     * Inserts a call, unless it exists. If a handler has rolled back, the receipt has lost the token, and nothing is
-     * inserted: the row would commit by itself.
+     * Inserts a call, unless it exists. If a handler has rolled back, the receipt has lost the
+     * token, and nothing is inserted: the row would commit by itself.
      */
     public function add(string $id, string $json, string $receipt, string $token): void
     {
@@ -55,7 +56,10 @@ final class Calls
         return $this->read('order by created_at, id', []);
     }
 
-    /** Deletes a call's arguments, and returns whether it was pending. The row stays, so that no resend repeats it. */
+    /**
+     * Deletes a call's arguments, and returns whether it was pending.
+     * The row stays, so that no resend repeats it.
+     */
     public function finish(string $id): bool
     {
         $sql = "update sekali_receipts set token = '', outcome = '{}' where id = ? and token = ?";

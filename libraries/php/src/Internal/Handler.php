@@ -61,7 +61,10 @@ final class Handler
         return [$this->kind, $this->group] === [$other->kind, $other->group] && $functions($this) == $functions($other);
     }
 
-    /** Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear. */
+    /**
+     * Refuses two handlers of a source that could be mistaken for each other, or whose order would
+     * be unclear.
+     */
     public function checkPair(self $other): void
     {
         if ($this->name === $other->name) {

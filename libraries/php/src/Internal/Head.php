@@ -32,7 +32,9 @@ final class Head
         $this->handler = $fields['handler'] ?? null;
     }
 
-    /** Returns whether an earlier request may have left calls, as `latest` does for a fetched event. */
+    /**
+     * Returns whether an earlier request may have left calls, as `latest` does for a fetched event.
+     */
     public function mayHaveEarlierCalls(): bool
     {
         return $this->action !== null || ($this->fields['headers']['sekali-origin'] ?? null) === 'fetch';

@@ -6,7 +6,10 @@ namespace Sekali\App\Internal;
 
 use Exception;
 
-/** Ends the transaction, because another event has committed under a handler's lock since its `prepare` began. */
+/**
+ * Ends the transaction, because another event has committed under a handler's lock since its
+ * `prepare` began.
+ */
 final class Overtaken extends Exception
 {
     public function __construct(public readonly string $handler)

@@ -8,7 +8,10 @@ use Sekali\App\Event;
 use Sekali\App\Outcome;
 use Throwable;
 
-/** The handlers that want an event, and their keys. It keeps their errors, which a duplicate need not report. */
+/**
+ * The handlers that want an event, and their keys.
+ * It keeps their errors, which a duplicate need not report.
+ */
 final class Plan
 {
     /** @var list<Handler> The `each` and `latest` handlers. */

@@ -20,7 +20,10 @@ final class Positions
     {
     }
 
-    /** Takes a lock until the transaction ends. It changes the row, so that a waiter with an older snapshot fails. */
+    /**
+     * Takes a lock until the transaction ends.
+     * It changes the row, so that a waiter with an older snapshot fails.
+     */
     public function lock(string $id, string $token): void
     {
         $update = $this->store->driver() === 'mysql' ? 'on duplicate key update' : 'on conflict (id) do update set';
@@ -28,7 +31,8 @@ final class Positions
     }
 
     /**
-     * Returns the token that each lock's last holder has committed. A lock that has had no holder is left out.
+     * Returns the token that each lock's last holder has committed.
+     * A lock that has had no holder is left out.
      *
      * @param list<string> $ids
      * @return array<string, string>
@@ -47,7 +51,10 @@ final class Positions
         return $tokens;
     }
 
-    /** Takes a lock, and returns true, unless another event has committed under it since its token was `$seen`. */
+    /**
+     * Takes a lock, and returns true, unless another event has committed under it since its token
+     * was `$seen`.
+     */
     public function lockIfUnchanged(string $id, string $token, ?string $seen): bool
     {
         if ($seen !== null) {
@@ -55,7 +62,8 @@ final class Positions
             return $this->store->run($sql, [$token, $id, $seen])->rowCount() === 1;
         }
 
-        // With `on duplicate key update` and MYSQL_ATTR_FOUND_ROWS, an existing row would count too.
+        // With `on duplicate key update` and MYSQL_ATTR_FOUND_ROWS, an existing row would count
+        // too.
         $isMysql = $this->store->driver() === 'mysql';
         $sql = $isMysql ? 'insert ignore ' . self::INTO : self::INSERT . ' on conflict do nothing';
         return $this->store->run($sql, [$id, $token, '', '', ''])->rowCount() === 1;
@@ -81,16 +89,17 @@ final class Positions
     }
 
     /**
-     * MySQL counts 1 for an insert and 2 for an update. With MYSQL_ATTR_FOUND_ROWS, it also counts 1 for a refused
-     * update. So the statement has the row twice, with different tokens. A new position then counts 3, a moved one 4,
-     * and a late event at most 2.
+     * MySQL counts 1 for an insert and 2 for an update. With MYSQL_ATTR_FOUND_ROWS, it also counts
+     * 1 for a refused update. So the statement has the row twice, with different tokens. A new
+     * position then counts 3, a moved one 4, and a late event at most 2.
      *
      * @param array{string, string, string} $place the entity, the position and the time
      */
     private function advanceOnMysql(string $id, string $token, array $place): bool
     {
-        // Each assignment sees the earlier ones. In this order, the condition has the same result for all four.
-        // The place is passed as parameters, since MariaDB changes `values(column)` when it assigns a `text`.
+        // Each assignment sees the earlier ones. In this order, the condition has the same result
+        // for all four. The place is passed as parameters, since MariaDB changes `values(column)`
+        // when it assigns a `text`.
         $isNewer = 'case when entity = ? then cast(entity_order as binary) <= ?'
             . ' else cast(time_order as binary) < ? end';
         $sql = self::INSERT . ', (?, ?, ?, ?, ?) on duplicate key update'

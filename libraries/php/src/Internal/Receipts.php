@@ -17,7 +17,10 @@ final class Receipts
     {
     }
 
-    /** Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end. */
+    /**
+     * Inserts a receipt, and returns whether its key is new.
+     * A twin waits for the first transaction to end.
+     */
     public function open(string $id, string $token): bool
     {
         return $this->store->insertReceipt("values (?, ?, ?, '')", [$id, $token, time()]);
@@ -35,7 +38,10 @@ final class Receipts
         return $this->read($id);
     }
 
-    /** Stores the outcome. Fails if the receipt has lost the token, because its transaction was rolled back. */
+    /**
+     * Stores the outcome. Fails if the receipt has lost the token, because its transaction was
+     * rolled back.
+     */
     public function close(string $id, string $token, Outcome $outcome): void
     {
         $problem = 'the transaction ended before the commit, so nothing is stored. '
@@ -47,7 +53,8 @@ final class Receipts
             throw new RuntimeException("$problem: {$error->getMessage()}", 0, $error);
         }
         if ($count !== 1) {
-            // Only on MySQL is autocommit off. Elsewhere, every retry would store those writes again.
+            // Only on MySQL is autocommit off.
+            // Elsewhere, every retry would store those writes again.
             throw $this->store->driver() === 'mysql' ? new RuntimeException($problem) : new Reject(
                 'a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint'
             );
@@ -61,7 +68,8 @@ final class Receipts
         $both = clone $stored;
         $both->ran = [...$stored->ran, ...array_values(array_diff($later->ran, $known))];
         $both->late = [...$stored->late, ...array_values(array_diff($later->late, $known))];
-        // MySQL does not count a row that stays the same, which `close` would take for a lost token.
+        // MySQL does not count a row that stays the same, which `close` would take for a lost
+        // token.
         if ($known !== [] && self::write($both) !== self::write($stored)) {
             $this->close($id, $token, $both);
         }
@@ -97,7 +105,10 @@ final class Receipts
         return $outcome;
     }
 
-    /** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
+    /**
+     * Returns whether an earlier handler has stored the key.
+     * A mark tells the keys that the library adds.
+     */
     public function wasForwarded(string $table, string $onceKey): bool
     {
         $mark = hash('sha256', "once\n$onceKey");

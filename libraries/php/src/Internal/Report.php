@@ -10,7 +10,10 @@ final class Report
     /** The handler or task that is to blame for an error. */
     public ?string $running = null;
     public bool $hasReachedTables = false;
-    /** False if the handlers have just run and called no task, and no earlier request can have left a call. */
+    /**
+     * False if the handlers have just run and called no task, and no earlier request can have left
+     * a call.
+     */
     public bool $mayHaveCalls = true;
     /** @var array<'beside'|'outside'|'pending'|'withheld', list<string>> Fields of the answer. */
     public array $lists = [];

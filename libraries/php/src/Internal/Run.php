@@ -9,13 +9,22 @@ use Sekali\App\Outcome;
 use Sekali\App\Wait;
 use Throwable;
 
-/** Handles one request: what comes before the event's transaction, its retries, and what comes after it. */
+/**
+ * Handles one request: what comes before the event's transaction, its retries, and what comes after
+ * it.
+ */
 final class Run
 {
     private const MAX_TRIES = 8;
-    /** How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait. */
+    /**
+     * How long an event keeps trying for its locks.
+     * At REPEATABLE READ, each commit fails all that wait.
+     */
     private const LOCK_SECONDS = 10;
-    /** How often a request runs `prepare`. Each run may call a provider, so Sekali's backoff spaces further ones. */
+    /**
+     * How often a request runs `prepare`.
+     * Each run may call a provider, so Sekali's backoff spaces further ones.
+     */
     private const MAX_PREPARES = 2;
 
     public Outcome $outcome;
@@ -63,11 +72,12 @@ final class Run
     }
 
     /**
-     * Returns the outcome of the `each` and `latest` handlers: the stored one, or that of running them.
+     * Returns the outcome of the `each` and `latest` handlers: the stored one, or that of running
+     * them.
      *
-     * `prepare` runs before the locks are taken, so its result may be out of date by then. Say event 1 fetches the
-     * plan "basic", and the answer is slow. Event 2 fetches "pro" and commits, which changes the lock's token.
-     * Event 1 finds the new token, rolls back, and fetches again.
+     * `prepare` runs before the locks are taken, so its result may be out of date by then. Say
+     * event 1 fetches the plan "basic", and the answer is slow. Event 2 fetches "pro" and commits,
+     * which changes the lock's token. Event 1 finds the new token, rolls back, and fetches again.
      *
      * The other event may have been a twin of this one, so every round begins with the receipt.
      */
@@ -181,7 +191,10 @@ final class Run
         }
     }
 
-    /** Runs an `after` handler unless it has a mark. It fails without running if its `when` has thrown. */
+    /**
+     * Runs an `after` handler unless it has a mark.
+     * It fails without running if its `when` has thrown.
+     */
     private function runAfter(Handler $handler, ?Throwable $errorOfWhen): void
     {
         $markOf = static fn (string $key): string => hash('sha256', "$key\n$handler->name");

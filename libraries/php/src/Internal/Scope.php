@@ -11,7 +11,8 @@ use Sekali\App\Event;
 /**
  * One run of an `each` or `latest` handler.
  *
- * It is found through a static property. An event then holds no connection, and can be serialized into a job.
+ * It is found through a static property.
+ * An event then holds no connection, and can be serialized into a job.
  */
 final class Scope
 {
@@ -31,7 +32,10 @@ final class Scope
     ) {
     }
 
-    /** Runs the handler. A refused write fails it even if it caught the error, since that write is missing. */
+    /**
+     * Runs the handler. A refused write fails it even if it caught the error, since that write is
+     * missing.
+     */
     public function run(callable $handler): mixed
     {
         $this->database?->watch();

@@ -22,7 +22,10 @@ final class Statement
             REGEX,
     ];
     private const QUERY = '/^[\s(]*+(?:select|with|values|table|explain|describe|desc)\b/i';
-    /** A word that makes a query write. `for update` only locks, and `insert(…)` is a function of MySQL. */
+    /**
+     * A word that makes a query write.
+     * `for update` only locks, and `insert(…)` is a function of MySQL.
+     */
     private const CHANGE = '/\bfor\s+(?:no\s+key\s+)?update\b(*SKIP)(*FAIL)'
         . '|(?<![.:@])\b(?:insert(?!\s*\()|update|delete|merge|create|execute|into(?!\s*@)|nextval|setval)\b/i';
     private const SESSION = '/^\s*+(?:$|(?:show|use|begin(?=\s*$|\s+(?:transaction|work|isolation|read|deferred))'

@@ -14,7 +14,8 @@ use Sekali\App\PdoDatabase;
 use Throwable;
 
 /**
- * The library's two tables, and transactions on them. `Receipts`, `Calls` and `Positions` have the SQL of their rows.
+ * The library's two tables, and transactions on them.
+ * `Receipts`, `Calls` and `Positions` have the SQL of their rows.
  *
  * Every decision is made by a write, because a read on MySQL may see an old snapshot.
  */
@@ -127,8 +128,8 @@ final class Store
     }
 
     /**
-     * On PostgreSQL, PDO would take three round trips to prepare, run and drop a statement. This makes it one.
-     * The values are still sent apart from the SQL.
+     * On PostgreSQL, PDO would take three round trips to prepare, run and drop a statement.
+     * This makes it one. The values are still sent apart from the SQL.
      *
      * @return array<int, bool>
      */
@@ -143,7 +144,8 @@ final class Store
     }
 
     /**
-     * A deadlock ends the transaction. If a handler catches it, its later statements must not commit by themselves.
+     * A deadlock ends the transaction.
+     * If a handler catches it, its later statements must not commit by themselves.
      *
      * @template T
      * @param callable(): T $work
@@ -153,7 +155,8 @@ final class Store
     {
         $pdo = $this->database->pdo();
         if (!self::$hasShutdownFunction) {
-            // After `die` or a fatal error, the next user of a persistent connection would find autocommit off.
+            // After `die` or a fatal error, the next user of a persistent connection would find
+            // autocommit off.
             register_shutdown_function(static fn (): bool => self::$changed === null || self::abandon(self::$changed));
             self::$hasShutdownFunction = true;
         }
@@ -172,7 +175,8 @@ final class Store
     }
 
     /**
-     * Runs work and commits it. Autocommit must be off, so that the first statement begins the transaction.
+     * Runs work and commits it. Autocommit must be off, so that the first statement begins the
+     * transaction.
      *
      * @template T
      * @param callable(): T $work
@@ -187,7 +191,10 @@ final class Store
         return $value;
     }
 
-    /** Returns whether `beginTransaction` can be left out. A framework or a subclass of PDO may count its calls. */
+    /**
+     * Returns whether `beginTransaction` can be left out.
+     * A framework or a subclass of PDO may count its calls.
+     */
     private function isPlainPdo(): bool
     {
         return $this->database instanceof PdoDatabase && (new ReflectionClass($this->database->pdo()))->isInternal();

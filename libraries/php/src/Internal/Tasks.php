@@ -31,7 +31,8 @@ final class Tasks
     }
 
     /**
-     * Returns the JSON of a call. Refuses one that could only fail or differ once the event is committed.
+     * Returns the JSON of a call. Refuses one that could only fail or differ once the event is
+     * committed.
      *
      * @param array<mixed> $arguments
      */

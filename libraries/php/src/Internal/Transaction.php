@@ -11,7 +11,10 @@ use Sekali\App\Outcome;
 use Sekali\App\Response;
 use Sekali\App\Wait;
 
-/** The work in an event's transaction: its locks, receipt, positions, handlers and calls. Each try has its own. */
+/**
+ * The work in an event's transaction: its locks, receipt, positions, handlers and calls.
+ * Each try has its own.
+ */
 final class Transaction
 {
     public bool $hasLocks = false;
@@ -50,7 +53,8 @@ final class Transaction
     }
 
     /**
-     * Returns ids in the order in which every event takes them, so that two events cannot wait for each other.
+     * Returns ids in the order in which every event takes them, so that two events cannot wait for
+     * each other.
      *
      * @param array<string> $ids
      * @return list<string>
@@ -90,7 +94,8 @@ final class Transaction
         }
         ['first_key' => $firstKey, 'once_key' => $onceKey, 'latest_only' => $isLatestOnly] = $this->head->fields;
         if ($firstKey !== null) {
-            // An event that is sent again for its order must have run before. A forced replay may be its first run.
+            // An event that is sent again for its order must have run before.
+            // A forced replay may be its first run.
             $isLatestOnly ? $this->awaitFirstRun($firstKey) : $this->receipts->mark($firstKey);
         }
         if ($this->settings->onceTable !== null && $onceKey !== null) {
@@ -117,7 +122,8 @@ final class Transaction
         if ($known === [] || in_array($this->head->handler, $known, true)) {
             return $stored;
         }
-        // If the handler commits a part of its work, this receipt stays empty, and stops the next try.
+        // If the handler commits a part of its work, this receipt stays empty, and stops the next
+        // try.
         $ownKey = hash('sha256', "{$this->event->key}\nonly\n{$this->head->handler}");
         if (!$this->receipts->open($ownKey, $this->token)) {
             return $this->receipts->read($ownKey) ?? throw new PartlyCommitted($ownKey);
@@ -165,7 +171,8 @@ final class Transaction
     {
         $order = $this->head->fields['order'];
         $hasOwnKey = fn (Handler $one): bool => $one->by !== null && $this->plan->positions[$one->name] === $id;
-        // A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
+        // A position remembers one entity.
+        // Times need not agree with versions, so each entity gets a position too.
         $isOwnKey = $this->event->version !== null && array_filter($this->plan->inside, $hasOwnKey) !== [];
         $ofEntity = hash('sha256', "$id\n{$order['entity']}");
         return (!$isOwnKey || $this->positions->advance($ofEntity, $this->token, $order))

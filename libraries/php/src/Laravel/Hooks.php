@@ -22,8 +22,8 @@ use WeakMap;
 /**
  * Shows the statements of Laravel's connections to the running handler's `Scope`.
  *
- * Laravel cannot remove a hook, and a worker may serve many requests. So each object gets one hook, which holds nothing
- * of a request, and does nothing unless a handler is running.
+ * Laravel cannot remove a hook, and a worker may serve many requests. So each object gets one hook,
+ * which holds nothing of a request, and does nothing unless a handler is running.
  *
  * @internal
  */
@@ -48,7 +48,10 @@ final class Hooks
         }
     }
 
-    /** Sends a statement that the hook must stop to the event's connection, and to a new one that never connects. */
+    /**
+     * Sends a statement that the hook must stop to the event's connection, and to a new one that
+     * never connects.
+     */
     public static function check(Connection $own, ?DatabaseManager $manager): void
     {
         if ($manager === null) {
@@ -100,7 +103,8 @@ final class Hooks
         $events->listen($established, static function (ConnectionEvent $event): void {
             self::watch($event->connection);
         });
-        // If a connection has escaped the hooks, its write cannot be stopped. It still fails the event.
+        // If a connection has escaped the hooks, its write cannot be stopped.
+        // It still fails the event.
         $events->listen(QueryExecuted::class, static function (QueryExecuted $event): void {
             if (!isset(self::$hooked[$event->connection])) {
                 self::judge(self::watch($event->connection), $event->sql);
@@ -117,7 +121,8 @@ final class Hooks
         if (!$factory instanceof WatchedFactory) {
             (new ReflectionProperty($manager, 'factory'))->setValue($manager, new WatchedFactory($app, $factory));
         }
-        // Code may also make a connection without the manager. A factory of the application's own class is left alone.
+        // Code may also make a connection without the manager.
+        // A factory of the application's own class is left alone.
         /** @var mixed $bound */
         $bound = $app->bound('db.factory') ? $app->make('db.factory') : null;
         if ($bound instanceof ConnectionFactory && $bound::class === ConnectionFactory::class) {

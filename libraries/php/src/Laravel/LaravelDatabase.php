@@ -19,7 +19,10 @@ use Symfony\Component\HttpFoundation\Response as HttpResponse;
 use Throwable;
 use WeakMap;
 
-/** Runs handlers in the transaction of a Laravel connection, which Eloquent and `afterCommit` jobs follow. */
+/**
+ * Runs handlers in the transaction of a Laravel connection, which Eloquent and `afterCommit` jobs
+ * follow.
+ */
 final class LaravelDatabase implements Database, Watched
 {
     /** @var ?WeakMap<Connection, int> The level of each connection's transaction while handlers run, or else 0. */
@@ -99,7 +102,8 @@ final class LaravelDatabase implements Database, Watched
         try {
             $this->connection->rollBack($level);
         } catch (PDOException) {
-            // The transaction has already ended, but Laravel would count it as open, and run its callbacks later.
+            // The transaction has already ended, but Laravel would count it as open, and run its
+            // callbacks later.
             $this->connection->disconnect();
             $this->isConnected = false;
             $this->callbacks?->rollback((string) $this->connection->getName(), $level);

@@ -13,7 +13,9 @@ use Illuminate\Support\ServiceProvider as BaseProvider;
 use RuntimeException;
 use Sekali\App\Handlers;
 
-/** Adds the route, the migration and the commands. The handlers are those of `routes/sekali.php`. */
+/**
+ * Adds the route, the migration and the commands. The handlers are those of `routes/sekali.php`.
+ */
 final class ServiceProvider extends BaseProvider
 {
     private const CONFIG = __DIR__ . '/../../laravel/config.php';

@@ -1,7 +1,8 @@
 # frozen_string_literal: true
 
 module Sekali
-  # The Rack application behind Handlers.call. It turns a request into a Run, and that into an answer.
+  # The Rack application behind Handlers.call.
+  # It turns a request into a Run, and that into an answer.
   class Endpoint
     MAX_BODY_BYTES = 64 << 20
     MAX_MESSAGE_LENGTH = 1000

@@ -35,7 +35,8 @@ module Sekali
 
     private
 
-    # Finds the outcome of the `each` and `latest` handlers: the stored one, or that of running them.
+    # Finds the outcome of the `each` and `latest` handlers: the stored one, or that of running
+    # them.
     #
     # `prepare:` runs before the locks are taken, so its result may be out of date by then. Say
     # event 1 fetches the plan "basic", and the answer is slow. Event 2 fetches "pro" and commits,

@@ -73,7 +73,8 @@ async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visito
     let mut changes = Vec::new();
     let source = console.sources.get(&key.source);
     if let Some(source) = source {
-        // The first event of the next, older page supplies the "before" values for the oldest event of this page.
+        // The first event of the next, older page supplies the "before" values for the oldest event
+        // of this page.
         let mut history = page.history.clone();
         history.events.extend(page.older.clone());
         // This also records the view in the audit log.

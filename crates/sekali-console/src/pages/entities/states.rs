@@ -1,7 +1,8 @@
-//! An entity's states over time. Consecutive events with the same state are one item, and missing versions are a gap.
+//! An entity's states over time. Consecutive events with the same state are one item, and missing
+//! versions are a gap.
 //!
-//! The state comes from the entity's state machine. If there is none, it is the value of a column named `status` or `state`.
-//! If there is no such column either, it is the event type.
+//! The state comes from the entity's state machine. If there is none, it is the value of a column
+//! named `status` or `state`. If there is no such column either, it is the event type.
 
 use maud::{Markup, html};
 use sekali_model::private::HIDDEN;
@@ -14,7 +15,8 @@ use crate::pages::components::{at, shown_status};
 enum StateItem<'p> {
     Gap(&'p GapRow),
     State {
-        /// `None` for events that were not applied and have no item before them to join, such as right after a gap.
+        /// `None` for events that were not applied and have no item before them to join, such as
+        /// right after a gap.
         name: Option<&'p str>,
         /// Oldest first, and never empty.
         events: Vec<&'p EventRow>,

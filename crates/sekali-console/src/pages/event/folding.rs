@@ -1,7 +1,7 @@
 //! Renders a body whose objects and lists can be folded, without a script.
 //!
-//! It works on the lines of the formatted body. So the element's text is exactly that body, whatever
-//! is folded, and the copy button gets valid JSON.
+//! It works on the lines of the formatted body. So the element's text is exactly that body,
+//! whatever is folded, and the copy button gets valid JSON.
 
 use std::str::SplitInclusive;
 

@@ -17,7 +17,8 @@ fn is_pending(status: &str) -> bool {
 
 pub(super) fn timeline(history: &EventHistory) -> Markup {
     let event = &history.event;
-    // If an applied event has messages, the timeline ends with their statuses and not with the event's result.
+    // If an applied event has messages, the timeline ends with their statuses and not with the
+    // event's result.
     let ends_here = history.messages.is_empty() || event.status != Status::Processed.code();
     html! {
         ol.timeline {
@@ -95,7 +96,8 @@ fn message(history: &EventHistory, row: &MessageRow) -> Markup {
                 (counted(row.attempts, "attempt"))
                 @if let Some(code) = row.http_status { ", last answer HTTP " (code) }
             }
-            // Consecutive attempts with the same result share one line, which has the time of the last.
+            // Consecutive attempts with the same result share one line, which has the time of the
+            // last.
             @for run in sends.chunk_by(|one, next| (&one.status, &one.message) == (&next.status, &next.message)) {
                 @let send = run[run.len() - 1];
                 p.about {
@@ -137,7 +139,8 @@ fn attempt_words(row: &AttemptRow) -> String {
     }
 }
 
-/// Returns the label for the result of a past attempt. A failed attempt is "failed", even if its event is "retrying".
+/// Returns the label for the result of a past attempt.
+/// A failed attempt is "failed", even if its event is "retrying".
 fn attempt_result(code: &str) -> String {
     match Status::from_code(code) {
         Some(Status::Failed | Status::DeadLetter) => "failed".to_owned(),

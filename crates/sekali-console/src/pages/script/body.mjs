@@ -1,4 +1,5 @@
-// Shows an event's body in place. It is fetched only after the click, since the server audits each access.
+// Shows an event's body in place.
+// It is fetched only after the click, since the server audits each access.
 
 import { all, isPlainClick, load, replace } from "./page.mjs";
 

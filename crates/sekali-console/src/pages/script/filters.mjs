@@ -9,7 +9,10 @@ const TYPING_PAUSE_MS = 300;
 let shown = currentAddress();
 /** The address that the form last asked for. An answer for any other is out of date. */
 let wanted = "";
-/** The field whose typing has added the last entry to the history. More typing there replaces that entry. @type {Element | null} */
+/**
+ * The field whose typing has added the last entry to the history.
+ * More typing there replaces that entry. @type {Element | null}
+ */
 let typedField = null;
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let timer;
@@ -56,7 +59,8 @@ const apply = async (form) => {
 };
 
 /**
- * Keeps a menu and the field of the same name in step: a choice clears the field, and a typed value resets the menu.
+ * Keeps a menu and the field of the same name in step: a choice clears the field, and a typed value
+ * resets the menu.
  * @type {(form: HTMLFormElement, changed: HTMLInputElement | HTMLSelectElement) => void}
  */
 const updateTwin = (form, changed) => {

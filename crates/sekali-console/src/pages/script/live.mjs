@@ -1,4 +1,5 @@
-// Keeps the verdict, the tabs' counts and each element with data-refresh="SECONDS" current. A hidden tab asks for nothing.
+// Keeps the verdict, the tabs' counts and each element with data-refresh="SECONDS" current.
+// A hidden tab asks for nothing.
 
 import { all, copyResult, currentAddress, isInUse, load, replace, setText, updateTimes } from "./page.mjs";
 import { panel, panelAddress, updateRow } from "./panel.mjs";
@@ -21,7 +22,8 @@ document.addEventListener("pointermove", ({ target }) => {
 const rowsBySeq = (list) => new Map(all("[data-seq]", list).map((link) => [Number(link.dataset.seq), link.closest("tr")]));
 
 /**
- * Shows the newest events. While the user reads the list or aims at a row, no row moves, and a link counts the new ones instead.
+ * Shows the newest events. While the user reads the list or aims at a row, no row moves, and a link
+ * counts the new ones instead.
  * @type {(old: HTMLElement, newer: HTMLElement) => void}
  */
 const updateEvents = (old, newer) => {

@@ -11,7 +11,8 @@ document.addEventListener("keydown", (event) => {
   all("#search")[0]?.focus();
 });
 
-// A fragment never reaches the server. With this, a link to an open event still has it after the login.
+// A fragment never reaches the server.
+// With this, a link to an open event still has it after the login.
 for (const form of document.querySelectorAll("form")) if (form.matches(".login")) form.action = form.action.split("#")[0] + location.hash;
 
 enhance(document);

@@ -29,7 +29,8 @@ export const isShortcut = (event) =>
   !(event.ctrlKey || event.metaKey || event.altKey || document.activeElement?.matches("input, select, textarea"));
 
 /**
- * Fetches a page of the console. Parsing it runs no script, and the server has escaped every sender's text in it.
+ * Fetches a page of the console.
+ * Parsing it runs no script, and the server has escaped every sender's text in it.
  * @type {(address: string, options?: RequestInit) => Promise<{ page: Document, path: string, isOk: boolean }>}
  */
 export const load = async (address, options) => {
@@ -119,7 +120,8 @@ export const replace = (old, newer) => {
 };
 
 /**
- * Copies an event's result into the event's row of a list. The row's links stay, so no click is lost.
+ * Copies an event's result into the event's row of a list.
+ * The row's links stay, so no click is lost.
  * @type {(from: Element, row: Element) => void}
  */
 export const copyResult = (from, row) => {

@@ -1,4 +1,5 @@
-// Opens an event beside the list that links to it. The URL's fragment names the event, so a reload or Back shows it again.
+// Opens an event beside the list that links to it.
+// The URL's fragment names the event, so a reload or Back shows it again.
 
 import { all, copyResult, currentAddress, enhance, isPlainClick, isShortcut, load, noAnswer, replace } from "./page.mjs";
 
@@ -36,20 +37,29 @@ export const panelAddress = () => (panel.isConnected ? pageLink.pathname : "");
 /** @type {(root?: ParentNode | null) => HTMLAnchorElement[]} */
 const eventLinks = (root) => [...(root?.querySelectorAll("a") ?? [])].filter((link) => EVENT_PATH.test(link.pathname) && !link.hash);
 
-/** Returns the links of the page's list of events, or else those of its other tables. @type {() => HTMLAnchorElement[]} */
+/**
+ * Returns the links of the page's list of events, or else those of its other tables. @type {() =>
+ * HTMLAnchorElement[]}
+ */
 const listedLinks = () => {
   const links = all("main table").flatMap(eventLinks);
   return links.some((link) => link.dataset.seq) ? links.filter((link) => link.dataset.seq) : links;
 };
 
-/** Returns the nearest link to another event in the same table. @type {(offset: number) => HTMLAnchorElement | undefined} */
+/**
+ * Returns the nearest link to another event in the same table. @type {(offset: number) =>
+ * HTMLAnchorElement | undefined}
+ */
 const neighbour = (offset) => {
   const links = eventLinks(current?.closest("table"));
   if (offset < 0) links.reverse();
   return current && links.slice(links.indexOf(current)).find((link) => link.pathname !== current?.pathname);
 };
 
-/** Returns the link to the next page of the list. It is in the element after the table. @type {() => HTMLAnchorElement | undefined} */
+/**
+ * Returns the link to the next page of the list.
+ * It is in the element after the table. @type {() => HTMLAnchorElement | undefined}
+ */
 const nextPage = () => {
   const link = current?.closest(".scroll")?.nextElementSibling?.querySelector("a[rel=next]");
   return link instanceof HTMLAnchorElement ? link : undefined;
@@ -130,7 +140,10 @@ const moveTo = (link) => {
   open(link.href, link);
 };
 
-/** Returns the listed event that has the focus, or else the first one on the screen. @type {() => HTMLAnchorElement | undefined} */
+/**
+ * Returns the listed event that has the focus, or else the first one on the screen. @type {() =>
+ * HTMLAnchorElement | undefined}
+ */
 const startingLink = () => {
   const links = listedLinks();
   return links.find((link) => link === document.activeElement) ?? links.find((link) => link.getBoundingClientRect().top >= 0);
@@ -196,7 +209,10 @@ const followUrl = () => {
   open(path, link);
 };
 
-/** Returns the link to the event that a click means: the link itself, or its row's. @type {(target: Element) => HTMLAnchorElement | undefined} */
+/**
+ * Returns the link to the event that a click means: the link itself, or its row's. @type {(target:
+ * Element) => HTMLAnchorElement | undefined}
+ */
 const clickedLink = (target) => {
   const control = target.closest("a, button, input, label");
   if (control) return eventLinks(target.closest("main")).find((link) => link === control);

@@ -1,18 +1,20 @@
 //! Sends several short statements to MariaDB as one block.
 //!
-//! The server answers each statement of a packet separately, and each answer wakes the client. A block has only one answer.
-//! Like a packet, a block stops at the first error and undoes only the statement that failed.
+//! The server answers each statement of a packet separately, and each answer wakes the client. A
+//! block has only one answer. Like a packet, a block stops at the first error and undoes only the
+//! statement that failed.
 
 use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
 
 use crate::conn::state::ConnectionState;
 use crate::error::DbError;
 
-/// The largest size of a block. The server keeps a block's whole text and all its parsed statements in memory. For a large batch,
-/// that costs more than the few answers that a block saves.
+/// The largest size of a block. The server keeps a block's whole text and all its parsed statements
+/// in memory. For a large batch, that costs more than the few answers that a block saves.
 const MAX_BYTES: usize = 32 * 1024;
 
-/// Returns whether statements should run as a block. They never do in a cluster, which may end a transaction between two statements.
+/// Returns whether statements should run as a block.
+/// They never do in a cluster, which may end a transaction between two statements.
 pub(crate) fn suits(wire: ConnectionState<'_>, statements: &[String]) -> bool {
     wire.session
         .is_some_and(|session| session.server.is_mariadb && session.server.is_alone)
@@ -25,14 +27,16 @@ pub(crate) fn of(statements: &[String]) -> String {
     format!("begin not atomic {}; end", statements.join(";"))
 }
 
-/// Runs statements as a block. Returns the value of the SQL `function` after each statement whose index is in `wanted`.
+/// Runs statements as a block. Returns the value of the SQL `function` after each statement whose
+/// index is in `wanted`.
 pub(super) async fn run(
     db: &mut MySqlConnection,
     mut statements: Vec<String>,
     function: &str,
     wanted: &[usize],
 ) -> Result<Vec<u64>, DbError> {
-    // Each wanted value is saved in a variable, and a last statement selects all of those variables.
+    // Each wanted value is saved in a variable, and a last statement selects all of those
+    // variables.
     let names: Vec<String> = wanted
         .iter()
         .map(|index| format!("sekali_{index}"))

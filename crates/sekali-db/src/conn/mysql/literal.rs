@@ -1,13 +1,15 @@
 //! Renders values as SQL literals.
 //!
-//! With bound values, a multi-row insert would need one prepared statement per row count. A value with special
-//! characters is encoded as hex or base64. So no value can end its literal, whatever the server's escape rules are.
+//! With bound values, a multi-row insert would need one prepared statement per row count. A value
+//! with special characters is encoded as hex or base64. So no value can end its literal, whatever
+//! the server's escape rules are.
 
 use std::fmt::Write as _;
 
 use crate::value::Value;
 
-/// A value above this size is written as base64. That is shorter than hex, and the server limits the size of a packet.
+/// A value above this size is written as base64.
+/// That is shorter than hex, and the server limits the size of a packet.
 const MAX_HEX_BYTES: usize = 64 * 1024;
 
 /// Writes rows as `(…), (…)`.
@@ -74,8 +76,9 @@ pub(crate) fn push(out: &mut String, value: &Value<'_>) {
     }
 }
 
-/// Returns whether the text can be written without encoding. It must be printable ASCII, and have no character that could be read as
-/// an escape, a placeholder, or the end of its literal or statement.
+/// Returns whether the text can be written without encoding. It must be printable ASCII, and have
+/// no character that could be read as an escape, a placeholder, or the end of its literal or
+/// statement.
 fn is_plain(text: &str) -> bool {
     let is_harmless =
         |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\' | b';' | b'?');

@@ -1,6 +1,8 @@
-//! The sandbox on MySQL and MariaDB: an XA transaction, because that refuses the statements that would commit implicitly.
+//! The sandbox on MySQL and MariaDB: an XA transaction, because that refuses the statements that
+//! would commit implicitly.
 //!
-//! New tables, auto-increment counters and MariaDB's sequences are not part of any transaction, so they are undone by statements.
+//! New tables, auto-increment counters and MariaDB's sequences are not part of any transaction, so
+//! they are undone by statements.
 
 use std::collections::BTreeMap;
 
@@ -29,14 +31,16 @@ pub(super) const BOUNDARIES: BoundaryStatements<'static> = BoundaryStatements {
     roll_back: concat!("rollback to savepoint sekali_step; ", savepoint!()),
 };
 
-/// The kind and name of each table, view, sequence, routine and event, with its auto-increment counter if it has one.
+/// The kind and name of each table, view, sequence, routine and event, with its auto-increment
+/// counter if it has one.
 type SchemaObjects = BTreeMap<(String, String), Option<String>>;
 
 pub(super) struct MySqlOuterTransaction {
     pub(super) backend: i64,
     /// The objects that the database had when the sandbox was opened.
     found: SchemaObjects,
-    /// The sequences that had never returned a value. Only these are restarted, because others may be in use.
+    /// The sequences that had never returned a value.
+    /// Only these are restarted, because others may be in use.
     unused: Vec<String>,
     /// The set-up statements that were run. `None` until the sandbox begins to create tables.
     setup: Option<String>,
@@ -82,8 +86,8 @@ impl MySqlOuterTransaction {
         Ok(can_undo)
     }
 
-    /// Returns whether the set-up statements can be undone by dropping what they create. That holds if the database has no objects
-    /// of the user, or if the statements only create tables.
+    /// Returns whether the set-up statements can be undone by dropping what they create. That holds
+    /// if the database has no objects of the user, or if the statements only create tables.
     fn can_undo(&self, sql: &str) -> bool {
         let lines = sql.lines().filter(|line| !line.trim().starts_with("--"));
         let sql = lines.collect::<Vec<_>>().join(" ").to_ascii_lowercase();
@@ -130,7 +134,8 @@ impl MySqlOuterTransaction {
         }
 
         for (object, counter) in objects(db).await? {
-            // A table without an earlier counter is reset to 1. If that is too low, the server raises it to just above the highest key.
+            // A table without an earlier counter is reset to 1.
+            // If that is too low, the server raises it to just above the highest key.
             let initial = self.found.get(&object).cloned().flatten();
             let initial = initial.unwrap_or_else(|| "1".to_owned());
             if counter.is_some_and(|counter| counter != initial)
@@ -144,7 +149,8 @@ impl MySqlOuterTransaction {
         Ok(())
     }
 
-    /// Returns whether a table may be altered: the sandbox created it, or it is empty. Any other table may be in use.
+    /// Returns whether a table may be altered: the sandbox created it, or it is empty.
+    /// Any other table may be in use.
     async fn is_ours_or_empty(
         &self,
         db: &mut DirectConnection,
@@ -154,14 +160,16 @@ impl MySqlOuterTransaction {
         Ok(self.has_created(object) || db.rows(&any).await?.rows.is_empty())
     }
 
-    /// Returns whether the sandbox has created an object, through a migration or the set-up statements.
+    /// Returns whether the sandbox has created an object, through a migration or the set-up
+    /// statements.
     fn has_created(&self, object: &(String, String)) -> bool {
         let (_, name) = object;
         let creates = |setup: &String| tables::is_own(name) || setup.contains(name);
         !self.found.contains_key(object) && self.setup.as_ref().is_some_and(creates)
     }
 
-    /// Undoes everything. If `db` is a new connection, the server has already rolled back the old connection's transaction.
+    /// Undoes everything. If `db` is a new connection, the server has already rolled back the old
+    /// connection's transaction.
     pub(super) async fn close(
         &mut self,
         db: &mut DirectConnection,

@@ -1,4 +1,5 @@
-//! The sandbox on PostgreSQL: one long transaction. Its rollback also undoes new tables and the advances of sequences.
+//! The sandbox on PostgreSQL: one long transaction.
+//! Its rollback also undoes new tables and the advances of sequences.
 
 use sqlx::{Connection as _, PgConnection};
 
@@ -63,7 +64,8 @@ impl PostgresOuterTransaction {
         detach_sequences(db).await.step(STEP)?;
 
         if let DriverConnection::Postgres(db, types) = &mut db.driver {
-            // The cached types and the prepared statements may describe tables that were just rolled back.
+            // The cached types and the prepared statements may describe tables that were just
+            // rolled back.
             types.forget();
             let cleared = db.clear_cached_statements().await;
             cleared.map_err(DbError::from).step(STEP)?;
@@ -84,8 +86,8 @@ impl PostgresOuterTransaction {
         migrate::postgres_in_transaction(db).await
     }
 
-    /// Runs a user's statements in a `do` block, because a `commit` fails in there. The search path is restored afterwards, because
-    /// a dump empties it.
+    /// Runs a user's statements in a `do` block, because a `commit` fails in there.
+    /// The search path is restored afterwards, because a dump empties it.
     pub(super) async fn script(
         &mut self,
         db: &mut DirectConnection,
@@ -108,9 +110,11 @@ impl PostgresOuterTransaction {
     }
 }
 
-/// Makes the rollback undo `nextval`. Altering a sequence moves its counter to a new file, which belongs to the transaction.
+/// Makes the rollback undo `nextval`.
+/// Altering a sequence moves its counter to a new file, which belongs to the transaction.
 ///
-/// Altering also locks the sequence, so the sequences of tables with rows are skipped. So are those that the role does not own.
+/// Altering also locks the sequence, so the sequences of tables with rows are skipped.
+/// So are those that the role does not own.
 async fn detach_sequences(db: &mut DirectConnection) -> Result<(), DbError> {
     const SEQUENCES: &str = "select format('alter sequence %s increment by %s;', c.oid::regclass, s.seqincrement) as statement,
             d.refobjid::regclass::text as owner
@@ -131,7 +135,8 @@ async fn detach_sequences(db: &mut DirectConnection) -> Result<(), DbError> {
     conn.script(&statements).await
 }
 
-/// Returns the statements that check deferred constraints, as a commit does, and then defer them again.
+/// Returns the statements that check deferred constraints, as a commit does, and then defer them
+/// again.
 async fn check_deferred(db: &mut DirectConnection) -> Result<String, DbError> {
     const DEFERRABLE: &str = "select distinct format('%s.%I', connamespace::regnamespace, conname) as name, condeferred as is_deferred
         from pg_constraint where condeferrable and has_schema_privilege(connamespace, 'usage')";

@@ -1,4 +1,5 @@
-//! What the sandboxes on PostgreSQL and MySQL share: the connection, and the lock that reserves the database for one sandbox.
+//! What the sandboxes on PostgreSQL and MySQL share: the connection, and the lock that reserves the
+//! database for one sandbox.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::settings::StoreSettings;
 
 /// How long a statement waits for another session, such as another test on the same database.
 const LOCK_WAIT: Duration = Duration::from_secs(30);
-/// The idle timeout. It is long, because the outer transaction idles while the process is suspended.
+/// The idle timeout. It is long, because the outer transaction idles while the process is
+/// suspended.
 const IDLE: Duration = Duration::from_secs(3600);
 const STEP: &str = "begin a session";
 
@@ -55,8 +57,8 @@ async fn is_pooled(db: &mut sqlx::PgConnection, url: &str) -> Result<bool, DbErr
     Postgres::is_pooled(db, &Postgres::read_url(url)?).await
 }
 
-/// Waits until no other sandbox uses the database, and locks it. Returns the server's id for the session, which holds the lock until
-/// it ends.
+/// Waits until no other sandbox uses the database, and locks it.
+/// Returns the server's id for the session, which holds the lock until it ends.
 pub(super) async fn lock(db: &mut DirectConnection) -> Result<i64> {
     const POLL: Duration = Duration::from_millis(50);
     let sql = if let DriverConnection::Postgres(..) = db.driver {

@@ -28,7 +28,8 @@ pub(super) enum UndoSteps {
 }
 
 impl SharedSession {
-    /// Takes the connection for an operation, which must clear `is_busy` at its end. Fails if an earlier operation did not end.
+    /// Takes the connection for an operation, which must clear `is_busy` at its end.
+    /// Fails if an earlier operation did not end.
     pub(super) async fn enter(&self, step: &'static str) -> Result<MutexGuard<'_, SandboxSession>> {
         let mut session = self.0.lock().await;
         if std::mem::replace(&mut session.is_busy, true) {
@@ -77,8 +78,8 @@ impl SandboxSession {
             result = Err(Error::Store { step, source });
         }
 
-        // The connection is in a known state after a success or a rollback. SQLite refuses a rollback only if it has already
-        // rolled back, so there a failed rollback is fine too.
+        // The connection is in a known state after a success or a rollback. SQLite refuses a
+        // rollback only if it has already rolled back, so there a failed rollback is fine too.
         if result.is_ok() || conn.script(boundaries.roll_back).await.is_ok() || conn.is_local() {
             self.is_busy = false;
         }

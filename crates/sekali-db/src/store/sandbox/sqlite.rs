@@ -30,7 +30,8 @@ pub(super) struct DatabaseCopies {
 }
 
 impl DatabaseCopies {
-    /// Returns a connection to the file itself. The copy is made later, so a large database that the test refuses is never copied.
+    /// Returns a connection to the file itself.
+    /// The copy is made later, so a large database that the test refuses is never copied.
     pub(super) fn open(path: &Path) -> Result<(DirectConnection, Self)> {
         let driver = DriverConnection::Sqlite(original(path)?, Arc::default());
         let copies = Self {

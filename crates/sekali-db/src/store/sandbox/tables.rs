@@ -14,7 +14,8 @@ const TABLES_PER_QUERY: usize = 200;
 pub struct TableName {
     /// The table's name, as an effect would write it.
     pub name: String,
-    /// Whether a rollback undoes changes to the table. It does not with MyISAM, or with a sequence that the role does not own.
+    /// Whether a rollback undoes changes to the table.
+    /// It does not with MyISAM, or with a sequence that the role does not own.
     pub can_be_restored: bool,
     /// Whether the role may read the table.
     pub is_readable: bool,
@@ -81,8 +82,8 @@ pub(super) async fn list(conn: &mut Conn<'_>) -> Result<Vec<TableName>, DbError>
     .await
 }
 
-/// Returns the select list of each MySQL table that has a `float` column. The list casts such a column to `double`, because MySQL
-/// prints only six digits of a `float`.
+/// Returns the select list of each MySQL table that has a `float` column.
+/// The list casts such a column to `double`, because MySQL prints only six digits of a `float`.
 async fn with_floats(conn: &mut Conn<'_>) -> Result<BTreeMap<String, Vec<String>>, DbError> {
     const COLUMNS: &str =
         "select table_name, column_name, data_type from information_schema.columns
@@ -107,7 +108,8 @@ async fn with_floats(conn: &mut Conn<'_>) -> Result<BTreeMap<String, Vec<String>
     Ok(all)
 }
 
-/// Returns the indexes of the tables that have a row. Tables that the role may not read are left out.
+/// Returns the indexes of the tables that have a row.
+/// Tables that the role may not read are left out.
 pub(super) async fn filled(
     conn: &mut Conn<'_>,
     tables: &[TableName],

@@ -1,7 +1,9 @@
-//! Writes partial rows, which may each lack different columns. One update runs for all rows, and one insert for those that are absent.
+//! Writes partial rows, which may each lack different columns.
+//! One update runs for all rows, and one insert for those that are absent.
 //!
-//! Each row has a mask with a letter for each column: `v` writes the row's value, `d` the column's default, and `k` keeps the stored
-//! value. So the statements are the same whatever the rows lack, and are planned only once.
+//! Each row has a mask with a letter for each column: `v` writes the row's value, `d` the column's
+//! default, and `k` keeps the stored value. So the statements are the same whatever the rows lack,
+//! and are planned only once.
 
 use std::collections::{HashMap, HashSet};
 
@@ -40,7 +42,8 @@ impl PostgresWrite<'_> {
             return Ok(done);
         }
 
-        // A row exists after all: the version guard blocked its update, or another session has just inserted it.
+        // A row exists after all: the version guard blocked its update, or another session has just
+        // inserted it.
         let untouched = self.update(db, types, &absent).await?;
         Ok(if self.is_blocked_by_guard(db, types, &untouched).await? {
             WriteOutcome::BlockedByGuard
@@ -145,8 +148,8 @@ impl PostgresWrite<'_> {
             .rows_affected())
     }
 
-    /// Builds the expression that chooses a column's value by the mask. The keyword `default` is not allowed inside an expression, so
-    /// the default's SQL from the catalogue is used.
+    /// Builds the expression that chooses a column's value by the mask. The keyword `default` is
+    /// not allowed inside an expression, so the default's SQL from the catalogue is used.
     fn by_mask(
         &self,
         row: &ConvertedRow<'_>,

@@ -1,15 +1,17 @@
 //! Forms and commits batches of queued requests, within the limits on rows and bytes.
 //!
-//! A request is never split, so its events commit together. A request that exceeds the limits is a batch by itself. If a batch
-//! fails, its requests are retried one by one, so that only the faulty request fails. If the database is unavailable, the whole
-//! batch fails at once.
+//! A request is never split, so its events commit together. A request that exceeds the limits is a
+//! batch by itself. If a batch fails, its requests are retried one by one, so that only the faulty
+//! request fails. If the database is unavailable, the whole batch fails at once.
 //!
-//! If the database allows concurrent writes, one batch fills while others commit. It starts its commit once it is full, or once
-//! the queue is empty and it has as many events as all running commits together. Full batches cost less per event, and at low load
-//! no request waits. Only one task at a time reads the queue.
+//! If the database allows concurrent writes, one batch fills while others commit. It starts its
+//! commit once it is full, or once the queue is empty and it has as many events as all running
+//! commits together. Full batches cost less per event, and at low load no request waits. Only one
+//! task at a time reads the queue.
 //!
-//! Example: a batch of 10 events is being committed, and 3 more arrive. They wait until that commit ends, or until 7 more have
-//! arrived. If no commit is running, a single event is committed at once.
+//! Example: a batch of 10 events is being committed, and 3 more arrive. They wait until that commit
+//! ends, or until 7 more have arrived. If no commit is running, a single event is committed at
+//! once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -118,7 +120,8 @@ impl AdmissionQueue {
         }
     }
 
-    /// Waits for a request, and adds more until the batch should commit. Returns `None` once the channel is closed.
+    /// Waits for a request, and adds more until the batch should commit.
+    /// Returns `None` once the channel is closed.
     async fn next_batch(
         &mut self,
         limits: &Limits,
@@ -136,7 +139,8 @@ impl AdmissionQueue {
         while events < limits.admission_batch_len {
             let next = match self.waiting.try_recv() {
                 Ok(next) => next,
-                // The queue is empty, and this batch is as large as the running commits, if there are any.
+                // The queue is empty, and this batch is as large as the running commits, if there
+                // are any.
                 Err(_) if events >= *events_in_flight.borrow_and_update() => break,
                 // Wait for another request, or for a commit to end.
                 Err(_) => tokio::select! {
@@ -171,7 +175,8 @@ impl BatchWriter {
                 return;
             };
 
-            // The batch is counted before the lock is released, so that the next task sees it when it sizes its batch.
+            // The batch is counted before the lock is released, so that the next task sees it when
+            // it sizes its batch.
             let events = requests
                 .iter()
                 .map(|request| request.deliveries.len())
@@ -187,11 +192,13 @@ impl BatchWriter {
         }
     }
 
-    /// Stores the requests and answers each of them. It tries the fast path first, and the slow path for whatever is left.
+    /// Stores the requests and answers each of them.
+    /// It tries the fast path first, and the slow path for whatever is left.
     async fn commit(&self, requests: Vec<QueuedRequest>) {
         let mut batch = AdmissionBatch::of(requests);
 
-        // The fast path may leave deliveries for a later commit, which would split a request with several events.
+        // The fast path may leave deliveries for a later commit, which would split a request with
+        // several events.
         let has_one_event_each = batch.slots.len() == batch.deliveries.len();
         if has_one_event_each
             && self.has_fast_path
@@ -220,7 +227,8 @@ impl BatchWriter {
         }
     }
 
-    /// Stores and answers the requests that the fast path can handle. Returns the others. Each request must have one event.
+    /// Stores and answers the requests that the fast path can handle. Returns the others.
+    /// Each request must have one event.
     async fn commit_on_fast_path(&self, batch: AdmissionBatch) -> AdmissionBatch {
         let deliveries: Arc<[Delivery]> = batch.deliveries.into();
         let slots = batch.slots;
@@ -262,14 +270,16 @@ impl BatchWriter {
         remaining
     }
 
-    /// Sends a request its receipts. A sender that has disconnected will retry, and be answered as a duplicate.
+    /// Sends a request its receipts. A sender that has disconnected will retry, and be answered as
+    /// a duplicate.
     fn answer(&self, answer: ReceiptSender, receipts: Vec<Receipt>) {
         if let Err(Ok(receipts)) = answer.send(Ok(receipts)) {
             self.releaser.release(receipts);
         }
     }
 
-    /// Writes each request in its own transaction. Fails the rest if the database becomes unavailable.
+    /// Writes each request in its own transaction.
+    /// Fails the rest if the database becomes unavailable.
     async fn write_each(&self, deliveries: &[Delivery], slots: Vec<BatchSlot>) {
         let mut slots = slots.into_iter();
         while let Some(BatchSlot { range, answer }) = slots.next() {
@@ -287,7 +297,8 @@ impl BatchWriter {
         }
     }
 
-    /// Stores deliveries in one transaction on the slow path, and passes the new events on to the workers.
+    /// Stores deliveries in one transaction on the slow path, and passes the new events on to the
+    /// workers.
     async fn write(&self, deliveries: Arc<[Delivery]>) -> Result<Vec<Receipt>> {
         let worker = self.claims.reserve(&deliveries);
         let admit = Admit {
@@ -311,7 +322,8 @@ impl BatchWriter {
         Ok(receipts)
     }
 
-    /// Hands the new events to the worker whose lease is on their chunk. If there is none, wakes a worker to claim them.
+    /// Hands the new events to the worker whose lease is on their chunk.
+    /// If there is none, wakes a worker to claim them.
     ///
     /// `handover` has the reserved worker and the chunk's id.
     fn notify_workers<'r>(
@@ -344,8 +356,8 @@ impl BatchWriter {
             return;
         }
 
-        // The cache of recent events saves the worker from reading them back. It must not get an event that was stored under
-        // another id than its delivery's.
+        // The cache of recent events saves the worker from reading them back.
+        // It must not get an event that was stored under another id than its delivery's.
         if let Some(recent) = &self.claims.recent
             && !has_renamed
         {
@@ -355,15 +367,16 @@ impl BatchWriter {
             recent.add(queued, self.claims.store.clock().now_ms());
         }
 
-        // No events are handed over while others of their source are pending. That is marked before the sender is answered, so
-        // that its next event cannot overtake this one.
+        // No events are handed over while others of their source are pending. That is marked before
+        // the sender is answered, so that its next event cannot overtake this one.
         self.claims.scheduler.mark_all_pending();
         self.claims.wake.announce();
     }
 
     /// Logs and counts a batch that could not be stored.
     fn report_failure(&self, len: usize, error: &Error) {
-        // The commit may have succeeded although its answer was lost, so workers should look for its events.
+        // The commit may have succeeded although its answer was lost, so workers should look for
+        // its events.
         self.claims.wake.announce_scheduled();
         self.claims.observer.store_failed("admit deliveries");
         self.claims.observer.admission_failed(error);

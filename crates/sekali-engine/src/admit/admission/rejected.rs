@@ -1,6 +1,8 @@
-//! Records rejected deliveries in the background. Above a limit per source and minute, they are only counted.
+//! Records rejected deliveries in the background.
+//! Above a limit per source and minute, they are only counted.
 //!
-//! Rejections that cannot be written are counted in memory too. The counts are stored when the database is back.
+//! Rejections that cannot be written are counted in memory too.
+//! The counts are stored when the database is back.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,13 +23,15 @@ const BATCH_LEN: usize = 128;
 const GATHER_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before counts that could not be written are tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// How often a source is checked for a wrong secret per minute. Anyone can send wrong signatures, so the warnings need a limit.
+/// How often a source is checked for a wrong secret per minute.
+/// Anyone can send wrong signatures, so the warnings need a limit.
 const MAX_SECRET_CHECKS: u32 = 5;
 
 /// The minute since 1970, the source and the outcome.
 type RejectionKey = (i64, Arc<str>, Outcome);
 
-/// Counts the rejections that get no row, by minute, source and outcome. The number of sources bounds its size.
+/// Counts the rejections that get no row, by minute, source and outcome.
+/// The number of sources bounds its size.
 #[derive(Default)]
 pub(super) struct RejectionOverflow {
     counts: Mutex<HashMap<RejectionKey, i64>>,
@@ -54,7 +58,8 @@ pub(super) struct RejectionWriter {
     /// The most rows that one source gets in a minute.
     per_minute: u32,
     overflow: Arc<RejectionOverflow>,
-    /// The sources with a secret for each tenant. One tenant's wrong signatures say nothing about such a source.
+    /// The sources with a secret for each tenant.
+    /// One tenant's wrong signatures say nothing about such a source.
     with_tenant_secrets: HashSet<Arc<str>>,
     /// The minute since 1970 for which the next two fields count.
     minute: i64,
@@ -143,7 +148,8 @@ impl RejectionWriter {
         }
     }
 
-    /// Charges a row to its source's budget for this minute. If that is used up, counts the rejection and returns `false`.
+    /// Charges a row to its source's budget for this minute.
+    /// If that is used up, counts the rejection and returns `false`.
     fn charge_row(&mut self, rejected: &Rejected) -> bool {
         let minute = rejected.received_at / 60_000;
         if minute != self.minute {

@@ -1,7 +1,8 @@
 //! Decides whether an identified event is usable, and in which state it enters the inbox.
 //!
-//! An event needs an entity, a time or a JSON body only if an effect that matches it does. If it lacks something that it needs, the
-//! source's setting `unusable` decides: `refuse` answers 400, and `store` keeps the event, usually as a dead letter.
+//! An event needs an entity, a time or a JSON body only if an effect that matches it does. If it
+//! lacks something that it needs, the source's setting `unusable` decides: `refuse` answers 400,
+//! and `store` keeps the event, usually as a dead letter.
 
 use sekali_model::event::InitialState;
 use sekali_model::limits::MAX_HOLD_MS;
@@ -25,7 +26,8 @@ pub(super) struct RequiredFields {
 }
 
 impl RequiredFields {
-    /// Returns the strict requirements: a JSON body and an entity for every event, and a position if a matching effect needs one.
+    /// Returns the strict requirements: a JSON body and an entity for every event, and a position
+    /// if a matching effect needs one.
     pub(super) fn of_mapping(source: &Source, fields: &MappedFields<'_>) -> Self {
         let mut effects = source.effects_for(fields.type_name()).peekable();
         let is_unmatched = effects.peek().is_none();
@@ -33,7 +35,8 @@ impl RequiredFields {
         Self {
             entity: true,
             position,
-            // A preset may gain a time field. An invalid value there must not stop events whose effects never needed a time.
+            // A preset may gain a time field.
+            // An invalid value there must not stop events whose effects never needed a time.
             valid_time: position || source.preset.is_none(),
             json: true,
             is_unmatched,
@@ -47,8 +50,9 @@ impl RequiredFields {
             |needs: fn(&Effect) -> bool| source.effects_for(fields.type_name()).any(needs);
         let json = !fields.may_be_opaque || any_effect(Effect::reads_json);
 
-        // If neither an effect nor a forward would run, refusing the event loses no work. So the strict requirements stay, and the
-        // sender learns that its event does not match the mapping.
+        // If neither an effect nor a forward would run, refusing the event loses no work. So the
+        // strict requirements stay, and the sender learns that its event does not match the
+        // mapping.
         if strict.is_unmatched && source.forward.is_none() {
             return Self { json, ..strict };
         }
@@ -100,8 +104,9 @@ impl AdmissionVerdict {
 
 /// Returns the state in which an event enters the inbox, or the reason to refuse it.
 ///
-/// Example: an event lacks the entity's id, which is required. With `unusable = "refuse"` it is refused. With `"store"` it becomes
-/// a dead letter if an effect matches it, and is due if none does.
+/// Example: an event lacks the entity's id, which is required. With `unusable = "refuse"` it is
+/// refused. With `"store"` it becomes a dead letter if an effect matches it, and is due if none
+/// does.
 pub(super) fn decide_initial_state(
     source: &Source,
     fields: &MappedFields<'_>,
@@ -118,7 +123,8 @@ pub(super) fn decide_initial_state(
     if let Some(fault) = fault
         && source.unusable == Unusable::Refuse
     {
-        // A customer can put a NUL into a text. Every retry would have it too, so that event is kept as a dead letter.
+        // A customer can put a NUL into a text.
+        // Every retry would have it too, so that event is kept as a dead letter.
         let is_caused_by_nul = fault.reason == Reason::FieldInvalid && fields.has_nul;
         if !is_caused_by_nul {
             return Err(fault.reason);
@@ -135,7 +141,8 @@ pub(super) fn decide_initial_state(
     }
 
     if let Some(fault) = fault {
-        // An event that no effect matches is not worth a dead letter. The worker records `no_effect` for it.
+        // An event that no effect matches is not worth a dead letter.
+        // The worker records `no_effect` for it.
         if required.is_unmatched && source.unusable == Unusable::Store {
             return Ok(AdmissionVerdict::DUE);
         }
@@ -151,12 +158,15 @@ pub(super) fn decide_initial_state(
     check_future_time(source, fields, now_ms)
 }
 
-/// Delays or refuses an otherwise usable event if it is ordered by its time, and that is more than `max_future` ahead.
+/// Delays or refuses an otherwise usable event if it is ordered by its time, and that is more than
+/// `max_future` ahead.
 ///
-/// If such an event were applied at once, every event of its entity until that time would count as older.
+/// If such an event were applied at once, every event of its entity until that time would count as
+/// older.
 ///
-/// Example: at 10:00 an event without a version arrives, stamped 12:00. With `unusable = "refuse"` it is refused. With `"store"` it
-/// waits until 12:00. No event waits for longer than [`MAX_HOLD_MS`].
+/// Example: at 10:00 an event without a version arrives, stamped 12:00. With `unusable = "refuse"`
+/// it is refused. With `"store"` it waits until 12:00. No event waits for longer than
+/// [`MAX_HOLD_MS`].
 fn check_future_time(
     source: &Source,
     fields: &MappedFields<'_>,
@@ -185,7 +195,8 @@ fn check_future_time(
     }
 }
 
-/// Returns the fault of a body that is not in the format that the source expects. A source that only reads headers expects none.
+/// Returns the fault of a body that is not in the format that the source expects.
+/// A source that only reads headers expects none.
 fn unreadable_body(source: &Source, fields: &MappedFields<'_>) -> Option<UnusableField> {
     let mapping = &source.mapping;
     let view = fields.lookup.view;
@@ -201,8 +212,8 @@ fn unreadable_body(source: &Source, fields: &MappedFields<'_>) -> Option<Unusabl
         return Some(*fault);
     }
 
-    // Any text can be parsed as a form, and many clients send the content type of a form by default. So a form is acceptable only
-    // if the source reads forms.
+    // Any text can be parsed as a form, and many clients send the content type of a form by
+    // default. So a form is acceptable only if the source reads forms.
     let is_expected_form = !view.body().is_empty() && mapping.reads_forms();
     if is_expected_form {
         None

@@ -1,6 +1,8 @@
-//! Predicts the writes of waiting events, and looks for the rows that they need. That usually takes a fixed number of statements.
+//! Predicts the writes of waiting events, and looks for the rows that they need.
+//! That usually takes a fixed number of statements.
 //!
-//! Nothing is locked or written. An event for which no absent row is found is left out of the result, and the worker tries it.
+//! Nothing is locked or written. An event for which no absent row is found is left out of the
+//! result, and the worker tries it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +23,8 @@ use crate::apply::schema_checks::SchemaChecks;
 use crate::apply::write::steps;
 use crate::store::{ReadWaits, RowWait};
 
-/// The read-only transaction that finds those of one source's waiting events whose row is still absent.
+/// The read-only transaction that finds those of one source's waiting events whose row is still
+/// absent.
 pub(crate) struct FindAwaited {
     pub(crate) sources: Sources,
     pub(crate) owners: OwnerCache,
@@ -84,7 +87,8 @@ impl Transaction for FindAwaited {
         let mut retries = Vec::new();
         let mut foreign_keys = ForeignKeys::default();
         for (event, index) in events.iter().zip(&self.indexes) {
-            // A transition waits without having failed, and so without a message. Trying it is as cheap as predicting it.
+            // A transition waits without having failed, and so without a message.
+            // Trying it is as cheap as predicting it.
             let Some(wait) = waits
                 .get(&event.for_order.seq)
                 .filter(|wait| !wait.message.is_empty())
@@ -118,7 +122,8 @@ impl Transaction for FindAwaited {
             }
         }
 
-        // Look for the rows that would explain the last failures. One absent row is enough to keep an event waiting.
+        // Look for the rows that would explain the last failures.
+        // One absent row is enough to keep an event waiting.
         let mut candidates = Vec::new();
         for (index, retry) in &retries {
             let rows = retry.awaited_rows(&foreign_keys);
@@ -143,9 +148,11 @@ impl Transaction for FindAwaited {
     }
 }
 
-/// Reads for all events together what each decision would ask for alone. The loader is read-only, so its `lock…` methods only read.
+/// Reads for all events together what each decision would ask for alone.
+/// The loader is read-only, so its `lock…` methods only read.
 ///
-/// Returns whether each row that the events look up exists. The map is empty if the database cannot compare one of the values.
+/// Returns whether each row that the events look up exists.
+/// The map is empty if the database cannot compare one of the values.
 async fn read_ahead(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'_>,
@@ -166,7 +173,8 @@ async fn read_ahead(
             .step(STEP)?;
     }
 
-    // A row that the event itself writes is left out, because the event may be about to create or delete it.
+    // A row that the event itself writes is left out, because the event may be about to create or
+    // delete it.
     let mut lookups = Vec::new();
     for event in events {
         let is_written = |id: &RowId| {
@@ -228,7 +236,8 @@ fn known_facts<'s>(
     }
 }
 
-/// Lists the rows that several events wait to write, each with the `seq` of its event and the index of its plan.
+/// Lists the rows that several events wait to write, each with the `seq` of its event and the index
+/// of its plan.
 fn contested_rows<'e>(
     loader: &SnapshotLoader<'_>,
     events: &[EventWithValues<'e>],
@@ -250,9 +259,11 @@ fn contested_rows<'e>(
     rows
 }
 
-/// Returns each row with whether it exists. Rows with the same finder share a query. `K` is a tag that is passed through.
+/// Returns each row with whether it exists. Rows with the same finder share a query.
+/// `K` is a tag that is passed through.
 ///
-/// If a key cannot be converted to its column's type, all rows of that finder are left out. Only a try can report that error.
+/// If a key cannot be converted to its column's type, all rows of that finder are left out.
+/// Only a try can report that error.
 async fn look_for<'a, K>(
     conn: &mut Conn<'_>,
     mut rows: Vec<(K, AwaitedRow<'a>)>,

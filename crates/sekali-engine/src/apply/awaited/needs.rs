@@ -1,10 +1,11 @@
 //! Finds the rows that an event may be waiting for.
 //!
-//! Such a row is needed by one of the writes that the event would run now, and its absence would give the very error that is
-//! stored for the event's last try. Nothing here checks whether the row exists: `find` does that.
+//! Such a row is needed by one of the writes that the event would run now, and its absence would
+//! give the very error that is stored for the event's last try. Nothing here checks whether the row
+//! exists: `find` does that.
 //!
-//! Example: an event looks up a customer and a product, and its stored error says that the customer is missing. Only the
-//! customer's row is listed.
+//! Example: an event looks up a customer and a product, and its stored error says that the customer
+//! is missing. Only the customer's row is listed.
 
 use std::collections::HashMap;
 
@@ -22,7 +23,8 @@ use crate::apply::write::{ConvertedWrite, StatementsRun, WriteStep, absent_row, 
 pub(super) struct AwaitedRow<'a> {
     pub(super) finder: &'a RowFinder,
     pub(super) key: Vec<Cell>,
-    /// Whether a try is certain to fail while the row is absent. Otherwise a trigger or a user's statement might end the wait.
+    /// Whether a try is certain to fail while the row is absent.
+    /// Otherwise a trigger or a user's statement might end the wait.
     pub(super) is_certain: bool,
 }
 
@@ -117,7 +119,8 @@ impl RetryPrediction<'_> {
         }
     }
 
-    /// Lists the rows that a user's statements may be waiting for: those that they look up, and the one that they name.
+    /// Lists the rows that a user's statements may be waiting for: those that they look up, and the
+    /// one that they name.
     fn awaited_by_statements<'a>(
         &'a self,
         plan_index: usize,
@@ -151,7 +154,8 @@ impl RetryPrediction<'_> {
             })
     }
 
-    /// Returns the row that a write changes, if the last try failed because it was absent and the write could not create it.
+    /// Returns the row that a write changes, if the last try failed because it was absent and the
+    /// write could not create it.
     fn missed_target_row(
         &self,
         plan_index: usize,
@@ -177,7 +181,8 @@ impl RetryPrediction<'_> {
         }
     }
 
-    /// Returns whether another step of the event writes a table. That step may create the missing row.
+    /// Returns whether another step of the event writes a table.
+    /// That step may create the missing row.
     fn is_written_by_other_step(&self, table: &str, step_index: usize) -> bool {
         self.steps.iter().enumerate().any(|(other_index, (_, step))| {
 other_index != step_index
@@ -193,8 +198,8 @@ other_index != step_index
 
     /// Returns whether the stored error says that a plan violated a foreign key.
     ///
-    /// Only the database's message is stored. If the server reports errors in another language, this is `false`, and the
-    /// event is tried.
+    /// Only the database's message is stored.
+    /// If the server reports errors in another language, this is `false`, and the event is tried.
     fn has_violated_foreign_key(&self, plan_index: usize) -> bool {
         self.message
             .starts_with(self.matched.effect(plan_index).name())
@@ -202,7 +207,8 @@ other_index != step_index
     }
 }
 
-/// Returns the row whose key is at the start of `cells`. Returns `None` if a part of that key has to be looked up.
+/// Returns the row whose key is at the start of `cells`.
+/// Returns `None` if a part of that key has to be looked up.
 pub(super) fn row_by_key<'a>(
     key: &RowKey,
     finder: &'a RowFinder,
@@ -221,7 +227,8 @@ pub(super) fn row_by_key<'a>(
     })
 }
 
-/// Lists the rows that a write's foreign keys refer to. A key is left out unless the write has a value for each of its columns.
+/// Lists the rows that a write's foreign keys refer to.
+/// A key is left out unless the write has a value for each of its columns.
 fn referenced_rows<'a>(write: &ConvertedWrite<'_>, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
     let value = |(column, _): &(String, String)| {
         let index = write

@@ -1,7 +1,7 @@
 //! Remembers which events wait for which row, so that a worker that writes the row can wake them.
 //!
-//! This only shortens pauses, and no event depends on it. If another node or the application writes the row, or a value is
-//! spelled differently, the events find the row at their next retry.
+//! This only shortens pauses, and no event depends on it. If another node or the application writes
+//! the row, or a value is spelled differently, the events find the row at their next retry.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use sekali_db::{Cell, RowFinder, is_same_table};
 use sekali_sources::{EffectPlan, RowEffect};
 
-/// How long an event is remembered. An event that still waits is retried, and so added again, well within this time.
+/// How long an event is remembered.
+/// An event that still waits is retried, and so added again, well within this time.
 const KEEP_FOR: Duration = Duration::from_secs(120);
 /// The most events that are remembered. Further ones are not woken early.
 const MAX_EVENTS: usize = 100_000;
@@ -52,7 +53,8 @@ struct WaitingIndex {
 }
 
 impl WaitingEvents {
-    /// Remembers that the event `seq` waits for a row, unless [`MAX_EVENTS`] are remembered already.
+    /// Remembers that the event `seq` waits for a row, unless [`MAX_EVENTS`] are remembered
+    /// already.
     pub(crate) fn add(&self, RowName(search, values): RowName, seq: i64, now: Instant) {
         let searches = &mut self.lock(now).searches;
         if searches.values().map(BTreeMap::len).sum::<usize>() < MAX_EVENTS {
@@ -63,7 +65,8 @@ impl WaitingEvents {
         }
     }
 
-    /// Removes the events that wait for a row that one of these plans writes. Returns their `seq`s in ascending order.
+    /// Removes the events that wait for a row that one of these plans writes.
+    /// Returns their `seq`s in ascending order.
     pub(crate) fn take<'p>(
         &self,
         plans: impl Iterator<Item = &'p EffectPlan> + Clone,
@@ -86,7 +89,8 @@ impl WaitingEvents {
         woken
     }
 
-    /// Locks the index. Once per [`KEEP_FOR`], it drops the events that were not added again, since those no longer wait.
+    /// Locks the index. Once per [`KEEP_FOR`], it drops the events that were not added again, since
+    /// those no longer wait.
     fn lock(&self, now: Instant) -> MutexGuard<'_, WaitingIndex> {
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_sweep_due = index
@@ -103,7 +107,8 @@ impl WaitingEvents {
     }
 }
 
-/// Returns the values that each row of a plan has in the columns of a search. It is empty if the plan is for another table.
+/// Returns the values that each row of a plan has in the columns of a search.
+/// It is empty if the plan is for another table.
 fn written_values(plan: &EffectPlan, (table, columns): &RowSearch) -> Vec<SearchValues> {
     let of_row = |effect: &RowEffect, cells: &[Cell]| {
         columns

@@ -23,7 +23,8 @@ impl Batch<'_> {
         answers
     }
 
-    /// Returns the answer of the event's first handler, or else that of its application or route, or else the source's default.
+    /// Returns the answer of the event's first handler, or else that of its application or route,
+    /// or else the source's default.
     fn answer_of(&self, matched: &MatchedEvent, update: &StatusUpdate) -> StoredAnswer {
         let of_handler = self
             .handler_answers
@@ -45,7 +46,8 @@ impl Batch<'_> {
 
     /// Returns the results to record for the deliveries that still wait for these events.
     ///
-    /// If an event has one of `answers`, the HTTP status of that answer replaces the source's usual one.
+    /// If an event has one of `answers`, the HTTP status of that answer replaces the source's usual
+    /// one.
     pub(crate) fn delivery_answers(
         &self,
         leases: &Leases,

@@ -7,7 +7,8 @@ use sekali_model::order::TieRule;
 
 use crate::store::StatusUpdate;
 
-/// The outcome of an event that commits with its batch. The event may be applied, wait or be a dead letter.
+/// The outcome of an event that commits with its batch.
+/// The event may be applied, wait or be a dead letter.
 pub(crate) struct EventOutcome {
     /// The event's index in the batch.
     pub(crate) index: usize,

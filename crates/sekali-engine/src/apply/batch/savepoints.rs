@@ -1,4 +1,5 @@
-//! Applies each event in a savepoint after a batch has failed, so that only the faulty event is rolled back.
+//! Applies each event in a savepoint after a batch has failed, so that only the faulty event is
+//! rolled back.
 
 use std::time::Instant;
 
@@ -10,13 +11,14 @@ use super::{Batch, EventDecision};
 use super::outcome::RolledBack;
 
 impl<'e> Batch<'e> {
-    /// Applies an event in a savepoint. If one of its effects fails, it rolls the event back, adds it to `rolled_back`, and
-    /// returns `None`. The batch then goes on.
+    /// Applies an event in a savepoint. If one of its effects fails, it rolls the event back, adds
+    /// it to `rolled_back`, and returns `None`. The batch then goes on.
     ///
     /// It returns an error, which ends the whole transaction, if:
     ///
     /// - the effect timed out or was preempted, or the error does not blame a single event
-    /// - the event made the loader lock something, because a rollback would release locks that the snapshot relies on
+    /// - the event made the loader lock something, because a rollback would release locks that the
+    ///   snapshot relies on
     /// - the rollback fails, because the database has aborted the whole transaction
     pub(super) async fn apply_in_savepoint(
         &mut self,

@@ -1,11 +1,13 @@
-//! Corrects a row when a new event shows that two others with the same timestamp were applied in the wrong order.
+//! Corrects a row when a new event shows that two others with the same timestamp were applied in
+//! the wrong order.
 //!
-//! Some providers say in each update which values it replaced, as Stripe does in `previous_attributes`. That orders events with
-//! the same time, but only once the events between them have arrived.
+//! Some providers say in each update which values it replaced, as Stripe does in
+//! `previous_attributes`. That orders events with the same time, but only once the events between
+//! them have arrived.
 //!
-//! Example: within one second, a name is set to Ada, changed to Bea, and changed to Cy. "Bea to Cy" arrives first, then "Ada",
-//! and the tie lets Ada stay in the row. Now "Ada to Bea" arrives and links the two. "Bea to Cy" is a successor, and its row is
-//! written again, so the name ends as Cy.
+//! Example: within one second, a name is set to Ada, changed to Bea, and changed to Cy. "Bea to Cy"
+//! arrives first, then "Ada", and the tie lets Ada stay in the row. Now "Ada to Bea" arrives and
+//! links the two. "Bea to Cy" is a successor, and its row is written again, so the name ends as Cy.
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
@@ -19,10 +21,12 @@ use crate::apply::prepare::prepare_stored;
 use crate::apply::write::{EventEffect, WriteStep, steps};
 
 impl Batch<'_> {
-    /// Writes the rows of a finished event again, as far as it is newer than their origins. Its other effects are not repeated.
+    /// Writes the rows of a finished event again, as far as it is newer than their origins.
+    /// Its other effects are not repeated.
     ///
-    /// `index` is the event of this batch that has shown the true order, and is blamed for a failure. Returns whether there was
-    /// anything to write. That is `false` if the successor's body is gone, or the successor cannot be applied any more.
+    /// `index` is the event of this batch that has shown the true order, and is blamed for a
+    /// failure. Returns whether there was anything to write. That is `false` if the successor's
+    /// body is gone, or the successor cannot be applied any more.
     pub(super) async fn write_again(
         &mut self,
         conn: &mut Conn<'_>,
@@ -36,11 +40,13 @@ impl Batch<'_> {
             return Ok(false);
         };
 
-        // The successor's writes come after the buffered ones, and may change guarded values that were read ahead.
+        // The successor's writes come after the buffered ones, and may change guarded values that
+        // were read ahead.
         self.writes.flush(conn).await?;
         self.loader.guarded_ahead.clear();
 
-        // Today's revision may give the successor another entity, but its order is stored with the current event's entity.
+        // Today's revision may give the successor another entity, but its order is stored with the
+        // current event's entity.
         let mut event = EventWithValues::of(conn, self.loader.sources.tables(), &stored).await?;
         event.for_order.entity.clone_from(&current.for_order.entity);
         event.for_order.needs_sort_key = false;

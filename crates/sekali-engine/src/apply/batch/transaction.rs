@@ -1,27 +1,35 @@
-//! The apply transaction: the effects, entity positions, attempt rows and inbox statuses of a batch commit together.
+//! The apply transaction: the effects, entity positions, attempt rows and inbox statuses of a batch
+//! commit together.
 //!
-//! Entities and shared rows are locked first, in key order. Each event is then compared with its entity's state after the previous
-//! event. On a networked database, the writes of independent events share a round trip.
+//! Entities and shared rows are locked first, in key order. Each event is then compared with its
+//! entity's state after the previous event. On a networked database, the writes of independent
+//! events share a round trip.
 //!
 //! # If one event fails
 //!
-//! If an effect fails, [`Apply`] returns the error, and the whole transaction is rolled back. The worker then runs the events again,
-//! usually with [`BatchOptions::uses_savepoints`]. This time only the faulty event is rolled back, and the others commit. It is
-//! returned in [`BatchResult::rolled_back`], and the worker schedules its retry or makes it a dead letter in another transaction.
-//! If savepoints cannot help, as after a timeout, the worker runs each event that may be at fault alone.
+//! If an effect fails, [`Apply`] returns the error, and the whole transaction is rolled back. The
+//! worker then runs the events again, usually with [`BatchOptions::uses_savepoints`]. This time
+//! only the faulty event is rolled back, and the others commit. It is returned in
+//! [`BatchResult::rolled_back`], and the worker schedules its retry or makes it a dead letter in
+//! another transaction. If savepoints cannot help, as after a timeout, the worker runs each event
+//! that may be at fault alone.
 //!
-//! A write that misses a row which it needs is such a failure too, but its event then waits for the row.
+//! A write that misses a row which it needs is such a failure too, but its event then waits for the
+//! row.
 //!
-//! An event causes no rollback if it is stopped before its first write, because it waits for an earlier version, or has a value
-//! that its column cannot store. Its status, `received` or `dead_letter`, commits with the others.
+//! An event causes no rollback if it is stopped before its first write, because it waits for an
+//! earlier version, or has a value that its column cannot store. Its status, `received` or
+//! `dead_letter`, commits with the others.
 //!
 //! # Limits
 //!
-//! A transaction has at most `Limits::apply_len` events. It starts no further event once [`Apply::budget`] or
-//! [`Apply::effects_budget`] is used up, and commits those that it has. The first event always runs. The rest stay leased.
+//! A transaction has at most `Limits::apply_len` events. It starts no further event once
+//! [`Apply::budget`] or [`Apply::effects_budget`] is used up, and commits those that it has. The
+//! first event always runs. The rest stay leased.
 //!
-//! SQLite has one writer, so deliveries wait for the end of an apply transaction. The budget there is `Limits::apply_budget`,
-//! 20 ms by default. A statement that takes longer than that while deliveries wait is interrupted, and its event is retried.
+//! SQLite has one writer, so deliveries wait for the end of an apply transaction. The budget there
+//! is `Limits::apply_budget`, 20 ms by default. A statement that takes longer than that while
+//! deliveries wait is interrupted, and its event is retried.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -80,10 +88,11 @@ pub(crate) struct Apply {
 
 /// The result of a committed transaction.
 pub(crate) struct BatchResult {
-    /// The events whose new status is committed, in order: applied events, dead letters, and events that the order makes wait.
-    /// Events beyond the budget are neither here nor in `rolled_back`.
+    /// The events whose new status is committed, in order: applied events, dead letters, and events
+    /// that the order makes wait. Events beyond the budget are neither here nor in `rolled_back`.
     pub(crate) done: Vec<EventOutcome>,
-    /// The events that failed in their savepoints. They are still leased, and their failures are not recorded yet.
+    /// The events that failed in their savepoints.
+    /// They are still leased, and their failures are not recorded yet.
     pub(crate) rolled_back: Vec<RolledBack>,
     /// The answers for synchronous senders, by `seq`.
     pub(crate) answers: Vec<(i64, StoredAnswer)>,
@@ -109,7 +118,8 @@ pub(crate) struct HandedChunk {
 }
 
 impl Transaction for Apply {
-    /// `None` if the transaction has only stored the owner of a table, and applied no event. The caller has to run it again.
+    /// `None` if the transaction has only stored the owner of a table, and applied no event.
+    /// The caller has to run it again.
     type Output = Option<BatchResult>;
     const STEP: &'static str = APPLY_STEP;
 
@@ -119,7 +129,8 @@ impl Transaction for Apply {
     }
 
     fn statement_timeout(&self) -> Duration {
-        // The margin lets Sekali's own statements wait for a lock, however short the effects' limit is.
+        // The margin lets Sekali's own statements wait for a lock, however short the effects' limit
+        // is.
         self.longest_effect + OWN_STATEMENTS_TIMEOUT / 2
     }
 
@@ -146,7 +157,8 @@ impl Transaction for Apply {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let batch_events = &self.events[self.range.clone()];
 
-        // Values are converted by cached column types. `confirm` below checks that those were still right.
+        // Values are converted by cached column types.
+        // `confirm` below checks that those were still right.
         let table_watch = &self.schema_checks.tables;
         let tables = self.schema_checks.tables_of(batch_events);
         let changes_at_start = table_watch.begin(conn, &tables).await.step(Self::STEP)?;
@@ -157,8 +169,9 @@ impl Transaction for Apply {
         }
         let order_events: Vec<_> = events.iter().map(|event| &event.for_order).collect();
 
-        // The first event that ever writes a table decides who owns its rows. Other writers of the table wait until that is
-        // committed, so it is committed at once, before any slow effect. SQLite has no other writers to hold up.
+        // The first event that ever writes a table decides who owns its rows. Other writers of the
+        // table wait until that is committed, so it is committed at once, before any slow effect.
+        // SQLite has no other writers to hold up.
         let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now_ms);
         if !conn.is_local() && loader.claim_owners(conn, &order_events).await? {
             return Ok(None);
@@ -178,7 +191,8 @@ impl Transaction for Apply {
         }
         batch.flush(conn).await?;
 
-        // If one of the tables was altered meanwhile, this fails, and the transaction runs again with the new types.
+        // If one of the tables was altered meanwhile, this fails, and the transaction runs again
+        // with the new types.
         table_watch
             .confirm(conn, &tables, changes_at_start)
             .await
@@ -190,7 +204,8 @@ impl Transaction for Apply {
 impl Apply {
     /// Writes to Sekali's own tables what a batch has done, after its effects have run.
     ///
-    /// Fails with [`Error::LostLease`] if another worker has taken over one of the events. The effects are then rolled back too.
+    /// Fails with [`Error::LostLease`] if another worker has taken over one of the events.
+    /// The effects are then rolled back too.
     async fn write_results(
         &self,
         conn: &mut Conn<'_>,
@@ -213,8 +228,9 @@ impl Apply {
             .await
             .map_err(blame_refused_message)?;
 
-        // If this process's relay can take a chunk of messages, the chunk is stored under the relay's lease, and handed over
-        // in memory after the commit. Any other chunk is queued for a relay to claim.
+        // If this process's relay can take a chunk of messages, the chunk is stored under the
+        // relay's lease, and handed over in memory after the commit. Any other chunk is queued for
+        // a relay to claim.
         let mut queued = Vec::new();
         let mut reserved = Vec::new();
         for chunk in std::mem::take(&mut written.chunks) {
@@ -282,10 +298,11 @@ impl Apply {
     }
 }
 
-/// Turns an outbox row that the database refused into a failure of all events of the batch. Other errors are returned unchanged.
+/// Turns an outbox row that the database refused into a failure of all events of the batch.
+/// Other errors are returned unchanged.
 ///
-/// After an error of the store, the same batch would be retried forever. After this failure, the worker runs each event alone,
-/// so only the event with that message fails.
+/// After an error of the store, the same batch would be retried forever.
+/// After this failure, the worker runs each event alone, so only the event with that message fails.
 fn blame_refused_message(error: Error) -> Error {
     match error {
         Error::Store { source, .. }

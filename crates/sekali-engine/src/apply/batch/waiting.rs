@@ -1,7 +1,9 @@
-//! Stores with each row's order which events wait to write it, so that an event that creates the row can take their values.
+//! Stores with each row's order which events wait to write it, so that an event that creates the
+//! row can take their values.
 //!
-//! Example: a table requires `name` and `email`. An upsert with only a name cannot create the row, so it waits, and is noted here.
-//! An upsert with only an email arrives. It finds the note, and creates the row with both values.
+//! Example: a table requires `name` and `email`. An upsert with only a name cannot create the row,
+//! so it waits, and is noted here. An upsert with only an email arrives. It finds the note, and
+//! creates the row with both values.
 
 use std::time::Duration;
 
@@ -25,7 +27,8 @@ pub(crate) struct NoteWaiting {
 }
 
 impl NoteWaiting {
-    /// Returns whether another event may lack a value that one of these events has. If not, the transaction need not run.
+    /// Returns whether another event may lack a value that one of these events has.
+    /// If not, the transaction need not run.
     pub(crate) fn is_useful(&self) -> bool {
         self.indexes
             .iter()
@@ -33,7 +36,8 @@ impl NoteWaiting {
             .any(|(_, plan)| self.has_values(plan.as_ref().ok()))
     }
 
-    /// Returns whether a plan writes values to a table in which an upsert may have only some of a row's values.
+    /// Returns whether a plan writes values to a table in which an upsert may have only some of a
+    /// row's values.
     fn has_values(&self, plan: Option<&EffectPlan>) -> bool {
         let Some(row) = plan.and_then(EffectPlan::row) else {
             return false;
@@ -59,7 +63,8 @@ impl Transaction for NoteWaiting {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now_ms);
 
-        // Keep only the plans whose values another event could use. The plans of `event` and `matched` have the same order.
+        // Keep only the plans whose values another event could use.
+        // The plans of `event` and `matched` have the same order.
         let mut events = Vec::with_capacity(self.indexes.len());
         for index in &self.indexes {
             let matched = &self.events[*index];

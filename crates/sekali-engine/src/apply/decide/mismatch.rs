@@ -1,6 +1,8 @@
-//! Detects an event that lacks what its source's effects read, although no effect fails. It does no I/O.
+//! Detects an event that lacks what its source's effects read, although no effect fails.
+//! It does no I/O.
 //!
-//! Such an event would look like any other that was processed. So its status gets a [`Detail`], by which operators can find it.
+//! Such an event would look like any other that was processed.
+//! So its status gets a [`Detail`], by which operators can find it.
 
 use sekali_model::headers;
 use sekali_model::reason::Detail;
@@ -12,7 +14,8 @@ use crate::apply::prepare::MatchedEvent;
 /// A body without a type and an entity is a ping if it has at most this many values.
 const MAX_PING_VALUES: usize = 6;
 
-/// Returns how an event fails to match its source's effects, or `None` if it matches. Imported objects are not checked.
+/// Returns how an event fails to match its source's effects, or `None` if it matches.
+/// Imported objects are not checked.
 pub(super) fn mismatch(matched: &MatchedEvent) -> Option<Detail> {
     if matched.event.position.is_import() {
         return None;
@@ -44,7 +47,8 @@ pub(super) fn mismatch(matched: &MatchedEvent) -> Option<Detail> {
     })
 }
 
-/// Returns whether no effect handles an event only because its type is not in the field that the source's mapping reads.
+/// Returns whether no effect handles an event only because its type is not in the field that the
+/// source's mapping reads.
 fn is_unknown_form(matched: &MatchedEvent) -> bool {
     let source = &matched.source;
     let event = &matched.event;
@@ -56,7 +60,8 @@ fn is_unknown_form(matched: &MatchedEvent) -> bool {
         return false;
     }
 
-    // No type was found at all. That is only expected of a ping, which has no entity and a small body.
+    // No type was found at all. That is only expected of a ping, which has no entity and a small
+    // body.
     let has_entity = !event.entity_id.is_empty();
     if event.event_type == "unknown" {
         return has_entity
@@ -68,9 +73,10 @@ fn is_unknown_form(matched: &MatchedEvent) -> bool {
             });
     }
 
-    // A provider may report payments in a second form, such as SNAP BI, which has other types too. An event of a type that the
-    // user merely does not want has the usual form. So the form is unknown if the usual field for the type is absent, and so is
-    // every field that the effects read of a payment.
+    // A provider may report payments in a second form, such as SNAP BI, which has other types too.
+    // An event of a type that the user merely does not want has the usual form. So the form is
+    // unknown if the usual field for the type is absent, and so is every field that the effects
+    // read of a payment.
     let [ValueSource::Literal(only_entity_type)] = &mapping.entity_type[..] else {
         return false;
     };

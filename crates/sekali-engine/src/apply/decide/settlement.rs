@@ -1,4 +1,5 @@
-//! Turns the decision about an event into its status update, its answer and its attempt rows. It does no I/O.
+//! Turns the decision about an event into its status update, its answer and its attempt rows.
+//! It does no I/O.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, StatusUpdate};
 
 /// Returns the status of an event whose effects have run.
 ///
-/// If the source's application refused the forward, the status is `processed` with the reason `message_refused`. Otherwise the
-/// decisions about the effects determine it.
+/// If the source's application refused the forward, the status is `processed` with the reason
+/// `message_refused`. Otherwise the decisions about the effects determine it.
 pub(crate) fn status_update(
     matched: &MatchedEvent,
     effects: &[EffectDecision<'_>],
@@ -49,7 +50,8 @@ pub(crate) fn status_update(
     update
 }
 
-/// Returns the detail code of an event whose effects have run. There is room for one, so work that was left undone comes first.
+/// Returns the detail code of an event whose effects have run.
+/// There is room for one, so work that was left undone comes first.
 fn detail(matched: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<Detail> {
     if let Some(Exclusion::Environment(Environment::Live)) = matched.excluded {
         return Some(Detail::LiveIgnored);
@@ -60,7 +62,8 @@ fn detail(matched: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<Deta
     forward_detail(matched).or_else(|| mismatch(matched))
 }
 
-/// Joins the notes of an event's handlers, its exclusion and its effects into one message. Returns `None` if there is no note.
+/// Joins the notes of an event's handlers, its exclusion and its effects into one message.
+/// Returns `None` if there is no note.
 fn notes(matched: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<String> {
     let handled = matched.handled.iter().map(|answer| answer.summary.clone());
     let excluded = matched.excluded.as_ref().map(|exclusion| match exclusion {
@@ -89,7 +92,8 @@ fn forward_detail(matched: &MatchedEvent) -> Option<Detail> {
         };
     }
 
-    // The event was forwarded, and also has messages for handlers. If no handler wants those, it would seem to have done nothing.
+    // The event was forwarded, and also has messages for handlers.
+    // If no handler wants those, it would seem to have done nothing.
     let is_for_app = |(index, _): &(usize, _)| matched.source.effects[*index].is_for_app();
     let is_accepted = matched
         .answer
@@ -102,10 +106,11 @@ fn forward_detail(matched: &MatchedEvent) -> Option<Detail> {
     }
 }
 
-/// Returns the HTTP status with which the source's application refused the forwarded event, if it did.
+/// Returns the HTTP status with which the source's application refused the forwarded event, if it
+/// did.
 fn refused_status(matched: &MatchedEvent) -> Option<u16> {
-    // If the event also runs a Rust handler, it does not count as refused. The handler's answer is stored instead of the
-    // application's, and a redrive would repeat the handler.
+    // If the event also runs a Rust handler, it does not count as refused. The handler's answer is
+    // stored instead of the application's, and a redrive would repeat the handler.
     let has_handler = matched
         .plans
         .iter()
@@ -120,7 +125,8 @@ fn refused_status(matched: &MatchedEvent) -> Option<u16> {
     }
 }
 
-/// Returns the status of an event that waits until `until_ms`, unless another event wakes it. Waiting uses up no attempt.
+/// Returns the status of an event that waits until `until_ms`, unless another event wakes it.
+/// Waiting uses up no attempt.
 pub(crate) fn waiting(matched: &MatchedEvent, reason: Reason, until_ms: i64) -> StatusUpdate {
     StatusUpdate {
         status: Status::Received,
@@ -131,7 +137,8 @@ pub(crate) fn waiting(matched: &MatchedEvent, reason: Reason, until_ms: i64) -> 
     }
 }
 
-/// Returns the status of an event that cannot succeed. The event's private values are left out of the message.
+/// Returns the status of an event that cannot succeed.
+/// The event's private values are left out of the message.
 pub(crate) fn dead_letter(matched: &MatchedEvent, failure: &Failure) -> StatusUpdate {
     StatusUpdate {
         status: Status::DeadLetter,
@@ -143,7 +150,8 @@ pub(crate) fn dead_letter(matched: &MatchedEvent, failure: &Failure) -> StatusUp
     }
 }
 
-/// Returns the status of a dead letter whose effect needs a table that the database role may not use.
+/// Returns the status of a dead letter whose effect needs a table that the database role may not
+/// use.
 pub(crate) fn lacks_grant(matched: &MatchedEvent, message: String) -> StatusUpdate {
     StatusUpdate {
         status: Status::DeadLetter,
@@ -201,12 +209,13 @@ fn saturating_i64(number: u128) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Builds the row of this attempt. If the event was taken over from another worker, it first builds the row of that worker's
-/// attempt, which ended with an expired lease.
+/// Builds the row of this attempt. If the event was taken over from another worker, it first builds
+/// the row of that worker's attempt, which ended with an expired lease.
 ///
 /// Waiting does not count as an attempt, and gets a row only when a wait begins.
 ///
-/// Example: an event waits for an earlier version at three claims, and is applied at the fourth. It gets two rows.
+/// Example: an event waits for an earlier version at three claims, and is applied at the fourth.
+/// It gets two rows.
 pub(crate) fn attempt_rows(
     matched: &MatchedEvent,
     update: &StatusUpdate,

@@ -1,7 +1,7 @@
 //! Reads from Sekali's own tables the facts that `sekali_order` finds missing.
 //!
-//! That crate does no I/O. It answers a question from the snapshot, or names the facts that the snapshot lacks.
-//! [`SnapshotLoader::ask`] loads those and asks again, until it gets an answer.
+//! That crate does no I/O. It answers a question from the snapshot, or names the facts that the
+//! snapshot lacks. [`SnapshotLoader::ask`] loads those and asks again, until it gets an answer.
 
 use foldhash::HashSet;
 use sekali_db::error::{Result, StepContext as _};
@@ -24,7 +24,8 @@ use crate::store::{
 impl<'s> SnapshotLoader<'s> {
     /// Locks all that a batch is likely to need, with a fixed number of statements.
     ///
-    /// Entities are locked first, and then the entries of shared rows and lists. The fixed order avoids deadlocks.
+    /// Entities are locked first, and then the entries of shared rows and lists.
+    /// The fixed order avoids deadlocks.
     pub(crate) async fn lock_batch(
         &mut self,
         conn: &mut Conn<'_>,
@@ -32,11 +33,13 @@ impl<'s> SnapshotLoader<'s> {
     ) -> Result<()> {
         let shared_rows = self.lock_named(conn, events).await?;
 
-        // A list may delete its rows, and a row may belong to lists. The entries that were just read name those.
+        // A list may delete its rows, and a row may belong to lists.
+        // The entries that were just read name those.
         let (members, lists) = self.snapshot.related_rows_and_lists();
         self.lock(conn, &members, &lists).await?;
 
-        // If only a shared row's owner knows some of the row's origins, they move into the row's entry.
+        // If only a shared row's owner knows some of the row's origins, they move into the row's
+        // entry.
         for id in &shared_rows {
             if self.snapshot.owner_of(id).is_some()
                 && let Some(changes) = self.ask(conn, |snapshot| snapshot.adopt(id)).await?
@@ -47,7 +50,8 @@ impl<'s> SnapshotLoader<'s> {
         Ok(())
     }
 
-    /// Locks the entities, rows and lists that the events themselves name. Returns the shared rows among them.
+    /// Locks the entities, rows and lists that the events themselves name.
+    /// Returns the shared rows among them.
     pub(crate) async fn lock_named(
         &mut self,
         conn: &mut Conn<'_>,
@@ -62,7 +66,8 @@ impl<'s> SnapshotLoader<'s> {
             .collect();
         self.lock_entities(conn, entities, &locks.rows).await?;
 
-        // Only a locked entity shows whether its own rows have become shared. Those need their entries locked too.
+        // Only a locked entity shows whether its own rows have become shared.
+        // Those need their entries locked too.
         locks.add_shared(&self.snapshot);
         self.lock_entries(conn, &locks.rows, &locks.lists).await?;
         Ok(locks.rows)
@@ -82,7 +87,8 @@ impl<'s> SnapshotLoader<'s> {
     ///
     /// # Panics
     ///
-    /// If the question needs a fact from the user's tables. Only the decision of an event's plans does.
+    /// If the question needs a fact from the user's tables.
+    /// Only the decision of an event's plans does.
     pub async fn ask<T>(
         &mut self,
         conn: &mut Conn<'_>,
@@ -108,8 +114,9 @@ impl<'s> SnapshotLoader<'s> {
         self.past.clear();
     }
 
-    /// Loads the missing facts that are in Sekali's tables. Returns the facts that have to be read from the user's tables, each
-    /// with the index of the plan that needs it. Fails if the order could not decode an entity's stored state.
+    /// Loads the missing facts that are in Sekali's tables. Returns the facts that have to be read
+    /// from the user's tables, each with the index of the plan that needs it. Fails if the order
+    /// could not decode an entity's stored state.
     pub(crate) async fn load(
         &mut self,
         conn: &mut Conn<'_>,
@@ -216,7 +223,8 @@ impl<'s> SnapshotLoader<'s> {
         Ok(parents)
     }
 
-    /// Reads what the order needs to know of a stored event's payload. Returns `None` if the event or its source is gone.
+    /// Reads what the order needs to know of a stored event's payload.
+    /// Returns `None` if the event or its source is gone.
     async fn payload(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PayloadFacts>> {
         let event = find_event(conn, seq).await?;
         Ok(event.and_then(|event| Some(self.sources.get(&event.source)?.mapping.payload(event))))
@@ -224,7 +232,8 @@ impl<'s> SnapshotLoader<'s> {
 
     /// Returns the names of the effects that ran for a stored event.
     ///
-    /// Returns `None` if that is not known: the attempts name no effect, as after pruning, or the source has lost one of the names.
+    /// Returns `None` if that is not known: the attempts name no effect, as after pruning, or the
+    /// source has lost one of the names.
     async fn effects_that_ran(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<String>>> {
         let entity = find_entity(conn, seq).await?;
         let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {
@@ -238,9 +247,11 @@ impl<'s> SnapshotLoader<'s> {
         Ok(if is_known { Some(names) } else { None })
     }
 
-    /// Describes the rows that a stored event writes under the current configuration. Returns `None` if the event cannot be read.
+    /// Describes the rows that a stored event writes under the current configuration.
+    /// Returns `None` if the event cannot be read.
     ///
-    /// The order never sees values, so the loader keeps them, in case the decision takes a column from this event.
+    /// The order never sees values, so the loader keeps them, in case the decision takes a column
+    /// from this event.
     async fn past_event(&mut self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PastEvent<'s>>> {
         let entity = find_entity(conn, seq).await?;
         let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {

@@ -1,8 +1,9 @@
 //! Locks rows of the user's tables, and reads their [guarded](sekali_order::Guard) columns.
 //!
-//! A guard keeps a value that the application wrote, such as SHIPPED, so the decision needs what the row really has. That must be
-//! read after the earlier events' writes, which would cost each event a flush. So a batch first reads all values that none of its
-//! earlier events can change, with one statement for each effect and column.
+//! A guard keeps a value that the application wrote, such as SHIPPED, so the decision needs what
+//! the row really has. That must be read after the earlier events' writes, which would cost each
+//! event a flush. So a batch first reads all values that none of its earlier events can change,
+//! with one statement for each effect and column.
 
 use foldhash::HashSet;
 use sekali_db::error::DbError;
@@ -14,11 +15,13 @@ use super::loader::SnapshotLoader;
 use super::lookups::{resolve, unresolved};
 use super::plans::EventWithValues;
 
-/// The plans of one effect whose guarded values can be read together, each as its event's index in the batch and the plan's index.
+/// The plans of one effect whose guarded values can be read together, each as its event's index in
+/// the batch and the plan's index.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;
 
 impl SnapshotLoader<'_> {
-    /// Locks the row that an effect writes with these cells, and reads its guarded columns. Returns `None` if it is absent.
+    /// Locks the row that an effect writes with these cells, and reads its guarded columns.
+    /// Returns `None` if it is absent.
     pub(super) async fn read_guarded(
         &self,
         conn: &mut Conn<'_>,
@@ -36,7 +39,8 @@ impl SnapshotLoader<'_> {
         Ok(rows.pop().flatten())
     }
 
-    /// Locks the rows of several plans and reads their guarded columns. It keeps the values until their events are decided.
+    /// Locks the rows of several plans and reads their guarded columns.
+    /// It keeps the values until their events are decided.
     pub(crate) async fn read_guarded_ahead(
         &mut self,
         conn: &mut Conn<'_>,
@@ -97,13 +101,14 @@ impl SnapshotLoader<'_> {
     }
 }
 
-/// Finds the plans whose guarded values can be read before the batch begins, and groups them by effect.
+/// Finds the plans whose guarded values can be read before the batch begins, and groups them by
+/// effect.
 ///
-/// Those are the plans whose row no earlier event of the batch can change. A group of one plan is left out, since reading it ahead
-/// saves no query.
+/// Those are the plans whose row no earlier event of the batch can change.
+/// A group of one plan is left out, since reading it ahead saves no query.
 ///
-/// Example: a batch has payments for the orders 1, 2 and 1. The rows of the first two events are read together. The third event
-/// reads its row later, after the first has written it.
+/// Example: a batch has payments for the orders 1, 2 and 1. The rows of the first two events are
+/// read together. The third event reads its row later, after the first has written it.
 pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans> {
     let has_guards = events
         .iter()

@@ -14,8 +14,8 @@ use crate::apply::prepare::MatchedEvent;
 use crate::store::origins::{self, ChangedOrigins};
 use crate::store::save_entities;
 
-/// How long new loaders reuse the table owners that an earlier one has read. An owner never changes, but grants do, and a database
-/// may be restored from a backup.
+/// How long new loaders reuse the table owners that an earlier one has read.
+/// An owner never changes, but grants do, and a database may be restored from a backup.
 const KEEP_OWNERS: Duration = Duration::from_secs(60);
 
 /// Fills the snapshot of one transaction.
@@ -25,19 +25,24 @@ pub struct SnapshotLoader<'s> {
     pub(crate) sources: &'s Sources,
     pub(super) now_ms: i64,
     pub(super) owners: OwnerCache,
-    /// Whether the transaction has claimed the owner of a table. Other writers of that table wait until this one commits.
+    /// Whether the transaction has claimed the owner of a table.
+    /// Other writers of that table wait until this one commits.
     pub(super) has_claimed: bool,
     /// The values of the stored events that the last decision has read, by `seq`.
     pub(super) past: HashMap<i64, (MatchedEvent, LookedUp)>,
-    /// The guarded values that were read for a whole batch, by the event's `seq` and the plan's index. `None` is an absent row.
+    /// The guarded values that were read for a whole batch, by the event's `seq` and the plan's
+    /// index. `None` is an absent row.
     pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Option<GuardedValues>>>,
-    /// How often the loader has taken locks. A rollback to a savepoint releases later locks, so it is safe only if this has not risen.
+    /// How often the loader has taken locks.
+    /// A rollback to a savepoint releases later locks, so it is safe only if this has not risen.
     pub(crate) lock_count: usize,
-    /// Whether the loader only reads what it would otherwise lock, and stores nothing. Decisions are then only predictions.
+    /// Whether the loader only reads what it would otherwise lock, and stores nothing.
+    /// Decisions are then only predictions.
     pub(crate) is_read_only: bool,
 }
 
-/// What the workers of one database know about its tables' owners, and when they began to collect it. Clones share it.
+/// What the workers of one database know about its tables' owners, and when they began to collect
+/// it. Clones share it.
 #[derive(Clone, Default)]
 pub struct OwnerCache(Arc<Mutex<Option<(Instant, TableOwners)>>>);
 
@@ -75,7 +80,8 @@ impl<'s> SnapshotLoader<'s> {
         &self.past[&seq].0
     }
 
-    /// Encodes the entries of the rows and lists that have changed. Returns none if the database role may not store them.
+    /// Encodes the entries of the rows and lists that have changed.
+    /// Returns none if the database role may not store them.
     pub(crate) fn changed(&self) -> Vec<ChangedOrigins> {
         match &self.snapshot.owners {
             Some(owners) if owners.is_stored => self.snapshot.entries.changed(),

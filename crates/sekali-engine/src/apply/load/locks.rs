@@ -1,7 +1,8 @@
 //! Locks entities, and then the entries of shared rows and lists, each in key order.
 //!
-//! An entry is a row of `webhook_origins`, which says which event gave each column of a user's row its value. No row of the user's
-//! tables is locked here. A read-only loader runs the same steps, but only reads.
+//! An entry is a row of `webhook_origins`, which says which event gave each column of a user's row
+//! its value. No row of the user's tables is locked here. A read-only loader runs the same steps,
+//! but only reads.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,7 +17,8 @@ use crate::store::origins::{lock_origins, mark_shared, read_origins};
 use crate::store::{lock_entities, undecodable};
 
 impl SnapshotLoader<'_> {
-    /// Locks rows and lists, unless they are locked already. The rows count as shared from then on, even if an entity owns them.
+    /// Locks rows and lists, unless they are locked already.
+    /// The rows count as shared from then on, even if an entity owns them.
     pub async fn lock(
         &mut self,
         conn: &mut Conn<'_>,
@@ -30,7 +32,8 @@ impl SnapshotLoader<'_> {
         self.lock_entries(conn, rows, lists).await
     }
 
-    /// Locks the entities `keys`, and the entities that own one of the `shared` rows. Each such owner is marked as having shared rows.
+    /// Locks the entities `keys`, and the entities that own one of the `shared` rows.
+    /// Each such owner is marked as having shared rows.
     pub async fn lock_entities(
         &mut self,
         conn: &mut Conn<'_>,
@@ -68,7 +71,8 @@ impl SnapshotLoader<'_> {
         Ok(())
     }
 
-    /// Locks and reads the entries of rows and lists. If the database role may not use their table, they count as never written.
+    /// Locks and reads the entries of rows and lists.
+    /// If the database role may not use their table, they count as never written.
     pub(crate) async fn lock_entries(
         &mut self,
         conn: &mut Conn<'_>,
@@ -101,7 +105,8 @@ impl SnapshotLoader<'_> {
         };
         add_entries(entries, wanted, stored)?;
 
-        // The list's entry may store the state of such a row too. Otherwise the row's entry is read, under the list's lock.
+        // The list's entry may store the state of such a row too.
+        // Otherwise the row's entry is read, under the list's lock.
         let unread = entries.add_rows_of_lists(rows);
         let stored = read_origins(conn, &Vec::from_iter(unread.keys())).await?;
         add_entries(entries, unread, stored)
@@ -169,7 +174,8 @@ impl SnapshotLoader<'_> {
     }
 }
 
-/// Decodes entries into the snapshot. `stored` has the JSON of those that were written before, by their index in `wanted`.
+/// Decodes entries into the snapshot.
+/// `stored` has the JSON of those that were written before, by their index in `wanted`.
 fn add_entries(
     entries: &mut LockedEntries,
     wanted: BTreeMap<EntryKey, UnreadEntry<'_>>,

@@ -1,7 +1,8 @@
 //! Runs lookups, and replaces values by what they find. Many rows share one query for each lookup.
 //!
-//! Example: an event has the provider's id `cus_1`, but `orders.customer_id` needs the key of the user's own table. The lookup
-//! finds the row of `customers` that has `cus_1`, and the order gets that row's key.
+//! Example: an event has the provider's id `cus_1`, but `orders.customer_id` needs the key of the
+//! user's own table. The lookup finds the row of `customers` that has `cus_1`, and the order gets
+//! that row's key.
 
 use std::sync::Arc;
 
@@ -38,7 +39,8 @@ pub(crate) fn unresolved(lookups: &ColumnLookups, cells: &[Cell]) -> Vec<Pending
 }
 
 impl PendingLookup {
-    /// Returns `None` if the cell needs no query, because it has no lookup, has no value, or is null.
+    /// Returns `None` if the cell needs no query, because it has no lookup, has no value, or is
+    /// null.
     pub(crate) fn of(
         index: usize,
         lookup: Option<&Arc<ColumnLookup>>,
@@ -56,7 +58,8 @@ impl PendingLookup {
         })
     }
 
-    /// Identifies the query: the lookup by its address, and the value. Equal keys have equal results.
+    /// Identifies the query: the lookup by its address, and the value.
+    /// Equal keys have equal results.
     fn key(&self) -> (usize, &Cell) {
         (Arc::as_ptr(&self.lookup).addr(), &self.value)
     }
@@ -70,11 +73,13 @@ impl PendingLookup {
     }
 }
 
-/// The values that some lookups have found, by [`PendingLookup::key`]. A lookup that found no row has no entry.
+/// The values that some lookups have found, by [`PendingLookup::key`].
+/// A lookup that found no row has no entry.
 pub(crate) struct LookupResults<'u>(HashMap<(usize, &'u Cell), Cell>);
 
 impl<'u> LookupResults<'u> {
-    /// Runs the lookups. The inner error names a value that cannot be converted to the type of the column that it is compared with.
+    /// Runs the lookups. The inner error names a value that cannot be converted to the type of the
+    /// column that it is compared with.
     pub(crate) async fn of(
         conn: &mut Conn<'_>,
         all: Vec<&'u PendingLookup>,
@@ -118,7 +123,8 @@ impl<'u> LookupResults<'u> {
         self.0.get(&pending.key())
     }
 
-    /// Returns a copy of the cells with the values that were found. The error is the first lookup whose row is absent.
+    /// Returns a copy of the cells with the values that were found.
+    /// The error is the first lookup whose row is absent.
     pub(crate) fn fill(
         &self,
         cells: &[Cell],

@@ -1,8 +1,10 @@
-//! Finds out who owns the rows of each table, and whether the database role may store the order of rows at all.
+//! Finds out who owns the rows of each table, and whether the database role may store the order of
+//! rows at all.
 //!
-//! A row that is keyed by the id of the one entity that writes it is that entity's own row. Its origins are stored with the entity,
-//! which is locked and written anyway. The first event that writes a table shows which kind of entity, or which list, owns its
-//! rows. That answer is stored in `webhook_row_owners`, and never changes. Both facts are cached between transactions.
+//! A row that is keyed by the id of the one entity that writes it is that entity's own row. Its
+//! origins are stored with the entity, which is locked and written anyway. The first event that
+//! writes a table shows which kind of entity, or which list, owns its rows. That answer is stored
+//! in `webhook_row_owners`, and never changes. Both facts are cached between transactions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ use crate::store::origins::{claim_owner, may_order_rows, read_owner};
 use crate::store::undecodable;
 
 impl SnapshotLoader<'_> {
-    /// Returns the owners that are known. If the loader has started without a cache, this first checks the role's grants.
+    /// Returns the owners that are known.
+    /// If the loader has started without a cache, this first checks the role's grants.
     pub(super) async fn table_owners(&mut self, conn: &mut Conn<'_>) -> Result<&mut TableOwners> {
         Ok(match &mut self.snapshot.owners {
             Some(known) => known,
@@ -33,7 +36,8 @@ impl SnapshotLoader<'_> {
         })
     }
 
-    /// Reads the owner of the rows with this shape of key, unless it is known. Returns `true` if no write has decided on one yet.
+    /// Reads the owner of the rows with this shape of key, unless it is known.
+    /// Returns `true` if no write has decided on one yet.
     async fn read_owner(&mut self, conn: &mut Conn<'_>, shape: &Arc<KeyShape>) -> Result<bool> {
         let known = self.table_owners(conn).await?;
         if !known.is_stored || known.by_key.contains_key(shape) {
@@ -63,7 +67,8 @@ impl SnapshotLoader<'_> {
         Ok(self.snapshot.owner_of(id))
     }
 
-    /// Decides from a write who owns the rows of its table, and stores that, unless it is decided already.
+    /// Decides from a write who owns the rows of its table, and stores that, unless it is decided
+    /// already.
     ///
     /// `writer` is the entity and the effect's key, if that entity may own the row.
     pub async fn claim(
@@ -89,7 +94,8 @@ impl SnapshotLoader<'_> {
         };
         let owner = decode(&key, stored)?;
 
-        // This transaction may yet be rolled back, so the owner goes into its snapshot only, and not into the cache.
+        // This transaction may yet be rolled back, so the owner goes into its snapshot only, and
+        // not into the cache.
         self.table_owners(conn)
             .await?
             .by_key
@@ -98,7 +104,8 @@ impl SnapshotLoader<'_> {
         Ok(())
     }
 
-    /// Stores the owner of each table that a batch is the first to write. Returns whether this transaction has claimed any.
+    /// Stores the owner of each table that a batch is the first to write.
+    /// Returns whether this transaction has claimed any.
     pub(crate) async fn claim_owners(
         &mut self,
         conn: &mut Conn<'_>,

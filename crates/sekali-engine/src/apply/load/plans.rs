@@ -1,7 +1,8 @@
-//! Describes an event's plans in the terms of `sekali_order`: which rows they name, and which columns they have values for.
+//! Describes an event's plans in the terms of `sekali_order`: which rows they name, and which
+//! columns they have values for.
 //!
-//! A row is named by its key in one canonical spelling, which depends on the types of the key columns. Those types may have to be
-//! read from the database. No lookup is run here.
+//! A row is named by its key in one canonical spelling, which depends on the types of the key
+//! columns. Those types may have to be read from the database. No lookup is run here.
 
 use std::collections::BTreeMap;
 
@@ -50,14 +51,16 @@ impl<'e> EventWithValues<'e> {
         })
     }
 
-    /// Returns the effect and the cells of a plan's row. `element` selects a row of a list, and is 0 for any other plan.
+    /// Returns the effect and the cells of a plan's row.
+    /// `element` selects a row of a list, and is 0 for any other plan.
     pub(crate) fn row(&self, index: usize, element: usize) -> Option<(&'e RowEffect, &'e [Cell])> {
         let shape = self.for_order.plans[index].key()?.shape;
         self.matched.plan(index)?.row_values(shape, element)
     }
 }
 
-/// Describes an event to the order. The result borrows from `source`, which is the event's source, and so can outlive `matched`.
+/// Describes an event to the order.
+/// The result borrows from `source`, which is the event's source, and so can outlive `matched`.
 pub(super) async fn describe<'s>(
     conn: &mut Conn<'_>,
     tables: &'s WrittenTables,
@@ -92,7 +95,8 @@ pub(super) async fn describe<'s>(
     Ok((event, describer.looked_up))
 }
 
-/// Describes the plans of one event. Most methods take an effect and its planned values, which are `None` if planning failed.
+/// Describes the plans of one event.
+/// Most methods take an effect and its planned values, which are `None` if planning failed.
 struct PlanDescriber<'p, 'c, 's> {
     conn: &'p mut Conn<'c>,
     tables: &'s WrittenTables,
@@ -147,7 +151,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
             });
         };
 
-        // A delete has no values, but it affects every ordered column that an effect of the table writes.
+        // A delete has no values, but it affects every ordered column that an effect of the table
+        // writes.
         let mut values = self.values(effect, &planned.cells).await?;
         if effect.change() == RowChange::Delete {
             let mapped = table.widened(effect).columns().others.iter();
@@ -227,7 +232,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         Ok(values)
     }
 
-    /// Describes the cells that are looked up. `column` maps a cell's index to its name, and to whether it may be null.
+    /// Describes the cells that are looked up.
+    /// `column` maps a cell's index to its name, and to whether it may be null.
     async fn lookups(
         &mut self,
         lookups: &'s ColumnLookups,
@@ -264,7 +270,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
             .await
     }
 
-    /// Identifies the row that statements or a transition name, if its table has an order. `cells` is empty if they name none.
+    /// Identifies the row that statements or a transition name, if its table has an order.
+    /// `cells` is empty if they name none.
     async fn named_row(&mut self, key: &RowKey, cells: &[Cell]) -> Result<Option<RowId>, DbError> {
         if cells.is_empty() || self.tables.get(&key.shape.table).is_none() {
             return Ok(None);
@@ -322,7 +329,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         Ok(plan)
     }
 
-    /// Describes how to find the row of a list's parent. `spelled` has the canonical spelling of each of the parent's `cells`.
+    /// Describes how to find the row of a list's parent.
+    /// `spelled` has the canonical spelling of each of the parent's `cells`.
     async fn parent(
         &mut self,
         effect: &'s ListEffect,
@@ -370,7 +378,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         let are_changes_known = effect.all().iter().all(|sql| sql.changes().is_some())
             && effect.changes().next().is_some();
 
-        // If the effect is one statement that makes one update, this is the number of columns that it sets.
+        // If the effect is one statement that makes one update, this is the number of columns that
+        // it sets.
         let only_sets = if let [statement] = effect.all()
             && let Some([change]) = statement.changes()
             && let ChangeKind::Update(columns) = &change.kind
@@ -428,9 +437,11 @@ impl<'s> PlanDescriber<'_, '_, 's> {
     }
 }
 
-/// Checks that each element of a list names a row. Two elements with the same key must be equal, or one of them would be lost.
+/// Checks that each element of a list names a row.
+/// Two elements with the same key must be equal, or one of them would be lost.
 ///
-/// Example: an order's items are keyed by `sku`, and the same `sku` appears with the quantities 1 and 2. The list is refused.
+/// Example: an order's items are keyed by `sku`, and the same `sku` appears with the quantities 1
+/// and 2. The list is refused.
 fn check_keys(
     name: &str,
     list: &PlannedList,

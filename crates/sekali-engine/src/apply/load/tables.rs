@@ -1,6 +1,7 @@
 //! Reads from the user's tables the facts that a decision finds missing.
 //!
-//! `DbError::Gone` is returned if the order asks about something that the event's plans do not have.
+//! `DbError::Gone` is returned if the order asks about something that the event's plans do not
+//! have.
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, RowFinder};
@@ -75,8 +76,9 @@ impl<'s> SnapshotLoader<'s> {
         Ok(())
     }
 
-    /// Returns for each of the rows whether its lookup finds it. The lookup is the event's, or that of a stored event that the
-    /// decision has read. The inner error names a value that cannot be converted to its column's type.
+    /// Returns for each of the rows whether its lookup finds it. The lookup is the event's, or that
+    /// of a stored event that the decision has read. The inner error names a value that cannot be
+    /// converted to its column's type.
     async fn find(
         &self,
         conn: &mut Conn<'_>,
@@ -107,7 +109,8 @@ impl<'s> SnapshotLoader<'s> {
         }))
     }
 
-    /// Lists the rows that the user's table has for a list. Its parent is the row `parent`, or else the one that `plan` names.
+    /// Lists the rows that the user's table has for a list.
+    /// Its parent is the row `parent`, or else the one that `plan` names.
     async fn children(
         &self,
         conn: &mut Conn<'_>,
@@ -157,7 +160,8 @@ impl<'s> SnapshotLoader<'s> {
     }
 }
 
-/// Returns whether the row that an effect writes with these cells exists. It does not if a lookup of its key fails.
+/// Returns whether the row that an effect writes with these cells exists.
+/// It does not if a lookup of its key fails.
 async fn exists(
     conn: &mut Conn<'_>,
     effect: &RowEffect,
@@ -183,7 +187,8 @@ async fn parent_exists(
     has_row(conn, &finder, &list.parent, time_offset).await
 }
 
-/// Returns whether a finder finds a row. A key that cannot be converted to its columns' types finds none.
+/// Returns whether a finder finds a row.
+/// A key that cannot be converted to its columns' types finds none.
 async fn has_row(
     conn: &mut Conn<'_>,
     finder: &RowFinder,
@@ -216,7 +221,8 @@ pub(crate) async fn resolved_key(
     .await
 }
 
-/// Locks the row that holds a machine's state, and reads the state. That is `None` if there is no such row.
+/// Locks the row that holds a machine's state, and reads the state.
+/// That is `None` if there is no such row.
 ///
 /// The inner error names a value that cannot be converted to its column's type.
 async fn read_state(

@@ -1,11 +1,15 @@
-//! Keeps events from queueing up behind locks that only a try can find: those on rows, and on tables behind triggers.
+//! Keeps events from queueing up behind locks that only a try can find: those on rows, and on
+//! tables behind triggers.
 //!
-//! Each such try costs a worker up to the effect's timeout. So after an event has waited for a lock, the events that would probably
-//! wait too are held for a moment without a try. Those are the events with the same effects and the same entity. If several entities
-//! have waited one after another, the entity no longer matters. A single locked row never holds the events of other entities.
+//! Each such try costs a worker up to the effect's timeout. So after an event has waited for a
+//! lock, the events that would probably wait too are held for a moment without a try. Those are the
+//! events with the same effects and the same entity. If several entities have waited one after
+//! another, the entity no longer matters. A single locked row never holds the events of other
+//! entities.
 //!
-//! Example: a backfill has locked all rows of `orders`. The events of orders 1, 2 and 3 wait a second each. From then on, one
-//! event with those effects is tried after each [`PAUSE`], until one is applied.
+//! Example: a backfill has locked all rows of `orders`. The events of orders 1, 2 and 3 wait a
+//! second each. From then on, one event with those effects is tried after each [`PAUSE`], until one
+//! is applied.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,9 +21,11 @@ use crate::apply::prepare::MatchedEvent;
 
 /// For how long after a wait similar events are held.
 const PAUSE: Duration = Duration::from_secs(5);
-/// If this many entities have waited and no event was applied in between, the lock is taken to cover all of them.
+/// If this many entities have waited and no event was applied in between, the lock is taken to
+/// cover all of them.
 const MANY_ENTITIES: usize = 3;
-/// A held event is tried again within this time. So if no event has waited for this long, the lock is gone.
+/// A held event is tried again within this time.
+/// So if no event has waited for this long, the lock is gone.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 
 /// A source, and the indexes of the effects that an event runs.
@@ -72,7 +78,8 @@ impl LockedRows {
         }
     }
 
-    /// Records that these events ran without waiting for a lock. So no lock covers all entities of their effects.
+    /// Records that these events ran without waiting for a lock.
+    /// So no lock covers all entities of their effects.
     pub(crate) fn note_applied(&self, events: &[MatchedEvent]) {
         let mut all = self.recent(Instant::now());
         if all.is_empty() {
@@ -88,7 +95,8 @@ impl LockedRows {
         all.retain(|_, waits| !waits.subjects.is_empty());
     }
 
-    /// Describes the lock that an event would probably wait for. Returns `None` if the event should be tried.
+    /// Describes the lock that an event would probably wait for.
+    /// Returns `None` if the event should be tried.
     pub(crate) fn likely_lock(&self, matched: &MatchedEvent, now: Instant) -> Option<String> {
         let all = self.recent(now);
         if all.is_empty() {

@@ -1,12 +1,16 @@
-//! Marks the events whose transition was ignored only because another program has written the row. It changes no decision.
+//! Marks the events whose transition was ignored only because another program has written the row.
+//! It changes no decision.
 //!
-//! Most closed transitions are late or repeated events, which need nobody. To tell them apart, the transition is judged again from
-//! the state that the row's last *event* gave it. If it would be possible from there, the row no longer follows the sender.
+//! Most closed transitions are late or repeated events, which need nobody. To tell them apart, the
+//! transition is judged again from the state that the row's last *event* gave it. If it would be
+//! possible from there, the row no longer follows the sender.
 //!
-//! Example: an event makes an order PAID, and the shop then writes SHIPPED, from which the machine has no transition. A second PAID
-//! and an EXPIRED would have been ignored anyway. A REFUNDED would have been taken, so it is marked.
+//! Example: an event makes an order PAID, and the shop then writes SHIPPED, from which the machine
+//! has no transition. A second PAID and an EXPIRED would have been ignored anyway. A REFUNDED would
+//! have been taken, so it is marked.
 //!
-//! If no stored event has made a transition of the row, the initial state counts. So a doubt is reported.
+//! If no stored event has made a transition of the row, the initial state counts.
+//! So a doubt is reported.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,8 +29,8 @@ use crate::store::{Attempt, details};
 /// How many of a row's newest events are searched for its last transition.
 const MAX_EVENTS: usize = 100;
 
-/// Gives the detail `closed_by_other` to the events of a batch that need it. Their attempts must be stored already, because an
-/// earlier event of the same batch may have closed the row.
+/// Gives the detail `closed_by_other` to the events of a batch that need it. Their attempts must be
+/// stored already, because an earlier event of the same batch may have closed the row.
 pub(in crate::apply) async fn mark_closed_by_other(
     conn: &mut Conn<'_>,
     sources: &Sources,
@@ -58,7 +62,8 @@ pub(in crate::apply) async fn mark_closed_by_other(
     details::save(conn, &marks).await
 }
 
-/// Returns whether a closed transition to `to` needs an operator. `last` is the row's last step that reached its state.
+/// Returns whether a closed transition to `to` needs an operator.
+/// `last` is the row's last step that reached its state.
 fn needs_operator(transition: &Transition, last: Option<&RecordedStep>, to: &str) -> bool {
     let machine = &transition.machine;
     let from = last.map_or(machine.initial(), RecordedStep::to);
@@ -69,11 +74,13 @@ fn needs_operator(transition: &Transition, last: Option<&RecordedStep>, to: &str
         return false;
     }
 
-    // The shop wrote the state, and an event has only agreed. So no event gave it, but the sender knows of it. That excuses an
-    // event from before that state, and one that would have done nothing but end the order.
+    // The shop wrote the state, and an event has only agreed. So no event gave it, but the sender
+    // knows of it. That excuses an event from before that state, and one that would have done
+    // nothing but end the order.
     //
-    // Example: the shop writes PAID when the buyer returns, and the settlement agrees. The EXPIRED of an abandoned attempt is
-    // harmless. But if the shop writes EXPIRED and the sender agrees, the PAID of a second attempt is not.
+    // Example: the shop writes PAID when the buyer returns, and the settlement agrees. The EXPIRED
+    // of an abandoned attempt is harmless. But if the shop writes EXPIRED and the sender agrees,
+    // the PAID of a second attempt is not.
     let is_late = machine.judge(to, from) != Step::Closed;
     let has_successors = machine
         .states()
@@ -81,7 +88,8 @@ fn needs_operator(transition: &Transition, last: Option<&RecordedStep>, to: &str
     !is_late && (has_successors || transition.on.contains_key(to))
 }
 
-/// Lists an event's transitions of a user's row that match a recorded step. There are several only if effects share a name.
+/// Lists an event's transitions of a user's row that match a recorded step.
+/// There are several only if effects share a name.
 fn planned_for<'e>(
     matched: &'e MatchedEvent,
     step: &'e RecordedStep,
@@ -92,16 +100,17 @@ fn planned_for<'e>(
         .filter(|planned| !planned.key.is_empty() && planned.to.as_deref() == Some(step.to()))
 }
 
-/// Returns the step, of any source, that took a row to the last state that an event reported. If no event took it there, returns a
-/// step that found the row in that state.
+/// Returns the step, of any source, that took a row to the last state that an event reported.
+/// If no event took it there, returns a step that found the row in that state.
 async fn last_reached_step(
     conn: &mut Conn<'_>,
     sources: &Sources,
     matched: &MatchedEvent,
     planned: &PlannedTransition,
 ) -> Result<Option<RecordedStep>> {
-    // Every event of the row names each value of its key. A tenant's id is such a value too, so take the value with the fewest events.
-    // The event itself names them all, so none at all means that the value is not indexed. Then only its entity's events are known.
+    // Every event of the row names each value of its key. A tenant's id is such a value too, so
+    // take the value with the fewest events. The event itself names them all, so none at all means
+    // that the value is not indexed. Then only its entity's events are known.
     let mut lists = Vec::new();
     for value in planned.key.iter().filter_map(|cell| cell.to_text()) {
         lists.push(by_row_key(conn, &value, i64::MAX).await?.seqs);
@@ -117,7 +126,8 @@ async fn last_reached_step(
     };
     seqs.truncate(MAX_EVENTS);
 
-    // The same value may be the key of another table's row, so each event is planned again to see which row it wrote.
+    // The same value may be the key of another table's row, so each event is planned again to see
+    // which row it wrote.
     let place = StatePlace::of(planned);
     let mut reached = read_reached_steps(conn, &seqs).await?;
     reached.sort_by_key(|reached| Reverse(reached.attempt_id));
@@ -137,7 +147,8 @@ async fn last_reached_step(
             continue;
         }
 
-        // A settlement agrees with the PAID that its capture wrote. So look on for the event that has taken the step.
+        // A settlement agrees with the PAID that its capture wrote.
+        // So look on for the event that has taken the step.
         if agreeing
             .as_ref()
             .is_some_and(|later| later.to() != step.to())

@@ -1,4 +1,5 @@
-//! The interface through which a worker reads the objects of notices from the provider. `sekali_provider::fetch` implements it.
+//! The interface through which a worker reads the objects of notices from the provider.
+//! `sekali_provider::fetch` implements it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ pub trait Fetcher: Send + Sync {
     /// Reads the object that all of these notices are about, admits the events that they announce,
     /// and returns a result for each notice.
     ///
-    /// This is safe to repeat, because each of those events has a fixed id. After an error, the notices wait.
+    /// This is safe to repeat, because each of those events has a fixed id.
+    /// After an error, the notices wait.
     fn fetch<'a>(
         &'a self,
         store: &'a Store,
@@ -25,7 +27,8 @@ pub trait Fetcher: Send + Sync {
     ) -> BoxFuture<'a, Result<Vec<FetchResult>>>;
 }
 
-/// What became of a notice. Each text goes into the notice's history, and quotes no value from a payload.
+/// What became of a notice. Each text goes into the notice's history, and quotes no value from a
+/// payload.
 #[derive(Clone, Debug)]
 pub enum FetchResult {
     /// What the notice announces is stored, now or earlier.

@@ -1,7 +1,9 @@
-//! Clears the payment history that `follow_states` keeps for an order, so that `sekali storm` can tell one story many times.
+//! Clears the payment history that `follow_states` keeps for an order, so that `sekali storm` can
+//! tell one story many times.
 //!
-//! A paid attempt wins against every later event of its order, whatever their times. So new times alone do not keep the rounds of a
-//! storm apart: the payment of one round would make the next round's "pending" late.
+//! A paid attempt wins against every later event of its order, whatever their times. So new times
+//! alone do not keep the rounds of a storm apart: the payment of one round would make the next
+//! round's "pending" late.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +20,8 @@ use crate::store::undecodable;
 
 /// Clears the payment histories of the orders that some stored events belong to.
 ///
-/// Returns the entities of those events. The caller must reset them too. Otherwise an entity's next event would restore the history
-/// from the events before it.
+/// Returns the entities of those events. The caller must reset them too.
+/// Otherwise an entity's next event would restore the history from the events before it.
 pub struct ForgetPayments {
     /// The source of the events.
     pub source: Arc<Source>,
@@ -57,7 +59,8 @@ impl Transaction for ForgetPayments {
             let entry =
                 SharedRow::decode(&json).map_err(|cause| undecodable::entry(order, &cause))?;
 
-            // The highest key stays. The application has stored it, so the next winner needs a key above it.
+            // The highest key stays. The application has stored it, so the next winner needs a key
+            // above it.
             let empty = SharedRow {
                 highest_key: entry.highest_key,
                 ..SharedRow::default()

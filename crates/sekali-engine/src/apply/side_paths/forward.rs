@@ -30,10 +30,11 @@ type ForwardResult = (StoredAnswer, Option<AppAnswer>);
 const MAX_CONCURRENT_FORWARDS: u32 = 8;
 
 impl Worker {
-    /// Forwards events, and returns those that got a final answer. For each of the others that was tried, it records the failure.
+    /// Forwards events, and returns those that got a final answer.
+    /// For each of the others that was tried, it records the failure.
     ///
-    /// If the calls take much longer than recent ones, no more are started. The remaining events wait for a later
-    /// claim.
+    /// If the calls take much longer than recent ones, no more are started.
+    /// The remaining events wait for a later claim.
     pub(in crate::apply) async fn forward_all(
         &self,
         events: Vec<MatchedEvent>,
@@ -72,9 +73,11 @@ impl Worker {
         answered
     }
 
-    /// Stores each new answer to an event that has effects, so that the application is not called again if they fail or wait.
+    /// Stores each new answer to an event that has effects, so that the application is not called
+    /// again if they fail or wait.
     ///
-    /// Example: the application accepts an event, and then the event's upsert fails. The retry runs only the upsert.
+    /// Example: the application accepts an event, and then the event's upsert fails.
+    /// The retry runs only the upsert.
     pub(in crate::apply) async fn store_answers(&self, events: &[MatchedEvent]) {
         let answers: BTreeMap<_, _> = events
             .iter()
@@ -84,7 +87,8 @@ impl Worker {
             })
             .filter_map(|matched| {
                 let answer = matched.answer.as_ref()?;
-                // A refusal is marked as early, because an unmarked one means that the effects have committed with it.
+                // A refusal is marked as early, because an unmarked one means that the effects have
+                // committed with it.
                 let bytes = if answer.is_success() {
                     answer.to_bytes()
                 } else {
@@ -101,7 +105,8 @@ impl Worker {
         }
     }
 
-    /// Gets the application's answer to one event, and returns the event with it. A stored answer usually saves the call.
+    /// Gets the application's answer to one event, and returns the event with it.
+    /// A stored answer usually saves the call.
     async fn forward(
         &self,
         mut matched: MatchedEvent,
@@ -118,9 +123,11 @@ impl Worker {
                 matched.answer = Some(answer.clone());
                 return Ok(matched);
             }
-            // A refused event was redriven. Its effects committed with the refusal, so only the application is left.
+            // A refused event was redriven. Its effects committed with the refusal, so only the
+            // application is left.
             Some(_) => matched.plans.clear(),
-            // The application has refused the event in an earlier attempt, whose effects did not commit.
+            // The application has refused the event in an earlier attempt, whose effects did not
+            // commit.
             None if matched.event.early_refusal.is_some() => {
                 matched.answer.clone_from(&matched.event.early_refusal);
                 return Ok(matched);
@@ -166,7 +173,8 @@ impl Worker {
         }
     }
 
-    /// Forwards an event to an application that does not use handlers, and tells it whether the event is stale.
+    /// Forwards an event to an application that does not use handlers, and tells it whether the
+    /// event is stale.
     async fn call_plain(
         &self,
         matched: Arc<MatchedEvent>,
@@ -180,7 +188,8 @@ impl Worker {
         let is_stale = if can_be_stale {
             match self.order_forward(&matched).await {
                 Ok(order) => order.is_late,
-                // With a stored order that cannot be decoded, the commit after the call would fail too. So the call is not made.
+                // With a stored order that cannot be decoded, the commit after the call would fail
+                // too. So the call is not made.
                 Err(error) if error.is_undecodable_order() => {
                     return Err(forward_failed(chain(&error)));
                 }
@@ -202,8 +211,8 @@ impl Worker {
 
 /// Returns the failure for an event whose stored answer is damaged.
 ///
-/// It is permanent, because only the stored answer says whether the application has accepted the event,
-/// and whether its effects have run.
+/// It is permanent, because only the stored answer says whether the application has accepted the
+/// event, and whether its effects have run.
 fn damaged_answer(seq: i64) -> Failure {
     Failure {
         reason: Reason::PayloadDamaged,

@@ -1,7 +1,9 @@
-//! Compares the rows that events would write with those that the user's tables have. It writes and locks nothing.
+//! Compares the rows that events would write with those that the user's tables have.
+//! It writes and locks nothing.
 //!
-//! `values` reads the rows of a whole batch. For an event whose rows differ, `forecast` then asks the order whether a worker would
-//! write them, so that `states`, guards and newer events count as they do for any event.
+//! `values` reads the rows of a whole batch. For an event whose rows differ, `forecast` then asks
+//! the order whether a worker would write them, so that `states`, guards and newer events count as
+//! they do for any event.
 
 use std::sync::Arc;
 
@@ -56,10 +58,12 @@ impl Candidate {
         self.prepared.plans.iter().map(|(index, _)| *index)
     }
 
-    /// Lists its mapped values that differ from those of an `earlier` state of its object, which was planned under the same type.
+    /// Lists its mapped values that differ from those of an `earlier` state of its object, which
+    /// was planned under the same type.
     ///
-    /// A field that either lacks is no difference, and neither is a list that either has only in part. Nor is the whole
-    /// object, because a provider changes some of its fields without an event.
+    /// A field that either lacks is no difference, and neither is a list that either has only in
+    /// part. Nor is the whole object, because a provider changes some of its fields without an
+    /// event.
     pub fn values_unlike(&self, earlier: &Self) -> Vec<String> {
         let mut changed = Vec::new();
         for (plan_index, effect_index) in self.effects().enumerate() {
@@ -109,7 +113,8 @@ impl Candidate {
     }
 }
 
-/// Returns whether two cells have the same value. An API and a webhook may indent JSON differently, or order its members.
+/// Returns whether two cells have the same value.
+/// An API and a webhook may indent JSON differently, or order its members.
 fn is_same_value(one: &Cell, other: &Cell) -> bool {
     let json = |cell: &Cell| serde_json::from_str::<serde_json::Value>(&cell.to_text()?).ok();
     one == other || (json(one).is_some() && json(one) == json(other))
@@ -117,7 +122,8 @@ fn is_same_value(one: &Cell, other: &Cell) -> bool {
 
 /// Returns the rows of each event. All are of one source.
 ///
-/// `finds_unrecorded` says whether to fill in [`ComparedRow::unrecorded`], which reads the stored order of the whole batch.
+/// `finds_unrecorded` says whether to fill in [`ComparedRow::unrecorded`], which reads the stored
+/// order of the whole batch.
 pub async fn compare(
     conn: &mut Conn<'_>,
     sources: &Sources,

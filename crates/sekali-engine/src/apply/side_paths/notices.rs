@@ -1,7 +1,7 @@
 //! Takes leased notices to their source's fetcher, outside of any transaction.
 //!
-//! The notices of one object share a read, which begins after all of them have arrived. The claim moves to a background task, so a
-//! slow provider delays no other source.
+//! The notices of one object share a read, which begins after all of them have arrived.
+//! The claim moves to a background task, so a slow provider delays no other source.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -34,7 +34,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 type NoticeGroup = Vec<(ClaimedEvent, Notice)>;
 
 impl Worker {
-    /// Fetches the objects of notices, and records each notice's result. After the stop signal, the remaining notices stay leased.
+    /// Fetches the objects of notices, and records each notice's result.
+    /// After the stop signal, the remaining notices stay leased.
     pub(crate) async fn fetch_all(
         &self,
         notices: Vec<ClaimedEvent>,
@@ -63,7 +64,8 @@ impl Worker {
             }
         }
 
-        // Reads can be slow. So keep only the slots of these sources, and let the worker go on while this job runs in the background.
+        // Reads can be slow. So keep only the slots of these sources, and let the worker go on
+        // while this job runs in the background.
         if let Some(turn) = turn {
             turn.slots
                 .keep_only(|source| by_source.contains_key(source));
@@ -130,7 +132,8 @@ impl Worker {
         Ok(outcomes)
     }
 
-    /// Decides the result of a notice whose source has no fetcher, usually because `fetch` was turned off after the notice arrived.
+    /// Decides the result of a notice whose source has no fetcher, usually because `fetch` was
+    /// turned off after the notice arrived.
     ///
     /// If the notice holds a whole event, that event is admitted as it would be if it arrived now.
     async fn pass_on(&self, event: &ClaimedEvent, notice: &Notice) -> Result<FetchResult> {
@@ -155,7 +158,8 @@ impl Worker {
             ));
         }
 
-        // A notice that the API has failed to confirm may be forged. Turning `fetch` off must not let it through.
+        // A notice that the API has failed to confirm may be forged.
+        // Turning `fetch` off must not let it through.
         let was_tried_before = event.attempt > 1 || event.waited_for == Some(Reason::Replayed);
         if was_tried_before {
             return Ok(FetchResult::Refused(
@@ -181,7 +185,8 @@ impl Worker {
         ))
     }
 
-    /// Records a notice's result. An `Err` has the cause of a failed read, after which the notice waits without using up an attempt.
+    /// Records a notice's result. An `Err` has the cause of a failed read, after which the notice
+    /// waits without using up an attempt.
     async fn settle_notice(
         &self,
         notice: &ClaimedEvent,

@@ -1,8 +1,9 @@
 //! Runs replays: applies or delivers stored events again, at the rate that an operator chose.
 //!
-//! Every process that applies events looks for replays. A conditional update of the replay's row lets only one of them
-//! commit each batch. Events to apply are queued in the inbox, so ordering and guards still hold. Messages to deliver
-//! are planned here as if the event had just arrived, and do not touch the user's tables.
+//! Every process that applies events looks for replays. A conditional update of the replay's row
+//! lets only one of them commit each batch. Events to apply are queued in the inbox, so ordering
+//! and guards still hold. Messages to deliver are planned here as if the event had just arrived,
+//! and do not touch the user's tables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -52,8 +53,8 @@ impl Worker {
         }
     }
 
-    /// Runs one batch of each replay. Returns the time until the next is due, or `None` if the database role lacks
-    /// access.
+    /// Runs one batch of each replay.
+    /// Returns the time until the next is due, or `None` if the database role lacks access.
     async fn advance_replays(&self) -> Option<Duration> {
         let running = ListReplays {
             status: Some(ReplayStatus::Running),
@@ -119,11 +120,13 @@ impl Worker {
         if let Some(to) = &replay.destination
             && !self.delivers_to(to)
         {
-            // A node with an older configuration would find nothing to deliver and skip every event.
+            // A node with an older configuration would find nothing to deliver and skip every
+            // event.
             return Ok(self.claims.limits.poll);
         }
 
-        // A batch has at most one second's worth of events. `next_seq` is where the following batch starts.
+        // A batch has at most one second's worth of events.
+        // `next_seq` is where the following batch starts.
         let next_events = NextEvents {
             filter: replay.filter.clone(),
             from: replay.next_seq,
@@ -142,7 +145,8 @@ impl Worker {
             let (events, read_count) = self.claims.store.read(read).await?;
             next_seq = seqs.get(read_count).copied().unwrap_or(next_seq);
 
-            // So are those that are not reached in time. Filters may be slow, and other replays are waiting.
+            // So are those that are not reached in time.
+            // Filters may be slow, and other replays are waiting.
             let mut events = events.into_iter();
             let began = Instant::now();
             let events_in_time = std::iter::from_fn(|| {
@@ -161,7 +165,8 @@ impl Worker {
             ReplayAction::Apply(seqs)
         };
 
-        // The pause after a batch keeps the operator's rate. Example: at 1,000 events a second, 200 events are followed by 200 ms.
+        // The pause after a batch keeps the operator's rate.
+        // Example: at 1,000 events a second, 200 events are followed by 200 ms.
         let selected = i64::try_from(action.len()).unwrap_or(i64::MAX);
         let pause_ms = selected.saturating_mul(1000) / replay.per_second.max(1);
         let progress = ReplayProgress {
@@ -207,9 +212,11 @@ impl Worker {
             .any(|effect| effect.destination() == Some(to))
     }
 
-    /// Selects the events that match the payload filter, and plans their messages if the replay has a destination.
+    /// Selects the events that match the payload filter, and plans their messages if the replay has
+    /// a destination.
     ///
-    /// Adds to `skipped` the events that are damaged, fail the filter with an error, or have nothing to deliver.
+    /// Adds to `skipped` the events that are damaged, fail the filter with an error, or have
+    /// nothing to deliver.
     fn select_events(
         &self,
         replay: &ReplayRow,
@@ -279,7 +286,8 @@ enum ReplayAction {
 pub(in crate::apply) struct ReplayedMessages {
     matched: MatchedEvent,
     status: Status,
-    /// Whether another event set the current position of its entity. Its messages are then marked as stale.
+    /// Whether another event set the current position of its entity.
+    /// Its messages are then marked as stale.
     is_superseded: bool,
 }
 
@@ -292,7 +300,8 @@ impl ReplayAction {
     }
 }
 
-/// Builds the messages of events for one destination. Those for an application's handlers get sort keys.
+/// Builds the messages of events for one destination.
+/// Those for an application's handlers get sort keys.
 async fn messages_for<'e>(
     conn: &mut Conn<'_>,
     sources: &Sources,
@@ -305,8 +314,9 @@ async fn messages_for<'e>(
             .any(|message| *message.planned.to == *to && message.effect.is_for_app())
     };
 
-    // Lock what the sort keys depend on, entities first. An entity is needed if its events report the values that they replace,
-    // which orders tied events. An order's payment history is needed if the handlers follow its states.
+    // Lock what the sort keys depend on, entities first. An entity is needed if its events report
+    // the values that they replace, which orders tied events. An order's payment history is needed
+    // if the handlers follow its states.
     let linked_entities: Vec<_> = events
         .iter()
         .map(|event| &event.matched)
@@ -410,9 +420,11 @@ impl Transaction for ReplayBatch {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         let now = conn.now_ms().await.step(Self::STEP)?;
 
-        // The cursor moves in the same transaction as the work, and only from where this batch began. So no batch runs twice.
+        // The cursor moves in the same transaction as the work, and only from where this batch
+        // began. So no batch runs twice.
         //
-        // Example: two nodes both select the events 1 to 200. The second finds the cursor at 201, and changes nothing.
+        // Example: two nodes both select the events 1 to 200.
+        // The second finds the cursor at 201, and changes nothing.
         if !advance_replay(conn, &self.progress, now).await? {
             return Ok(false);
         }

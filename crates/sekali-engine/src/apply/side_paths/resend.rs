@@ -1,4 +1,5 @@
-//! Reads stored events as an application has received them, so that a command can send them again to one handler.
+//! Reads stored events as an application has received them, so that a command can send them again
+//! to one handler.
 //!
 //! Nothing here writes. Unlike a replay, it gives no other event a higher sort key,
 //! since sending that event would run other handlers.
@@ -23,7 +24,8 @@ use crate::store::{UnleasedEvent, has_pending_message, read_attempts, read_handl
 pub struct ResendableEvent {
     /// The event, with the key of its first receipt.
     pub event: AppEvent,
-    /// The time of each forced replay that is still known, in milliseconds UTC. Each has a separate receipt.
+    /// The time of each forced replay that is still known, in milliseconds UTC.
+    /// Each has a separate receipt.
     pub forced_at: Vec<i64>,
     /// Whether the event's first attempts were pruned, so that `forced_at` may lack a replay.
     pub is_history_pruned: bool,
@@ -48,9 +50,11 @@ pub enum ResendObstacle {
     Contradicted,
 }
 
-/// Returns whether an event's object was read from the API, and must not reach a handler that runs for each event.
+/// Returns whether an event's object was read from the API, and must not reach a handler that runs
+/// for each event.
 ///
-/// That holds for every imported object. It holds for a fetched one unless the destination accepts fetched objects of its type.
+/// That holds for every imported object.
+/// It holds for a fetched one unless the destination accepts fetched objects of its type.
 fn is_for_latest_only(matched: &MatchedEvent, to: Option<&Destination>) -> bool {
     let event = &matched.event;
     let is_from_api = headers::read(&event.headers).contains_key(ORIGIN_HEADER);
@@ -68,7 +72,8 @@ fn is_for_latest_only(matched: &MatchedEvent, to: Option<&Destination>) -> bool 
     !accepts_fetched
 }
 
-/// A stored event that is to be sent again. As a transaction, it reads the sort keys that the event was sent with.
+/// A stored event that is to be sent again.
+/// As a transaction, it reads the sort keys that the event was sent with.
 pub struct PrepareResend {
     matched: MatchedEvent,
     sources: Sources,
@@ -78,7 +83,8 @@ pub struct PrepareResend {
 }
 
 impl PrepareResend {
-    /// Prepares an event for a destination. If `to` is `None`, it prepares the event for the forward of its source.
+    /// Prepares an event for a destination.
+    /// If `to` is `None`, it prepares the event for the forward of its source.
     pub fn new(
         past: UnleasedEvent,
         sources: &Sources,
@@ -120,11 +126,14 @@ impl PrepareResend {
         })
     }
 
-    /// Computes the sort key of an event that has no message, because the message was pruned or the event was forwarded.
+    /// Computes the sort key of an event that has no message, because the message was pruned or the
+    /// event was forwarded.
     ///
-    /// A replay gives all events of a tie new, higher keys. Here only the last of them gets one, and the others get keys below it.
+    /// A replay gives all events of a tie new, higher keys.
+    /// Here only the last of them gets one, and the others get keys below it.
     ///
-    /// Example: `b` follows `a` in a tie, and the application has stored the first key of `b`. With a new key, `a` would pass `b`.
+    /// Example: `b` follows `a` in a tie, and the application has stored the first key of `b`.
+    /// With a new key, `a` would pass `b`.
     async fn place(&self, conn: &mut Conn<'_>, loader: &mut SnapshotLoader<'_>) -> Result<SortKey> {
         let (_, placement) = compare_for_sending(
             conn,
@@ -168,8 +177,8 @@ impl PrepareResend {
                 .all(|note| reason(note) == Some(Reason::NoEffect)))
     }
 
-    /// Returns the event's present sort key, if the handlers follow the payment states of its order. The keys in the event's
-    /// messages may be older than that.
+    /// Returns the event's present sort key, if the handlers follow the payment states of its
+    /// order. The keys in the event's messages may be older than that.
     async fn key_by_states(
         &self,
         conn: &mut Conn<'_>,
@@ -193,8 +202,8 @@ impl Transaction for PrepareResend {
         let seq = self.matched.event.seq;
         let sent = read_handler_positions(conn, seq, &self.to).await?;
 
-        // Forced replays are collected from both attempts and messages. A forward has no messages, and the two are pruned at
-        // different times.
+        // Forced replays are collected from both attempts and messages.
+        // A forward has no messages, and the two are pruned at different times.
         let attempts = read_attempts(conn, seq).await?;
         let forced = attempts.iter().filter(|attempt| attempt.is_forced_replay());
         let mut forced_at: Vec<i64> = forced
@@ -204,7 +213,8 @@ impl Transaction for PrepareResend {
         forced_at.sort_unstable();
         forced_at.dedup();
 
-        // Prefer the key that follows the payment states, then the highest key that was sent. Compute one only if there is neither.
+        // Prefer the key that follows the payment states, then the highest key that was sent.
+        // Compute one only if there is neither.
         let mut loader = SnapshotLoader::new(&self.sources, &OwnerCache::default(), 0);
         let highest_sent = sent.into_iter().map(|placed| placed.sort_key).max();
         let sort_key = match self

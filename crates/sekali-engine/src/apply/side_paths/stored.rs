@@ -1,7 +1,8 @@
-//! Works out what stored events would do under the current configuration, by the same rules as the workers.
+//! Works out what stored events would do under the current configuration, by the same rules as the
+//! workers.
 //!
-//! This is all that reports and repairs see of `apply`, so a rebuild or a report cannot disagree with a worker. Nothing here
-//! writes to a user's table.
+//! This is all that reports and repairs see of `apply`, so a rebuild or a report cannot disagree
+//! with a worker. Nothing here writes to a user's table.
 
 use bytes::Bytes;
 use sekali_db::Cell;
@@ -22,12 +23,14 @@ pub use writes::{ChangedRows, ComputedWrite, OpaqueWrite, TableEvent, may_write}
 pub struct PlannedEvent(MatchedEvent);
 
 impl PlannedEvent {
-    /// Plans an event under the type and entity that it was stored with. Returns `None` if a worker would refuse it.
+    /// Plans an event under the type and entity that it was stored with.
+    /// Returns `None` if a worker would refuse it.
     pub fn of(sources: &Sources, event: ClaimedEvent) -> Option<Self> {
         prepare(sources, event, true).ok().map(Self)
     }
 
-    /// Lists the plans of the matching effects, each with the effect's index in the source. An effect that lacks a value is left out.
+    /// Lists the plans of the matching effects, each with the effect's index in the source.
+    /// An effect that lacks a value is left out.
     pub fn plans(&self) -> impl Iterator<Item = (usize, &EffectPlan)> {
         self.0
             .plans
@@ -36,8 +39,8 @@ impl PlannedEvent {
     }
 }
 
-/// Plans the upserts and deletes of an event from `body`, which may be a redacted copy of the event's body. Returns the rows that
-/// have all their values, each with the index of its effect.
+/// Plans the upserts and deletes of an event from `body`, which may be a redacted copy of the
+/// event's body. Returns the rows that have all their values, each with the index of its effect.
 pub fn plan_rows(source: &Source, event: &ClaimedEvent, body: &Bytes) -> Vec<(usize, PlannedRow)> {
     let headers = headers::read(&event.headers);
     let (plans, ..) = plans(source, &mut event.clone(), &headers, body, |effect| {
@@ -65,7 +68,8 @@ pub struct EffectTarget {
 /// One of the values by which an effect finds rows.
 #[derive(Clone, Debug)]
 pub struct TargetKey {
-    /// The column or the parameter. With a lookup, it is the column that is searched, as in `users.stripe_id`.
+    /// The column or the parameter. With a lookup, it is the column that is searched, as in
+    /// `users.stripe_id`.
     pub name: String,
     /// The value, unless it is null.
     pub value: Option<String>,

@@ -1,10 +1,11 @@
 //! Applies the events of synchronous sources while their senders wait for the answer.
 //!
-//! A worker does this under the lease that the request got at admission, with the usual gate, transaction and retries.
-//! A failed event is retried by the next delivery or by a worker, whichever comes first.
+//! A worker does this under the lease that the request got at admission, with the usual gate,
+//! transaction and retries. A failed event is retried by the next delivery or by a worker,
+//! whichever comes first.
 //!
-//! As in admission, requests share a transaction. That lowers the cost per event under load and adds no delay when
-//! idle.
+//! As in admission, requests share a transaction.
+//! That lowers the cost per event under load and adds no delay when idle.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,8 @@ pub struct LeasedEvent {
     pub lease: RequestLease,
     /// The event as it was stored.
     pub event: NewEvent,
-    /// When the delivery arrived, in milliseconds UTC. Identifies the delivery row that gets the result.
+    /// When the delivery arrived, in milliseconds UTC.
+    /// Identifies the delivery row that gets the result.
     pub received_at: i64,
 }
 
@@ -82,8 +84,8 @@ impl Drop for CallerGuard {
 }
 
 impl Applier {
-    /// Starts a worker for each synchronous source, with that source's lease duration. The tasks end when all clones
-    /// are dropped and nothing is in flight.
+    /// Starts a worker for each synchronous source, with that source's lease duration.
+    /// The tasks end when all clones are dropped and nothing is in flight.
     pub(crate) fn start(worker: &Worker) -> (Self, Vec<JoinHandle<()>>) {
         let mut queues = HashMap::new();
         let mut tasks = Vec::new();
@@ -125,7 +127,8 @@ impl Applier {
         (Self { queues }, tasks)
     }
 
-    /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
+    /// Applies an event that is leased to a request.
+    /// The work continues even if the caller stops waiting.
     #[doc(hidden)]
     pub async fn apply_leased(&self, source: &str, leased: LeasedEvent) -> Result<Answered> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;
@@ -188,8 +191,8 @@ impl Worker {
             // The semaphore is never closed.
             let slot = slots.clone().acquire_owned().await;
             let max_len = if has_forward {
-                // One slow forward must not delay the answer to another request. The requests still share transactions,
-                // in `forward_groups`.
+                // One slow forward must not delay the answer to another request.
+                // The requests still share transactions, in `forward_groups`.
                 1
             } else {
                 self.claims
@@ -249,8 +252,9 @@ impl Worker {
 
 /// Collects a batch of up to `max_len` requests.
 ///
-/// It takes the requests that are queued already. It waits for more only while the batch is smaller than the number of requests
-/// in flight, and for at most [`MAX_BATCH_WAIT`]. So a request to an idle source never waits.
+/// It takes the requests that are queued already. It waits for more only while the batch is smaller
+/// than the number of requests in flight, and for at most [`MAX_BATCH_WAIT`]. So a request to an
+/// idle source never waits.
 async fn gather(
     first: WaitingRequest,
     waiting: &mut mpsc::Receiver<WaitingRequest>,
@@ -278,8 +282,8 @@ async fn gather(
     batch
 }
 
-/// Builds the events from memory, which saves reading what was just written. Returns `None` if they have to be read, because
-/// one of them is not new or has been queued for half of its lease.
+/// Builds the events from memory, which saves reading what was just written. Returns `None` if they
+/// have to be read, because one of them is not new or has been queued for half of its lease.
 fn from_memory(batch: &[WaitingRequest], lease: Duration) -> Option<LeasedRows<ClaimedEvent>> {
     let is_fresh = |waiting: &WaitingRequest| {
         waiting.leased.lease.is_new && waiting.queued_at.elapsed() < lease / 2

@@ -1,6 +1,7 @@
 //! Plans the messages of an event that is not stored, because the database is down. It does no I/O.
 //!
-//! Nothing orders, records or retries such a message, so this is only for the alert about that outage.
+//! Nothing orders, records or retries such a message, so this is only for the alert about that
+//! outage.
 
 use std::sync::Arc;
 
@@ -19,11 +20,13 @@ use crate::apply::write::messages::planned_messages;
 pub struct UnstoredMessages {
     /// Each message, with the id of its destination.
     pub messages: Vec<(Arc<str>, Message)>,
-    /// Whether an effect would do anything else, such as writing a row, or its message cannot be built.
+    /// Whether an effect would do anything else, such as writing a row, or its message cannot be
+    /// built.
     pub has_other_work: bool,
 }
 
-/// Plans the messages of an event with a JSON body. Each effect's `when`, `condition`, `transform` and `topic` apply as usual.
+/// Plans the messages of an event with a JSON body.
+/// Each effect's `when`, `condition`, `transform` and `topic` apply as usual.
 pub(crate) fn plan(
     source: &Arc<Source>,
     event: &NewEvent,

@@ -1,6 +1,7 @@
 //! Records a failed attempt, and schedules a retry, holds the event or makes it a dead letter.
 //!
-//! The event's effects were rolled back or never ran, so this is a transaction of its own. It needs the event's lease.
+//! The event's effects were rolled back or never ran, so this is a transaction of its own.
+//! It needs the event's lease.
 //!
 //! | failure                                       | status        | uses up an attempt |
 //! | --------------------------------------------- | ------------- | ------------------ |
@@ -35,11 +36,13 @@ use crate::store::{
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
 const PREEMPTION_GRACE: Duration = Duration::from_secs(60);
 
-/// A held event is tried again after a pause as long as its age, within these bounds. Usually the node that held it wakes it sooner.
+/// A held event is tried again after a pause as long as its age, within these bounds.
+/// Usually the node that held it wakes it sooner.
 const MIN_HOLD: Duration = Duration::from_secs(10);
 const MAX_HOLD: Duration = Duration::from_secs(300);
 
-/// Nothing wakes an event that waits for a row's lock. It is tried again after a quarter of its age, within these bounds.
+/// Nothing wakes an event that waits for a row's lock.
+/// It is tried again after a quarter of its age, within these bounds.
 const MIN_ROW_HOLD: Duration = Duration::from_secs(2);
 const MAX_ROW_HOLD: Duration = Duration::from_secs(60);
 
@@ -58,7 +61,8 @@ pub(in crate::apply) struct NextState {
 pub(super) struct FailingEvent<'e> {
     pub(super) event: &'e ClaimedEvent,
     pub(super) failure: &'e Failure,
-    /// The keys of the rows that the event would have written, so that a search for one of them finds the event.
+    /// The keys of the rows that the event would have written, so that a search for one of them
+    /// finds the event.
     pub(super) row_keys: Vec<RowKeyEntry>,
     pub(super) took: Duration,
 }
@@ -84,7 +88,8 @@ impl Worker {
         self.fail_all(vec![failed], leases).await;
     }
 
-    /// Returns an event's entries for the index of row keys, or none if the database role may not write that index.
+    /// Returns an event's entries for the index of row keys, or none if the database role may not
+    /// write that index.
     pub(super) fn row_keys(&self, matched: &MatchedEvent) -> Vec<RowKeyEntry> {
         if self.grants.row_keys {
             matched.row_keys()
@@ -95,7 +100,8 @@ impl Worker {
 
     /// Records failed attempts in one transaction, and reports them to the observer.
     pub(super) async fn fail_all(&self, all: Vec<FailingEvent<'_>>, leases: &Mutex<Leases>) {
-        // The next pause of an event that was already waiting for a row depends on when that wait began.
+        // The next pause of an event that was already waiting for a row depends on when that wait
+        // began.
         let waiting: Vec<i64> = all
             .iter()
             .filter(|failed| failed.event.waited_for == Some(Reason::WaitingForRow))
@@ -127,7 +133,8 @@ impl Worker {
         self.record(&records, leases).await;
     }
 
-    /// Makes an event wait until its effect matches its table again, or until a lock is released. That uses up no attempt.
+    /// Makes an event wait until its effect matches its table again, or until a lock is released.
+    /// That uses up no attempt.
     pub(crate) async fn hold(
         &self,
         matched: &MatchedEvent,
@@ -218,7 +225,8 @@ impl Worker {
             .await;
     }
 
-    /// Writes records in one transaction. If that fails, it writes each alone, so that a lost lease affects only its own event.
+    /// Writes records in one transaction.
+    /// If that fails, it writes each alone, so that a lost lease affects only its own event.
     async fn record(&self, records: &[FailureRecord<'_>], leases: &Mutex<Leases>) {
         if records.len() > 1 && self.try_record(records, leases).await.is_ok() {
             return;
@@ -245,7 +253,8 @@ impl Worker {
         }
     }
 
-    /// Writes records in one transaction. After the commit, it drops the events' leases and reports them to the observer.
+    /// Writes records in one transaction.
+    /// After the commit, it drops the events' leases and reports them to the observer.
     async fn try_record(
         &self,
         records: &[FailureRecord<'_>],
@@ -287,7 +296,8 @@ impl Worker {
 
     /// Decides whether the event waits, is retried or becomes a dead letter.
     ///
-    /// `waits_since_ms` is when the event began to wait for a row, if it was waiting before this attempt.
+    /// `waits_since_ms` is when the event began to wait for a row, if it was waiting before this
+    /// attempt.
     fn next_state(
         &self,
         event: &ClaimedEvent,
@@ -300,9 +310,11 @@ impl Worker {
         if let Some(source) = source
             && failure.reason == Reason::WaitingForRow
         {
-            // The wait begins with the first try that misses the row. Time in a backlog or as a dead letter does not count.
+            // The wait begins with the first try that misses the row.
+            // Time in a backlog or as a dead letter does not count.
             //
-            // Example: a dead letter from last week is redriven, and its row is absent. It gets the full `wait_for_row`.
+            // Example: a dead letter from last week is redriven, and its row is absent.
+            // It gets the full `wait_for_row`.
             let since_ms = if event.waited_for == Some(Reason::WaitingForRow) {
                 waits_since_ms.unwrap_or(event.received_at)
             } else {
@@ -311,7 +323,8 @@ impl Worker {
             let waited =
                 Duration::from_secs(u64::try_from((now_ms - since_ms) / 1000).unwrap_or(0));
 
-            // While any event is held, no wait runs out, because the held event may be the one that creates the row.
+            // While any event is held, no wait runs out, because the held event may be the one that
+            // creates the row.
             let is_any_held =
                 self.schema_checks.is_any_held() || self.schema_checks.rows.is_any_held();
             let limit = if is_any_held {
@@ -407,7 +420,8 @@ fn is_store_unresponsive(error: &Error) -> bool {
     )
 }
 
-/// Reschedules an event that needs a missing row. Once it has `waited` for `limit`, it becomes a dead letter.
+/// Reschedules an event that needs a missing row.
+/// Once it has `waited` for `limit`, it becomes a dead letter.
 fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     if let Some(pause) = pause_before_next_check(waited, limit) {
         NextState {
@@ -433,15 +447,16 @@ pub(in crate::apply) fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0))
 }
 
-/// Schedules a retry with backoff. The event becomes a dead letter if the failure is permanent, or no attempt is left.
+/// Schedules a retry with backoff.
+/// The event becomes a dead letter if the failure is permanent, or no attempt is left.
 pub(in crate::apply) fn retry_or_give_up(
     event: &ClaimedEvent,
     failure: &Failure,
     retry: Retry,
     now_ms: i64,
 ) -> NextState {
-    // On SQLite, a slow effect is preempted when deliveries wait. That is not the event's fault, so it only costs attempts if it
-    // keeps happening.
+    // On SQLite, a slow effect is preempted when deliveries wait.
+    // That is not the event's fault, so it only costs attempts if it keeps happening.
     if failure.reason == Reason::Preempted && age(event, now_ms) < PREEMPTION_GRACE {
         return NextState {
             status: Status::Received,

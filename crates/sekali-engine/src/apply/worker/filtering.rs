@@ -1,7 +1,9 @@
-//! Prepares events that have jq filters on separate threads, so that a slow filter delays no other source.
+//! Prepares events that have jq filters on separate threads, so that a slow filter delays no other
+//! source.
 //!
-//! If filters are slow, the worker moves its claim to a background task and takes the next one. The slow source gets
-//! one event at a time until a run is fast again, which bounds the number of such tasks.
+//! If filters are slow, the worker moves its claim to a background task and takes the next one. The
+//! slow source gets one event at a time until a run is fast again, which bounds the number of such
+//! tasks.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -39,7 +41,8 @@ pub(crate) struct PreparedEvents {
 }
 
 impl PreparedEvents {
-    /// Prepares events until `budget` is used up. The rest stay leased and are released when the claim ends.
+    /// Prepares events until `budget` is used up.
+    /// The rest stay leased and are released when the claim ends.
     pub(crate) fn of(sources: &Sources, events: Vec<ClaimedEvent>, budget: Duration) -> Self {
         let began = Instant::now();
         let mut result = Self::default();
@@ -113,7 +116,8 @@ impl<'w> RunningFilters<'w> {
         let joined = match tokio::time::timeout(SLOW_AFTER, self.running.join_next()).await {
             Ok(joined) => joined,
             Err(_) => {
-                // The filters are slow. Their sources get one event per claim, and the worker moves on to another claim.
+                // The filters are slow. Their sources get one event per claim, and the worker moves
+                // on to another claim.
                 if let Some(turn) = turn {
                     for source in &self.sources {
                         self.scheduler.back_off(source, Duration::ZERO);
@@ -127,7 +131,8 @@ impl<'w> RunningFilters<'w> {
 
         let (source, events) = match joined? {
             Ok(done) => done,
-            // A panic is passed on, so that the lease expires and the attempt counts. A released event would be retried forever.
+            // A panic is passed on, so that the lease expires and the attempt counts.
+            // A released event would be retried forever.
             Err(error) => std::panic::resume_unwind(error.try_into_panic().ok()?),
         };
         if events.took < SLOW_AFTER {

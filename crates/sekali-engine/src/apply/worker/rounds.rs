@@ -1,9 +1,12 @@
-//! Runs apply transactions until each leased event is applied, has failed or was taken over by another worker.
+//! Runs apply transactions until each leased event is applied, has failed or was taken over by
+//! another worker.
 //!
-//! A round is one transaction. [`JobSchedule`] chooses its events. This module runs it, and handles its [`RoundOutcome`].
+//! A round is one transaction. [`JobSchedule`] chooses its events.
+//! This module runs it, and handles its [`RoundOutcome`].
 //!
-//! Example: the second of three events violates a check constraint. The first round is rolled back as a whole. The second round
-//! has a savepoint for each event, and commits the first and the third. The second event is then recorded as a dead letter.
+//! Example: the second of three events violates a check constraint. The first round is rolled back
+//! as a whole. The second round has a savepoint for each event, and commits the first and the
+//! third. The second event is then recorded as a dead letter.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -36,7 +39,8 @@ use crate::store::{Leases, ReadLeasedEvents};
 enum RoundOutcome {
     /// The transaction has committed. Some of its events may have failed in their savepoints.
     Committed(BatchResult),
-    /// The transaction was rolled back, and it is not certain which event is at fault, if any. The events run again.
+    /// The transaction was rolled back, and it is not certain which event is at fault, if any.
+    /// The events run again.
     FailedTogether(Error),
     /// The only event of the round has failed.
     FailedAlone(Failure),
@@ -65,7 +69,8 @@ impl RoundOutcome {
             {
                 Self::FailedTogether(error)
             }
-            // The event assumed that a row exists, and it was absent. If rows are checked first, the event may still succeed.
+            // The event assumed that a row exists, and it was absent.
+            // If rows are checked first, the event may still succeed.
             Error::Together { ref places, .. }
                 if !round.checks_rows_first && !places.is_empty() =>
             {
@@ -85,8 +90,8 @@ impl RoundOutcome {
 impl Worker {
     /// Applies events in short transactions.
     ///
-    /// It leaves the remaining events leased, for the caller to release, if the store fails, the node stops, or effects take much
-    /// longer than they did recently.
+    /// It leaves the remaining events leased, for the caller to release, if the store fails, the
+    /// node stops, or effects take much longer than they did recently.
     pub(crate) async fn apply(&self, events: &Arc<[MatchedEvent]>, leases: &Mutex<Leases>) {
         let events = &self.postpone_awaiting(events, leases).await;
         let mut schedule = JobSchedule::new(events);
@@ -125,7 +130,8 @@ impl Worker {
                     self.effects_failed(events, &[failed], leases).await;
                     schedule.advance(1, took);
                 }
-                // The event gets no retry, because that might run while an operator is halfway through repairing the order.
+                // The event gets no retry, because that might run while an operator is halfway
+                // through repairing the order.
                 RoundOutcome::OrderUndecodable(error) => {
                     self.give_up(
                         &batch[0].event,
@@ -146,8 +152,9 @@ impl Worker {
                         return self.back_off(&[], leases, &error).await;
                     }
 
-                    // If a check has found the locked table, `hold_obstructed` holds its events. Otherwise only a transaction
-                    // with a single event shows which event meets the lock.
+                    // If a check has found the locked table, `hold_obstructed` holds its events.
+                    // Otherwise only a transaction with a single event shows which event meets the
+                    // lock.
                     let is_lock_known = batch
                         .iter()
                         .any(|matched| self.schema_checks.hold_before_try(matched).is_some());
@@ -175,7 +182,8 @@ impl Worker {
         }
     }
 
-    /// Holds those of the events that are still leased and would meet an obstacle that is known by now, such as a lock.
+    /// Holds those of the events that are still leased and would meet an obstacle that is known by
+    /// now, such as a lock.
     async fn hold_obstructed(&self, events: &[MatchedEvent], leases: &Mutex<Leases>) {
         for matched in events {
             let is_leased =
@@ -186,9 +194,11 @@ impl Worker {
         }
     }
 
-    /// Runs a round's transaction. The inner error is another session's lock, to which the transaction has given way.
+    /// Runs a round's transaction. The inner error is another session's lock, to which the
+    /// transaction has given way.
     ///
-    /// If the transaction fails after one of its tables was altered, it runs again with the new column types.
+    /// If the transaction fails after one of its tables was altered, it runs again with the new
+    /// column types.
     async fn run_round(
         &self,
         events: &Arc<[MatchedEvent]>,
@@ -207,7 +217,8 @@ impl Worker {
                 Err(error) => error,
             };
 
-            // The cached column types may be to blame. On SQLite they are not, since each transaction begins by refreshing them.
+            // The cached column types may be to blame.
+            // On SQLite they are not, since each transaction begins by refreshing them.
             let tables = self.schema_checks.tables_of(&events[round.range.clone()]);
             if store.is_alone() || tables.is_empty() || !is_caused_by_statement(&error) {
                 return Err(error);
@@ -230,7 +241,8 @@ impl Worker {
             .record_cost(events.iter().map(source_of), took);
     }
 
-    /// Records events whose effects failed. For a while, their sources share no transaction with other sources.
+    /// Records events whose effects failed.
+    /// For a while, their sources share no transaction with other sources.
     async fn effects_failed(
         &self,
         events: &Arc<[MatchedEvent]>,
@@ -245,14 +257,16 @@ impl Worker {
         self.fail_or_hold(events, failed, leases).await;
     }
 
-    /// Records the failures of events. If an event's effect no longer matches its table, the event is held instead.
+    /// Records the failures of events.
+    /// If an event's effect no longer matches its table, the event is held instead.
     pub(super) async fn fail_or_hold(
         &self,
         events: &Arc<[MatchedEvent]>,
         failed: &[RolledBack],
         leases: &Mutex<Leases>,
     ) {
-        // An event that waits for a row is noted with that row, so that the event which creates the row can take its values.
+        // An event that waits for a row is noted with that row, so that the event which creates the
+        // row can take its values.
         let waiting = failed
             .iter()
             .filter(|event| event.failure.reason == Reason::WaitingForRow);
@@ -289,7 +303,8 @@ impl Worker {
                     took: *took,
                 }),
                 Ok(Some(hold)) => self.hold(matched, leases, hold, *took).await,
-                // This event and the later ones stay leased. They are released with the job, and run again without losing an attempt.
+                // This event and the later ones stay leased.
+                // They are released with the job, and run again without losing an attempt.
                 Err(error) => {
                     self.claims.store_failed("check a failed effect", &error);
                     tokio::time::sleep(ERROR_BACKOFF).await;
@@ -301,8 +316,8 @@ impl Worker {
         self.fail_all(failing, leases).await;
     }
 
-    /// Drops an event that another worker has taken over. A chunk is taken over as a whole, so this also reads which of the other
-    /// events are still leased.
+    /// Drops an event that another worker has taken over. A chunk is taken over as a whole, so this
+    /// also reads which of the other events are still leased.
     pub(crate) async fn drop_lost_lease(&self, event: &ClaimedEvent, leases: &Mutex<Leases>) {
         tracing::warn!(
             target: "sekali::worker::rounds",
@@ -337,14 +352,16 @@ impl Worker {
         let limits = &self.claims.limits;
         let batch = &events[round.range.clone()];
 
-        // SQLite has one writer, so deliveries wait for the whole transaction. Elsewhere it only has to end well within its lease.
+        // SQLite has one writer, so deliveries wait for the whole transaction.
+        // Elsewhere it only has to end well within its lease.
         let budget = if self.claims.store.is_alone() {
             limits.apply_budget
         } else {
             limits.lease / 3
         };
 
-        // On an event's last attempt, deliveries wait longer. Otherwise a slow event could never be applied under steady load.
+        // On an event's last attempt, deliveries wait longer.
+        // Otherwise a slow event could never be applied under steady load.
         let is_last_try = match batch {
             [only] => only.event.attempt >= i64::from(only.source.retry.max_attempts),
             _ => false,
@@ -392,7 +409,8 @@ impl Worker {
         }
     }
 
-    /// Follows up on the commit of `all[range]`: drops the leases, wakes consumers, reports the events and records those that failed.
+    /// Follows up on the commit of `all[range]`: drops the leases, wakes consumers, reports the
+    /// events and records those that failed.
     async fn after_commit(
         &self,
         all: &Arc<[MatchedEvent]>,
@@ -403,7 +421,8 @@ impl Worker {
         let events = &all[range.clone()];
         self.claims.observer.applied_batch(committed.done.len());
 
-        // The committed events are no longer leased, and synchronous requests can have their answers.
+        // The committed events are no longer leased, and synchronous requests can have their
+        // answers.
         let done_seqs: HashSet<i64> = committed
             .done
             .iter()
@@ -429,7 +448,8 @@ impl Worker {
             );
         }
 
-        // Announce the work that the commit has made due or scheduled. Otherwise idle workers and relays would find it late.
+        // Announce the work that the commit has made due or scheduled.
+        // Otherwise idle workers and relays would find it late.
         let is_waiting = |outcome: &EventOutcome| outcome.update.status.is_pending();
         if committed.has_woken {
             self.claims.wake.announce();
@@ -443,7 +463,8 @@ impl Worker {
 
         self.report(events, &committed.done);
 
-        // The events that were rolled back to their savepoints are still leased. Their failures get a transaction of their own.
+        // The events that were rolled back to their savepoints are still leased.
+        // Their failures get a transaction of their own.
         let failed = committed.rolled_back.iter().map(|event| RolledBack {
             index: range.start + event.index,
             failure: event.failure.clone(),
@@ -454,14 +475,16 @@ impl Worker {
         self.wake_awaiting(events, &committed.done).await;
     }
 
-    /// Reports an error of the store, and pauses before the job ends. No event uses up an attempt, unless it has caused a panic.
+    /// Reports an error of the store, and pauses before the job ends.
+    /// No event uses up an attempt, unless it has caused a panic.
     async fn back_off(&self, batch: &[MatchedEvent], leases: &Mutex<Leases>, error: &Error) {
         self.claims.store_failed("apply events", error);
 
         if let [matched] = batch
             && matches!(error, Error::Closed)
         {
-            // The store is running but the transaction returned nothing, so this event caused a panic.
+            // The store is running but the transaction returned nothing, so this event caused a
+            // panic.
             let failure = Failure {
                 reason: Reason::EffectFailed,
                 message: "the apply transaction panicked".into(),
@@ -473,8 +496,9 @@ impl Worker {
                 .await;
         }
 
-        // If a user's table was altered, one of Sekali's own reads of it may be refused, which is an error of the store. Check the
-        // effects now, so that the next claim holds the events of those that no longer match.
+        // If a user's table was altered, one of Sekali's own reads of it may be refused, which is
+        // an error of the store. Check the effects now, so that the next claim holds the events of
+        // those that no longer match.
         if is_caused_by_statement(error) {
             for matched in batch {
                 let checked = self
@@ -513,7 +537,8 @@ impl Worker {
     }
 }
 
-/// Returns whether the database refused a statement or a value, which a change to a table can cause.
+/// Returns whether the database refused a statement or a value, which a change to a table can
+/// cause.
 fn is_caused_by_statement(error: &Error) -> bool {
     match error {
         Error::Effect { failure, .. } | Error::Together { failure, .. } => {

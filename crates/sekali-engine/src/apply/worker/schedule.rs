@@ -1,12 +1,15 @@
 //! Decides which of a worker's events the next transaction takes. It runs nothing.
 //!
-//! Events share a transaction as long as nothing fails. After a failure, the same events run again with more isolation:
+//! Events share a transaction as long as nothing fails.
+//! After a failure, the same events run again with more isolation:
 //!
 //! 1. Each event gets a savepoint, so that only the faulty one is rolled back.
-//! 2. If savepoints cannot help, or the transaction fails despite them, each event that may be at fault runs alone.
+//! 2. If savepoints cannot help, or the transaction fails despite them, each event that may be at
+//!    fault runs alone.
 //!
-//! Example: a batch has the events 0 to 4, all of one source with contiguous versions, which rules out savepoints. The handler
-//! of event 2 returns an error. The next transactions have the events 0 and 1, then 2, then 3, then 4.
+//! Example: a batch has the events 0 to 4, all of one source with contiguous versions, which rules
+//! out savepoints. The handler of event 2 returns an error. The next transactions have the events 0
+//! and 1, then 2, then 3, then 4.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -25,8 +28,9 @@ pub(crate) struct JobSchedule<'e> {
     events: &'e [MatchedEvent],
     /// The index of the first event that is not finished.
     next: usize,
-    /// The time spent on effects. Batches that failed together do not count. Otherwise the job could end before it has isolated
-    /// the faulty event, and the next claim would fail in the same way.
+    /// The time spent on effects. Batches that failed together do not count. Otherwise the job
+    /// could end before it has isolated the faulty event, and the next claim would fail in the same
+    /// way.
     spent: Duration,
     /// A batch that starts before this index gets savepoints.
     savepoints_end: usize,
@@ -38,7 +42,8 @@ pub(crate) struct JobSchedule<'e> {
 pub(crate) struct NextBatch {
     pub(crate) range: Range<usize>,
     pub(crate) has_savepoints: bool,
-    /// Whether decisions ask if the rows that they need exist, because the events have failed before.
+    /// Whether decisions ask if the rows that they need exist, because the events have failed
+    /// before.
     pub(crate) checks_rows_first: bool,
 }
 
@@ -53,7 +58,8 @@ impl<'e> JobSchedule<'e> {
         }
     }
 
-    /// Returns the next round, or `None` if all events are finished or the rest must wait for a later claim.
+    /// Returns the next round, or `None` if all events are finished or the rest must wait for a
+    /// later claim.
     pub(crate) fn next(
         &mut self,
         consumer: &QueueConsumer,
@@ -63,14 +69,16 @@ impl<'e> JobSchedule<'e> {
             let remaining = &self.events[self.next..];
             let first = remaining.first()?;
 
-            // If the application has answered an event already, it is applied however late it is, to avoid a second call.
+            // If the application has answered an event already, it is applied however late it is,
+            // to avoid a second call.
             let is_out_of_time =
                 first.answer.is_none() && self.spent > consumer.scheduler.claim_time_limit();
             if is_out_of_time || *consumer.stop.borrow() {
                 return None;
             }
 
-            // A batch ends before the first event that is no longer leased, because it was held or taken over. That event is skipped.
+            // A batch ends before the first event that is no longer leased, because it was held or
+            // taken over. That event is skipped.
             let leased_len = lock_leases(leases)
                 .leased_prefix_len(remaining.iter().map(|matched| matched.event.seq));
             if leased_len == 0 {
@@ -126,7 +134,8 @@ impl<'e> JobSchedule<'e> {
         self.spent += took;
     }
 
-    /// Records that the events of a round failed together. They run again with savepoints if that can help, or else some run alone.
+    /// Records that the events of a round failed together.
+    /// They run again with savepoints if that can help, or else some run alone.
     pub(crate) fn isolate(&mut self, round: NextBatch, error: &Error) {
         if !round.has_savepoints && can_use_savepoints(&self.events[round.range.clone()], error) {
             self.savepoints_end = round.range.end;
@@ -146,10 +155,11 @@ impl<'e> JobSchedule<'e> {
 ///
 /// They cannot in these cases:
 ///
-/// - The error names no event, as after a lost lease or a commit that a deferred constraint refused.
+/// - The error names no event, as after a lost lease or a commit that a deferred constraint
+///   refused.
 /// - The event timed out or was preempted. It would only be interrupted again.
-/// - A source has contiguous versions, chained previous values or state machines. Other events of the entity then depend on more
-///   than the faulty event's effects.
+/// - A source has contiguous versions, chained previous values or state machines.
+///   Other events of the entity then depend on more than the faulty event's effects.
 fn can_use_savepoints(events: &[MatchedEvent], error: &Error) -> bool {
     let failure = match error {
         Error::Effect { failure, .. } => failure,
@@ -163,8 +173,9 @@ fn can_use_savepoints(events: &[MatchedEvent], error: &Error) -> bool {
 
 /// Lists the events that may fail the next transaction.
 ///
-/// If one event has failed, those are that event and all later ones of its source. If a grouped write has failed, they are the
-/// events of that write. If the error names no event, they are all events of the round.
+/// If one event has failed, those are that event and all later ones of its source. If a grouped
+/// write has failed, they are the events of that write. If the error names no event, they are all
+/// events of the round.
 fn possibly_faulty(events: &[MatchedEvent], range: Range<usize>, error: &Error) -> Vec<usize> {
     match error {
         Error::Effect { index, .. } => {

@@ -1,7 +1,9 @@
-//! Lets events go on waiting without a try while their row is absent, and wakes them when a worker has written that row.
+//! Lets events go on waiting without a try while their row is absent, and wakes them when a worker
+//! has written that row.
 //!
-//! `awaited` finds the events whose row is still absent. If a try is certain to fail, such an event is postponed. If a trigger or a
-//! user's statement might let it succeed, it is postponed only as part of a crowd, whose tries would be expensive.
+//! `awaited` finds the events whose row is still absent. If a try is certain to fail, such an event
+//! is postponed. If a trigger or a user's statement might let it succeed, it is postponed only as
+//! part of a crowd, whose tries would be expensive.
 
 use std::collections::HashMap;
 use std::iter::repeat_n;
@@ -19,17 +21,21 @@ use crate::apply::batch::outcome::{EventOutcome, RolledBack};
 use crate::apply::prepare::{MatchedEvent, source_of};
 use crate::store::{Leases, WakeEvents};
 
-/// This many waiting events of one source are a crowd. Fewer are cheap enough to try whenever the result is not certain.
+/// This many waiting events of one source are a crowd.
+/// Fewer are cheap enough to try whenever the result is not certain.
 const CROWD: usize = 16;
-/// A crowd is still tried on one in this many retries, chosen at random. It is tried as a whole, so that its events keep their order.
+/// A crowd is still tried on one in this many retries, chosen at random.
+/// It is tried as a whole, so that its events keep their order.
 const TRY_ONE_IN: u32 = 32;
-/// An event is always tried during this last part of its wait. So it becomes a dead letter only after a real try.
+/// An event is always tried during this last part of its wait.
+/// So it becomes a dead letter only after a real try.
 const LAST_TRIES: Duration = Duration::from_secs(10);
 /// The most events that one transaction wakes.
 const WAKE_LEN: usize = 1000;
 
 impl Worker {
-    /// Reschedules the events that would only go on waiting, and returns the others. `events` must be grouped by source.
+    /// Reschedules the events that would only go on waiting, and returns the others.
+    /// `events` must be grouped by source.
     pub(super) async fn postpone_awaiting(
         &self,
         events: &Arc<[MatchedEvent]>,
@@ -52,8 +58,8 @@ impl Worker {
             return events.clone();
         }
 
-        // A postponed event is recorded as if its try had failed again with the same error. But an event is tried after all if an
-        // earlier one that is tried may create its row.
+        // A postponed event is recorded as if its try had failed again with the same error.
+        // But an event is tried after all if an earlier one that is tried may create its row.
         let mut postponed = Vec::new();
         let mut tried = Vec::new();
         for (index, matched) in events.iter().enumerate() {
@@ -81,7 +87,8 @@ impl Worker {
         tried.into()
     }
 
-    /// Returns those of one source's waiting events that need no try now. It also remembers the rows that they wait for.
+    /// Returns those of one source's waiting events that need no try now.
+    /// It also remembers the rows that they wait for.
     async fn still_waiting(
         &self,
         events: &Arc<[MatchedEvent]>,
@@ -98,8 +105,8 @@ impl Worker {
             timeout: self.claims.limits.effect_timeout,
         };
 
-        // An error here is no reason to fail, since the role need not be allowed to read the table that a foreign key refers to.
-        // If something is really wrong, the tries show it.
+        // An error here is no reason to fail, since the role need not be allowed to read the table
+        // that a foreign key refers to. If something is really wrong, the tries show it.
         let mut waiting = self.claims.store.read(find).await.unwrap_or_else(|error| {
             tracing::debug!(
                 target: "sekali::worker", event = "event.wait_check_failed", error = chain(&error),
@@ -120,7 +127,8 @@ impl Worker {
             (event.is_certain || postpones_crowd) && has_time_left
         });
 
-        // A new process takes small claims until it has measured a source, so postponed events have to count as measured too.
+        // A new process takes small claims until it has measured a source, so postponed events have
+        // to count as measured too.
         let postponed_share = waiting.len() as f64 / indexes.len() as f64;
         self.claims.scheduler.record_cost(
             repeat_n(&*source.id, waiting.len()),

@@ -1,6 +1,8 @@
-//! The watchdog: notices that events are due while none is applied, logs it, and records the workers' error.
+//! The watchdog: notices that events are due while none is applied, logs it, and records the
+//! workers' error.
 //!
-//! A failure of the store uses up no attempt and makes no dead letter, so nothing else would draw attention to it.
+//! A failure of the store uses up no attempt and makes no dead letter, so nothing else would draw
+//! attention to it.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -25,7 +27,8 @@ pub(crate) struct Watchdog {
     clock: Clock,
     /// Signalled when an event is due or leased.
     pending: WakeSignal,
-    /// For the `seq` of each source's oldest due event: when the watchdog first saw it, in milliseconds UTC.
+    /// For the `seq` of each source's oldest due event: when the watchdog first saw it, in
+    /// milliseconds UTC.
     oldest_since_ms: HashMap<i64, i64>,
     /// The sources whose stall has been logged.
     stalled: HashSet<String>,
@@ -98,7 +101,8 @@ impl Watchdog {
                 .unwrap_or(now_ms);
             oldest_since_ms.insert(due.oldest_seq, since_ms);
 
-            // If the source's oldest event is stuck, the workers' error is stored with that event, where operators can see it.
+            // If the source's oldest event is stuck, the workers' error is stored with that event,
+            // where operators can see it.
             let is_stuck = !due.is_held && now_ms - since_ms >= timings::STUCK_AFTER.ms();
             if let Some(error) = &error
                 && is_stuck

@@ -1,12 +1,16 @@
-//! Buffers a batch's writes to the user's tables, and groups them as long as their order does not matter.
+//! Buffers a batch's writes to the user's tables, and groups them as long as their order does not
+//! matter.
 //!
-//! Writes for different entities and different rows have no guaranteed order, so they can be grouped. A second write
-//! for the same entity or row flushes the buffer first. One event's writes keep their order.
+//! Writes for different entities and different rows have no guaranteed order, so they can be
+//! grouped. A second write for the same entity or row flushes the buffer first. One event's writes
+//! keep their order.
 //!
-//! The user's own statements may touch any row. They are grouped in event order, and no write is moved in front of them.
+//! The user's own statements may touch any row.
+//! They are grouped in event order, and no write is moved in front of them.
 //!
-//! Example: each event upserts an order and then an invoice, and a batch has events for the orders 1, 2 and 1. The first two events
-//! give two groups: both orders, and then both invoices. The third event flushes those before it adds its own writes.
+//! Example: each event upserts an order and then an invoice, and a batch has events for the orders
+//! 1, 2 and 1. The first two events give two groups: both orders, and then both invoices. The third
+//! event flushes those before it adds its own writes.
 
 use std::time::{Duration, Instant};
 
@@ -32,13 +36,16 @@ pub(crate) struct WriteBuffer<'e> {
     timeout: Duration,
     /// On SQLite, a write that has run for this long is interrupted if deliveries are waiting.
     preempt_after: Duration,
-    /// Whether the decisions have asked if rows exist. If so, an absent row is no reason to decide again.
+    /// Whether the decisions have asked if rows exist.
+    /// If so, an absent row is no reason to decide again.
     checks_rows_first: bool,
     /// The buffered writes, in the order in which they will run.
     groups: Vec<EffectGroup<'e>>,
-    /// The index of the first group that the current event's next write may join. That keeps an event's writes in order.
+    /// The index of the first group that the current event's next write may join.
+    /// That keeps an event's writes in order.
     first_open: usize,
-    /// The current event's entity. It stays in `entities` across a flush, because the event may add more writes.
+    /// The current event's entity. It stays in `entities` across a flush, because the event may add
+    /// more writes.
     entity: Option<&'e EntityKey>,
     /// The entities that may have buffered writes.
     entities: HashSet<&'e EntityKey>,
@@ -84,7 +91,8 @@ impl<'e> EffectGroup<'e> {
             && last_owner.event_index != owner.event_index
     }
 
-    /// Returns whether this group has to run before a new write, so that the write must not join an earlier group.
+    /// Returns whether this group has to run before a new write, so that the write must not join an
+    /// earlier group.
     fn must_precede(&self, step: &ConvertedWrite<'_>) -> bool {
         let Self::Rows(rows) = self else {
             return true;
@@ -94,14 +102,16 @@ impl<'e> EffectGroup<'e> {
             return false;
         }
 
-        // Another key may find the same row, and a delete may free a unique value that an upsert needs.
+        // Another key may find the same row, and a delete may free a unique value that an upsert
+        // needs.
         let has_other_key = buffered.columns().keys != step.write.columns().keys;
         let has_other_kind = buffered.kind() != step.write.kind();
         has_other_key || (has_other_kind && !step.has_left_list)
     }
 }
 
-/// Returns the time limit for writing this many rows: one `timeout` for each thousand rows or part of it.
+/// Returns the time limit for writing this many rows: one `timeout` for each thousand rows or part
+/// of it.
 pub(crate) fn time_limit(timeout: Duration, rows: usize) -> Duration {
     const ROWS_PER_TIMEOUT: usize = 1000;
     let timeouts = rows.div_ceil(ROWS_PER_TIMEOUT).max(1);
@@ -145,7 +155,8 @@ impl<'e> WriteBuffer<'e> {
         std::mem::take(&mut self.results)
     }
 
-    /// Returns whether a buffered write may add a row to this table that its parent's list does not know of.
+    /// Returns whether a buffered write may add a row to this table that its parent's list does not
+    /// know of.
     ///
     /// An effect for single rows of the table may do that, and so may any statement of the user.
     pub(crate) fn may_add_unlisted(&self, table: &str) -> bool {
@@ -179,7 +190,8 @@ impl<'e> WriteBuffer<'e> {
         Ok(())
     }
 
-    /// Buffers the write of a row. It flushes first if that row has a buffered write, or if statements of the user are buffered.
+    /// Buffers the write of a row. It flushes first if that row has a buffered write, or if
+    /// statements of the user are buffered.
     pub(crate) async fn add_row(
         &mut self,
         conn: &mut Conn<'_>,
@@ -205,9 +217,11 @@ impl<'e> WriteBuffer<'e> {
         Ok(())
     }
 
-    /// Returns the index of the group for a row's write. If no group can take the write, it adds an empty one, which the caller fills.
+    /// Returns the index of the group for a row's write.
+    /// If no group can take the write, it adds an empty one, which the caller fills.
     fn find_or_add_group(&mut self, owner: EventEffect<'_>, step: &ConvertedWrite<'_>) -> usize {
-        // The write must not run before a group that has to precede it, nor before the earlier writes of its own event.
+        // The write must not run before a group that has to precede it, nor before the earlier
+        // writes of its own event.
         let last_preceding = self
             .groups
             .iter()
@@ -223,8 +237,9 @@ impl<'e> WriteBuffer<'e> {
             return earliest + offset;
         }
 
-        // A new group goes last, except for the deletes of a list. Those go before the upserts that earlier events have for the same
-        // effect. This event's upserts come next, and can then join that group.
+        // A new group goes last, except for the deletes of a list. Those go before the upserts that
+        // earlier events have for the same effect. This event's upserts come next, and can then
+        // join that group.
         let mut index = self.groups.len();
         if step.has_left_list
             && let Some(offset) = candidates
@@ -269,7 +284,8 @@ impl<'e> WriteBuffer<'e> {
         }
     }
 
-    /// Flushes and starts the timeout for an effect that runs directly. Call [`Self::end_unbuffered`] afterwards.
+    /// Flushes and starts the timeout for an effect that runs directly.
+    /// Call [`Self::end_unbuffered`] afterwards.
     pub(crate) async fn begin_unbuffered(
         &mut self,
         conn: &mut Conn<'_>,
@@ -281,7 +297,8 @@ impl<'e> WriteBuffer<'e> {
         Ok(Instant::now())
     }
 
-    /// Ends the timeout of an effect that ran directly, and turns its error into a failure of its event.
+    /// Ends the timeout of an effect that ran directly, and turns its error into a failure of its
+    /// event.
     pub(crate) fn end_unbuffered<T>(
         &mut self,
         conn: &mut Conn<'_>,
@@ -302,7 +319,8 @@ impl<'e> WriteBuffer<'e> {
         }
     }
 
-    /// Flushes, and then runs a Rust handler under the effect's timeout, however the handler uses the connection.
+    /// Flushes, and then runs a Rust handler under the effect's timeout, however the handler uses
+    /// the connection.
     pub(crate) async fn run_handler(
         &mut self,
         conn: &mut Conn<'_>,
@@ -315,7 +333,8 @@ impl<'e> WriteBuffer<'e> {
         let timeout = effect.timeout().unwrap_or(self.timeout);
 
         let handled = if conn.is_local() {
-            // SQLite's single writer must not wait for anything else, so the handler has to finish in one poll.
+            // SQLite's single writer must not wait for anything else, so the handler has to finish
+            // in one poll.
             match run(handler, event, conn).now_or_never() {
                 Some(handled) => handled,
                 None => Err(HandlerOutcome::Failed(handler_blocked(effect))),
@@ -350,10 +369,11 @@ impl<'e> WriteBuffer<'e> {
         Ok(())
     }
 
-    /// Runs all buffered writes, group by group. It stops at the first group that fails, but the buffer is empty afterwards anyway.
+    /// Runs all buffered writes, group by group.
+    /// It stops at the first group that fails, but the buffer is empty afterwards anyway.
     ///
-    /// A failure is [`Error::Effect`] if one event is certain to be at fault. Otherwise it is [`Error::Together`], with the events
-    /// of the group that failed.
+    /// A failure is [`Error::Effect`] if one event is certain to be at fault.
+    /// Otherwise it is [`Error::Together`], with the events of the group that failed.
     pub(crate) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.entities.clear();
         self.entities.extend(self.entity);
@@ -390,8 +410,8 @@ impl<'e> WriteBuffer<'e> {
                 }
             };
             if let Err(error) = written {
-                // If the decision only assumed that a row exists, the event is not at fault yet. `Together` makes the worker
-                // run it again, and check rows first.
+                // If the decision only assumed that a row exists, the event is not at fault yet.
+                // `Together` makes the worker run it again, and check rows first.
                 let is_row_absent =
                     matches!(error, GroupError::Unresolvable(LookupFailure::Absent(_)));
                 let must_decide_again = is_row_absent && !self.checks_rows_first;

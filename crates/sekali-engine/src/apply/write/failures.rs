@@ -14,7 +14,8 @@ use crate::apply::missing_row::waiting_error;
 pub(crate) const APPLY_STEP: &str = "apply events";
 
 impl GroupError {
-    /// Ends the effect's timeout, and turns the error into a failure of an event. Contention stays an `Err`, as in [`classify`].
+    /// Ends the effect's timeout, and turns the error into a failure of an event.
+    /// Contention stays an `Err`, as in [`classify`].
     pub(super) fn into_failure(self, conn: &mut Conn<'_>, effect: &Effect) -> Result<Failure> {
         let interruption = conn.unguard();
         Ok(match self {
@@ -49,7 +50,8 @@ pub(super) fn handler_blocked(effect: &Effect) -> Failure {
     }
 }
 
-/// Returns the permanent failure of an effect with a value that cannot be converted to its column's type.
+/// Returns the permanent failure of an effect with a value that cannot be converted to its column's
+/// type.
 pub(super) fn refused(effect: &Effect, problem: &str) -> Failure {
     Failure {
         reason: Reason::Constraint,
@@ -69,13 +71,15 @@ fn version_guard_failure(effect: &Effect) -> Failure {
     }
 }
 
-/// Ends the effect's timeout, and turns a database error into a failure of the event. Contention stays an `Err`, as in [`classify`].
+/// Ends the effect's timeout, and turns a database error into a failure of the event.
+/// Contention stays an `Err`, as in [`classify`].
 pub(super) fn failure(conn: &mut Conn<'_>, effect: &Effect, error: DbError) -> Result<Failure> {
     classify(effect.name(), error, conn.unguard())
 }
 
-/// Turns a commit that a deferred constraint refused into a failure of the transaction's events. They are then applied one
-/// by one, so that only the faulty event fails. Checking before the commit would cost every transaction a round trip.
+/// Turns a commit that a deferred constraint refused into a failure of the transaction's events.
+/// They are then applied one by one, so that only the faulty event fails. Checking before the
+/// commit would cost every transaction a round trip.
 pub(crate) fn blame_deferred_constraint(error: Error) -> Error {
     match error {
         Error::Store {
@@ -86,12 +90,14 @@ pub(crate) fn blame_deferred_constraint(error: Error) -> Error {
     }
 }
 
-/// Turns a failed query of a user's table into a failure of the transaction's events. The message names the effect that needed it.
+/// Turns a failed query of a user's table into a failure of the transaction's events.
+/// The message names the effect that needed it.
 pub(crate) fn blame_query(effect: &Effect, error: DbError) -> Error {
     blame_all(effect.name(), error)
 }
 
-/// Turns a database error into a failure that names no event, so that the worker runs each event of the batch alone.
+/// Turns a database error into a failure that names no event, so that the worker runs each event of
+/// the batch alone.
 fn blame_all(culprit: &str, error: DbError) -> Error {
     match classify(culprit, error, None) {
         Ok(failure) => Error::Together {
@@ -102,10 +108,11 @@ fn blame_all(culprit: &str, error: DbError) -> Error {
     }
 }
 
-/// Decides on the reason for a database error, and whether a retry can help. `culprit` starts the message.
+/// Decides on the reason for a database error, and whether a retry can help.
+/// `culprit` starts the message.
 ///
-/// Contention, such as a deadlock, is not the event's fault. It is returned as an error of the store, which runs the
-/// transaction again.
+/// Contention, such as a deadlock, is not the event's fault.
+/// It is returned as an error of the store, which runs the transaction again.
 fn classify(culprit: &str, error: DbError, interruption: Option<Interruption>) -> Result<Failure> {
     let (reason, is_permanent) = match (error.kind(), interruption) {
         (DbErrorKind::Contended, _) => {

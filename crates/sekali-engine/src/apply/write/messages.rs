@@ -1,7 +1,8 @@
 //! Turns the message effects of events into outbox rows.
 //!
-//! A message for an application's handlers carries a sort key, by which the application orders events. A new event can change the
-//! order of earlier ones. Those are then "raised": they are sent again, with a higher key.
+//! A message for an application's handlers carries a sort key, by which the application orders
+//! events. A new event can change the order of earlier ones. Those are then "raised": they are sent
+//! again, with a higher key.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -28,19 +29,21 @@ pub(crate) struct PendingMessage<'e> {
     pub(crate) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
     pub(crate) is_stale: bool,
-    /// Whether the message's id is derived from its event. A message that is sent again on purpose needs a new id instead.
+    /// Whether the message's id is derived from its event.
+    /// A message that is sent again on purpose needs a new id instead.
     pub(crate) has_derived_id: bool,
 }
 
 /// The messages of one transaction.
 #[derive(Default)]
 pub(crate) struct MessageBuffer<'e> {
-    /// The messages of the batch's events. Those for handlers get their position in [`Self::assign_sort_keys`].
+    /// The messages of the batch's events.
+    /// Those for handlers get their position in [`Self::assign_sort_keys`].
     pending: Vec<(PendingMessage<'e>, Option<HandlerPosition>)>,
     /// Stored events that are sent again with a higher sort key, each with its destination.
     raised: Vec<(Arc<MatchedEvent>, Arc<str>, HandlerPosition)>,
-    /// A dead letter, with its explanation, for each stored event that should be sent again but cannot be. The dead letter is a
-    /// message of the new event that has changed the order.
+    /// A dead letter, with its explanation, for each stored event that should be sent again but
+    /// cannot be. The dead letter is a message of the new event that has changed the order.
     lost: Vec<(PendingMessage<'e>, HandlerPosition, String)>,
 }
 
@@ -54,9 +57,11 @@ impl<'e> MessageBuffer<'e> {
         self.pending.truncate(len);
     }
 
-    /// Adds a message. An event reaches an application's handlers only once, however many of its effects name that application.
+    /// Adds a message. An event reaches an application's handlers only once, however many of its
+    /// effects name that application.
     ///
-    /// Example: two effects send an event to the application `shop`, and two to a Kafka destination. It gets three messages.
+    /// Example: two effects send an event to the application `shop`, and two to a Kafka
+    /// destination. It gets three messages.
     pub(crate) fn push(&mut self, message: PendingMessage<'e>) {
         let seq = message.matched.event.seq;
         let mut of_event = self
@@ -71,7 +76,8 @@ impl<'e> MessageBuffer<'e> {
         }
     }
 
-    /// Gives the messages that were just added for an event their sort key, and adds messages for the earlier events that it raises.
+    /// Gives the messages that were just added for an event their sort key, and adds messages for
+    /// the earlier events that it raises.
     ///
     /// `replayed_to` is set for a replay that only delivers the event, and names its destination.
     pub(crate) async fn assign_sort_keys(
@@ -112,8 +118,9 @@ impl<'e> MessageBuffer<'e> {
             });
         }
 
-        // Example: A and B have the same time, and were sent with B as the newer one. This event shows that A is newer. So A is sent
-        // again with a key above B's, but only to the applications that it was sent to before.
+        // Example: A and B have the same time, and were sent with B as the newer one. This event
+        // shows that A is newer. So A is sent again with a key above B's, but only to the
+        // applications that it was sent to before.
         for (EventSummary { seq, .. }, placed) in placement.raised {
             let Some(raised) = prepare_stored(conn, source, seq, Effect::is_for_app).await? else {
                 continue;
@@ -150,7 +157,8 @@ impl<'e> MessageBuffer<'e> {
             .any(|(message, _)| message.matched.event.seq == seq && *message.planned.to == *to)
     }
 
-    /// Adds a stored event to send again, unless it is already added for that destination with that sort key.
+    /// Adds a stored event to send again, unless it is already added for that destination with that
+    /// sort key.
     fn raise(&mut self, matched: Arc<MatchedEvent>, to: Arc<str>, placed: HandlerPosition) {
         let is_known = |(event, other_to, other): &(Arc<MatchedEvent>, _, HandlerPosition)| {
             event.event.seq == matched.event.seq
@@ -162,10 +170,12 @@ impl<'e> MessageBuffer<'e> {
         }
     }
 
-    /// Sends an earlier event to the `latest` handlers again, if the new event has made that one's payment attempt win. If the
-    /// earlier event cannot be sent, this adds a dead letter that tells an operator to correct the order.
+    /// Sends an earlier event to the `latest` handlers again, if the new event has made that one's
+    /// payment attempt win. If the earlier event cannot be sent, this adds a dead letter that tells
+    /// an operator to correct the order.
     ///
-    /// Example: `a` is paid, `b` is paid, then `b` is refunded. The order is paid by `a` again, so the payment of `a` is sent again.
+    /// Example: `a` is paid, `b` is paid, then `b` is refunded.
+    /// The order is paid by `a` again, so the payment of `a` is sent again.
     async fn resend_latest(
         &mut self,
         conn: &mut Conn<'_>,
@@ -204,7 +214,8 @@ impl<'e> MessageBuffer<'e> {
         Ok(())
     }
 
-    /// Builds the outbox rows. Messages for the destinations in `in_order` get a key that orders them per entity.
+    /// Builds the outbox rows. Messages for the destinations in `in_order` get a key that orders
+    /// them per entity.
     pub(crate) fn rows(&self, in_order: &HashSet<Arc<str>>) -> Vec<NewMessage<'_>> {
         let pending = self
             .pending
@@ -227,8 +238,8 @@ impl<'e> MessageBuffer<'e> {
 
     /// Returns a destination's messages as the relay would read them, given their [`Self::rows`].
     ///
-    /// Returns `None` if the relay has to read them itself. That is so if a message may have to wait for another one,
-    /// or is not one of `pending`, like that of a raised event.
+    /// Returns `None` if the relay has to read them itself. That is so if a message may have to
+    /// wait for another one, or is not one of `pending`, like that of a raised event.
     pub(crate) fn for_relay(
         &self,
         destination: &str,
@@ -334,13 +345,15 @@ impl<'e> PendingMessage<'e> {
         }
     }
 
-    /// Returns an id that depends on nothing that a restore of the database changes. Applications remember these ids to drop
-    /// duplicates, so the way they are derived must never change.
+    /// Returns an id that depends on nothing that a restore of the database changes. Applications
+    /// remember these ids to drop duplicates, so the way they are derived must never change.
     ///
-    /// Several effects may have the same name and destination, so the id also counts the earlier ones of those. It counts only the
-    /// effects that match this event, so that an effect for other event types can be added without changing any id.
+    /// Several effects may have the same name and destination, so the id also counts the earlier
+    /// ones of those. It counts only the effects that match this event, so that an effect for other
+    /// event types can be added without changing any id.
     ///
-    /// Example: two effects with one name send an event to one destination. Their messages hash the counts 0 and 1.
+    /// Example: two effects with one name send an event to one destination.
+    /// Their messages hash the counts 0 and 1.
     fn derived_id(&self) -> String {
         let event = &self.matched.event;
         let name = self.effect.name();
@@ -382,13 +395,15 @@ pub(crate) async fn derives_ids(conn: &mut Conn<'_>, matched: &MatchedEvent) -> 
     Ok(!attempts.iter().any(PastAttempt::is_forced_replay))
 }
 
-/// Returns the time of the last forced replay, in milliseconds UTC, if that has to make the event's handlers run again.
-/// `to` is the destination, or `None` for a forward.
+/// Returns the time of the last forced replay, in milliseconds UTC, if that has to make the event's
+/// handlers run again. `to` is the destination, or `None` for a forward.
 ///
-/// An application stores a receipt for each event, and this time gives the replay a new one. But an event that never reached the
-/// application keeps its usual receipt. Otherwise a later `replay --to` would not find it, and would repeat the handlers.
+/// An application stores a receipt for each event, and this time gives the replay a new one. But an
+/// event that never reached the application keeps its usual receipt. Otherwise a later
+/// `replay --to` would not find it, and would repeat the handlers.
 ///
-/// Example: an event is a dead letter, so its message was never written. After a forced replay, this returns `None`.
+/// Example: an event is a dead letter, so its message was never written.
+/// After a forced replay, this returns `None`.
 pub(crate) async fn forced_replay(
     conn: &mut Conn<'_>,
     event: &ClaimedEvent,
@@ -403,7 +418,8 @@ pub(crate) async fn forced_replay(
         return Ok(None);
     };
 
-    // If the attempts before the replay were pruned, the event is taken to have reached the application.
+    // If the attempts before the replay were pruned, the event is taken to have reached the
+    // application.
     let earlier = &attempts[..forced];
     let is_pruned = earlier.iter().all(|attempt| attempt.is_replay);
     let was_sent = match to {
@@ -429,7 +445,8 @@ fn hash_parts(parts: &[&str]) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-/// Hashes a destination and an entity. A collision is harmless: the messages of two entities wait for each other.
+/// Hashes a destination and an entity.
+/// A collision is harmless: the messages of two entities wait for each other.
 fn order_key(to: &str, entity: &EntityKey) -> i64 {
     let hash = hash_parts(&[
         to,

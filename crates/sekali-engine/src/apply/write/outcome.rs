@@ -74,7 +74,8 @@ impl EffectResult {
 pub(super) enum GroupError {
     /// The database's error, and a message that says more, if there is one.
     Database(DbError, Option<String>),
-    /// A row is absent, or a value was refused. After an absent row, the event is decided again, unless rows were checked first.
+    /// A row is absent, or a value was refused.
+    /// After an absent row, the event is decided again, unless rows were checked first.
     Unresolvable(LookupFailure),
     /// The event has to wait for this reason. Deciding it again would not help.
     Waits(String),

@@ -12,13 +12,15 @@ use super::unlocked::{RemainingWrite, UnlockedPlan, insert_or_lock};
 use crate::apply::load::lookups::{LookupFailure, LookupResults};
 use crate::apply::missing_row::MissingRow;
 
-/// Writes rows that have the same statement and guard. A row that is absent and may be skipped is reported in `results`.
+/// Writes rows that have the same statement and guard.
+/// A row that is absent and may be skipped is reported in `results`.
 ///
-/// A row may look up another row of the same group. So each pass writes the rows whose lookups succeed, and the rest try again.
-/// If a pass can write none of them, the group fails with the first absent row.
+/// A row may look up another row of the same group. So each pass writes the rows whose lookups
+/// succeed, and the rest try again. If a pass can write none of them, the group fails with the
+/// first absent row.
 ///
-/// Example: a list has a category and its subcategory, which looks up the category. The first pass writes the category, and the
-/// second pass the subcategory.
+/// Example: a list has a category and its subcategory, which looks up the category.
+/// The first pass writes the category, and the second pass the subcategory.
 pub(super) async fn run_rows<'e>(
     conn: &mut Conn<'_>,
     mut pending: Vec<(EventEffect<'e>, ConvertedWrite<'e>)>,
@@ -71,13 +73,16 @@ pub(super) async fn run_rows<'e>(
 enum RowResolution {
     /// The row can be written.
     Ready,
-    /// A lookup in the row's key finds nothing, so the row cannot exist either. The write is one that is then skipped.
+    /// A lookup in the row's key finds nothing, so the row cannot exist either.
+    /// The write is one that is then skipped.
     NoRow,
-    /// A lookup finds nothing in the table that is being written. Another write of the group may create that row.
+    /// A lookup finds nothing in the table that is being written.
+    /// Another write of the group may create that row.
     AbsentInOwnTable(LookupFailure),
 }
 
-/// Runs the lookups of all rows. Returns their results in one list, row by row. `None` is a lookup that found nothing.
+/// Runs the lookups of all rows. Returns their results in one list, row by row.
+/// `None` is a lookup that found nothing.
 async fn look_up(
     conn: &mut Conn<'_>,
     pending: &[(EventEffect<'_>, ConvertedWrite<'_>)],
@@ -96,7 +101,8 @@ async fn look_up(
         .collect())
 }
 
-/// Gives a row the results of its lookups, which are the next ones in `found`. Fails if it needs an absent row of another table.
+/// Gives a row the results of its lookups, which are the next ones in `found`.
+/// Fails if it needs an absent row of another table.
 async fn resolve(
     conn: &mut Conn<'_>,
     step: &mut ConvertedWrite<'_>,
@@ -144,7 +150,8 @@ impl<'e> ReadyRows<'e> {
         }
     }
 
-    /// Inserts or locks guarded rows that were absent when they were decided. Returns those that still need the usual write.
+    /// Inserts or locks guarded rows that were absent when they were decided.
+    /// Returns those that still need the usual write.
     async fn insert_or_lock(
         self,
         conn: &mut Conn<'_>,
@@ -164,7 +171,8 @@ impl<'e> ReadyRows<'e> {
                     rest.owners.push(owner);
                 }
                 RemainingWrite::Absent => results.push(missed(self.write, &row, owner)?),
-                // Reporting the row as absent makes the event run again, and be decided with the row's real values.
+                // Reporting the row as absent makes the event run again, and be decided with the
+                // row's real values.
                 RemainingWrite::Outdated => {
                     let problem = format!(
                         "the row in {} with {} was created while the event was applied",
@@ -197,7 +205,8 @@ impl<'e> ReadyRows<'e> {
     }
 }
 
-/// Returns the result of a write whose row had to exist and did not. Fails if its event needs that row.
+/// Returns the result of a write whose row had to exist and did not.
+/// Fails if its event needs that row.
 fn missed(
     write: &TableWriter,
     row: &ConvertedRow<'_>,
@@ -220,14 +229,16 @@ pub(crate) fn absent_row(write: &TableWriter, row: &ConvertedRow<'_>) -> Missing
     ))
 }
 
-/// Describes an absent row that could not be created, by the required columns that the write has no value for.
+/// Describes an absent row that could not be created, by the required columns that the write has no
+/// value for.
 pub(crate) fn incomplete_row(row: &ConvertedRow<'_>) -> MissingRow {
     MissingRow::Incomplete(row.lacking().collect::<Vec<_>>().join(", "))
 }
 
 /// Decides whether a failed write has to wait, and otherwise explains its error.
 ///
-/// The database's message is not enough: it does not say where a value came from, and PostgreSQL does not name the column.
+/// The database's message is not enough: it does not say where a value came from, and PostgreSQL
+/// does not name the column.
 fn explain(error: DbError, rows: &[ConvertedRow<'_>], owner: EventEffect<'_>) -> GroupError {
     let message = error.to_string();
 

@@ -8,7 +8,8 @@ use super::steps::StatementsRun;
 use crate::apply::load::lookups::{LookupFailure, LookupResults, resolve, unresolved};
 use crate::apply::missing_row::MissingRow;
 
-/// Runs one effect's statements for each of some events, in order, and adds the numbers of changed rows to `results`.
+/// Runs one effect's statements for each of some events, in order, and adds the numbers of changed
+/// rows to `results`.
 pub(super) async fn run_statements(
     conn: &mut Conn<'_>,
     pending: &[(EventEffect<'_>, StatementsRun<'_>)],
@@ -40,10 +41,11 @@ pub(super) async fn run_statements(
         rows.push(cells);
     }
 
-    // The rows that the events name are looked for before the statements run. A row that is found afterwards could have been
-    // created just after the statements missed it.
+    // The rows that the events name are looked for before the statements run.
+    // A row that is found afterwards could have been created just after the statements missed it.
     //
-    // If one is absent, each event runs alone and looks again, since an earlier event's statements may have created its row.
+    // If one is absent, each event runs alone and looks again, since an earlier event's statements
+    // may have created its row.
     let is_any_absent = absent_rows(conn, pending, time_offset)
         .await?
         .contains(&true);
@@ -61,7 +63,8 @@ pub(super) async fn run_statements(
         return Ok(());
     }
 
-    // If the effect names no row, nothing was looked for. A statement that changes nothing may then have missed its row.
+    // If the effect names no row, nothing was looked for.
+    // A statement that changes nothing may then have missed its row.
     let may_be_absent = statements.row.is_none();
     let rows: Vec<_> = rows.iter().map(|cells| values(cells)).collect();
     let changed_by_event = statements.statement_batch.run(conn, &rows).await?;
@@ -73,7 +76,8 @@ pub(super) async fn run_statements(
 
 /// Returns for each run whether the row that it names is absent.
 ///
-/// The result is empty if the statements name no row, or if the first run would simply skip an absent one.
+/// The result is empty if the statements name no row, or if the first run would simply skip an
+/// absent one.
 async fn absent_rows(
     conn: &mut Conn<'_>,
     pending: &[(EventEffect<'_>, StatementsRun<'_>)],
@@ -109,9 +113,11 @@ async fn absent_rows(
     Ok(found.iter().map(Option::is_none).collect())
 }
 
-/// Turns the number of rows that each statement has changed into a result. Fails if the event has to wait for its row.
+/// Turns the number of rows that each statement has changed into a result.
+/// Fails if the event has to wait for its row.
 ///
-/// `may_be_absent` says whether an absent row can be the reason if the first statement has changed nothing.
+/// `may_be_absent` says whether an absent row can be the reason if the first statement has changed
+/// nothing.
 fn classify_changes(
     (owner, run): &(EventEffect<'_>, StatementsRun<'_>),
     changed: Vec<u64>,

@@ -1,4 +1,5 @@
-//! Gives the writes of a decision their values, before any of them runs. So a value that is refused rolls nothing back.
+//! Gives the writes of a decision their values, before any of them runs.
+//! So a value that is refused rolls nothing back.
 
 use std::borrow::Cow;
 
@@ -42,14 +43,16 @@ pub(crate) struct ConvertedWrite<'e> {
     pub(crate) is_guarded: bool,
     /// What happens if the row has to exist and does not.
     pub(crate) if_absent: IfAbsent,
-    /// Whether this deletes a row that has left its list. Such a delete may run before the writes of earlier events to other rows.
+    /// Whether this deletes a row that has left its list.
+    /// Such a delete may run before the writes of earlier events to other rows.
     pub(crate) has_left_list: bool,
     /// Set if the row has guards, but was absent when it was to be locked.
     pub(crate) unlocked: Option<UnlockedPlan<'e>>,
 }
 
 impl ConvertedWrite<'_> {
-    /// Returns whether the write is skipped, and does not wait, if this lookup finds no row. That is only so for a part of its key.
+    /// Returns whether the write is skipped, and does not wait, if this lookup finds no row.
+    /// That is only so for a part of its key.
     pub(crate) fn is_skipped_without(&self, lookup: &PendingLookup) -> bool {
         self.may_miss_row() && lookup.index < self.write.key_len()
     }
@@ -83,7 +86,8 @@ struct UnconvertedWrite<'e> {
 
 /// Returns the steps of an event's writes, each with the index of its plan.
 ///
-/// The inner error is a value that cannot be converted to its column's type. The event then gets no steps at all.
+/// The inner error is a value that cannot be converted to its column's type.
+/// The event then gets no steps at all.
 pub(crate) async fn steps<'e, 's: 'e>(
     conn: &mut Conn<'_>,
     loader: &SnapshotLoader<'s>,
@@ -115,7 +119,8 @@ pub(crate) async fn steps<'e, 's: 'e>(
             unresolved,
         } = unconverted.ok_or(DbError::Gone).step(STEP)?;
 
-        // A value that is looked up is not the one that its column gets. It is null until the lookup has run.
+        // A value that is looked up is not the one that its column gets.
+        // It is null until the lookup has run.
         for pending in &unresolved {
             cells.to_mut()[pending.index] = Cell::Null;
         }
@@ -168,9 +173,11 @@ fn unlocked_plan<'e, 's: 'e>(
     }
 }
 
-/// Collects the values of a write to one of a plan's rows. The decision may have replaced some of the event's own values.
+/// Collects the values of a write to one of a plan's rows.
+/// The decision may have replaced some of the event's own values.
 ///
-/// Example: a late event must not overwrite `status`, which a newer event has set. That cell becomes [`Cell::Keep`].
+/// Example: a late event must not overwrite `status`, which a newer event has set.
+/// That cell becomes [`Cell::Keep`].
 fn row_values<'e, 's: 'e>(
     loader: &SnapshotLoader<'s>,
     event: &EventWithValues<'e>,
@@ -191,7 +198,8 @@ fn row_values<'e, 's: 'e>(
         return Some(row);
     }
 
-    // A widened write has the columns of all effects of the table, so that it can take values from other events.
+    // A widened write has the columns of all effects of the table, so that it can take values from
+    // other events.
     if decided.is_widened {
         let table = loader.sources.tables().get(&effect.key.shape.table)?;
         row.write = table.widened(effect);
@@ -257,7 +265,8 @@ fn other_step<'e>(plan: &'e EffectPlan, write: order::PlannedWrite<'_>) -> Optio
     })
 }
 
-/// Returns a run of the user's statements, with null for the parameters that the decision has cleared.
+/// Returns a run of the user's statements, with null for the parameters that the decision has
+/// cleared.
 fn statements_run<'e>(
     planned: &'e PlannedStatements,
     decided: &StatementsWrite<'_>,

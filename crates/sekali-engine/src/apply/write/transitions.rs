@@ -9,7 +9,8 @@ use super::outcome::EventEffect;
 use super::steps::StatementsRun;
 use crate::apply::load::resolved_key;
 
-/// Takes a transition that the order has allowed, and runs `on`, the statements of its target state. Nothing stays buffered.
+/// Takes a transition that the order has allowed, and runs `on`, the statements of its target
+/// state. Nothing stays buffered.
 pub(crate) async fn take_transition<'e>(
     conn: &mut Conn<'_>,
     writes: &mut WriteBuffer<'e>,
@@ -38,7 +39,8 @@ async fn change_state(
         return Ok(());
     };
 
-    // The decision has read the state with these same values. If they are refused now, the next attempt reports why.
+    // The decision has read the state with these same values.
+    // If they are refused now, the next attempt reports why.
     let key = resolved_key(conn, planned, time_offset)
         .await?
         .map_err(|_| DbError::Gone)?;

@@ -1,11 +1,13 @@
 //! Protects the guarded rows that could not be locked, because they were absent.
 //!
-//! The application may create such a row between the decision and the write, perhaps as a paid order. So the write first only
-//! inserts. If a row is in the way, that row is locked, and its guarded columns are read. It may also have been created by an earlier
-//! effect or a trigger, so the event is decided again only if the row has a value that a guard protects.
+//! The application may create such a row between the decision and the write, perhaps as a paid
+//! order. So the write first only inserts. If a row is in the way, that row is locked, and its
+//! guarded columns are read. It may also have been created by an earlier effect or a trigger, so
+//! the event is decided again only if the row has a value that a guard protects.
 //!
-//! Example: a payment of order 7 expires, and the order has no row yet. Before the write, the shop inserts the order as PAID. The
-//! insert finds that row in its way, and PAID is protected. So the event is decided again, and the order stays PAID.
+//! Example: a payment of order 7 expires, and the order has no row yet. Before the write, the shop
+//! inserts the order as PAID. The insert finds that row in its way, and PAID is protected. So the
+//! event is decided again, and the order stays PAID.
 
 use sekali_db::error::DbError;
 use sekali_db::{Conn, ConvertedRow, TableWriter};
@@ -54,10 +56,12 @@ pub(super) async fn insert_or_lock(
 
         // The row is still absent, and the write may create it.
         //
-        // A complete row was tried above, and was not inserted. The usual write either names the unique index that refuses
-        // the row, or finds the row under a key that a trigger has changed.
+        // A complete row was tried above, and was not inserted. The usual write either names the
+        // unique index that refuses the row, or finds the row under a key that a trigger has
+        // changed.
         //
-        // An incomplete row is tried only now that it is known to be absent, because `not null` is checked before any conflict.
+        // An incomplete row is tried only now that it is known to be absent, because `not null` is
+        // checked before any conflict.
         *state = if row.is_insertable() {
             RemainingWrite::Writable
         } else if write.insert_absent(conn, &[row]).await? {
@@ -69,7 +73,8 @@ pub(super) async fn insert_or_lock(
     Ok(states)
 }
 
-/// Locks the rows that exist by now, and checks whether one of their guarded values may stop their plan.
+/// Locks the rows that exist by now, and checks whether one of their guarded values may stop their
+/// plan.
 async fn lock(
     conn: &mut Conn<'_>,
     rows: &[ConvertedRow<'_>],

@@ -1,8 +1,8 @@
 //! Pull destinations: external workers lease messages and report the result of each.
 //!
-//! These messages use the same queue, order, attempts and dead letters as all others. Leases are stored in the
-//! database, so a worker may fetch from one node and answer to another. An unanswered lease expires, and the next fetch
-//! gets the message again.
+//! These messages use the same queue, order, attempts and dead letters as all others. Leases are
+//! stored in the database, so a worker may fetch from one node and answer to another. An unanswered
+//! lease expires, and the next fetch gets the message again.
 
 use std::collections::HashMap;
 use std::str::FromStr;
@@ -42,8 +42,8 @@ pub struct PullOptions {
 pub struct PulledMessage {
     /// The token that the worker passes to answer, or to extend the lease.
     pub lease: String,
-    /// The fencing token. It rises with each lease of this message and of its entity's later messages. A system that
-    /// remembers the highest one can refuse a worker that is late.
+    /// The fencing token. It rises with each lease of this message and of its entity's later
+    /// messages. A system that remembers the highest one can refuse a worker that is late.
     pub fence: i64,
     /// When the lease expires, in milliseconds UTC.
     pub until: i64,
@@ -78,7 +78,8 @@ struct PullLease {
 }
 
 impl Pull {
-    /// Creates the queues of the pull destinations. Each `WakeSignal` wakes the requests that wait for that destination.
+    /// Creates the queues of the pull destinations.
+    /// Each `WakeSignal` wakes the requests that wait for that destination.
     pub(crate) fn new(relay: &Relay, destinations: Vec<(Arc<str>, WakeSignal)>) -> Self {
         let claims = &relay.claims;
         let queue = |(id, wake): (Arc<str>, WakeSignal)| {
@@ -108,7 +109,8 @@ impl Pull {
         self.queues.contains_key(destination)
     }
 
-    /// Leases messages to a worker. Returns none if nothing comes due within `options.wait`, or if the engine stops.
+    /// Leases messages to a worker. Returns none if nothing comes due within `options.wait`, or if
+    /// the engine stops.
     pub async fn fetch(
         &self,
         destination: &str,
@@ -135,7 +137,8 @@ impl Pull {
                 continue;
             }
 
-            // Nothing is due. This request keeps its turn while it waits, so that the others do not poll too.
+            // Nothing is due. This request keeps its turn while it waits, so that the others do not
+            // poll too.
             let now = Instant::now();
             if now >= end {
                 break;
@@ -167,9 +170,11 @@ impl Pull {
             .ok_or_else(lease_lost)
     }
 
-    /// Records a worker's result for a message. Repeating the same result succeeds, in case the response was lost.
+    /// Records a worker's result for a message.
+    /// Repeating the same result succeeds, in case the response was lost.
     ///
-    /// Example: a worker reports a success twice, and both calls succeed. If it then reports a failure, that is a conflict.
+    /// Example: a worker reports a success twice, and both calls succeed.
+    /// If it then reports a failure, that is a conflict.
     pub async fn answer(&self, destination: &str, lease: &str, answer: Answer) -> Result<()> {
         let claims = &self.queue(destination)?.claims;
         let lease: PullLease = lease.parse()?;
@@ -182,7 +187,8 @@ impl Pull {
         let mut rows = claims.store.read(read).await?;
         let is_for_destination = |message: &LeasedMessage| message.destination == destination;
         let Some(message) = rows.leased.pop().filter(is_for_destination) else {
-            // The lease has ended. That is no error if this attempt has been recorded with the same result.
+            // The lease has ended. That is no error if this attempt has been recorded with the same
+            // result.
             let read_status = ReadAttemptStatus {
                 seq: lease.seq,
                 fence: lease.fence,
@@ -228,7 +234,8 @@ impl Pull {
         }
     }
 
-    /// Claims up to `max_len` due messages. Returns `None` if there are none, or if an operator paused the destination.
+    /// Claims up to `max_len` due messages.
+    /// Returns `None` if there are none, or if an operator paused the destination.
     async fn claim_due(
         &self,
         destination: &str,
@@ -271,7 +278,8 @@ impl Pull {
         let new_query = |leases| self.relay.read_messages(leases);
         let rows = claims.read_leased(&leases, new_query).await?;
 
-        // The worker gets only the first message of each chain. The others, and those that cannot be sent, get a status update.
+        // The worker gets only the first message of each chain.
+        // The others, and those that cannot be sent, get a status update.
         let (chains, mut updates) = link_chains(rows.leased, state.destination.blocks_on_dead);
         let mut ready = Vec::new();
         for chain in chains {
@@ -292,8 +300,8 @@ impl Pull {
             }
         }
 
-        // Schedule the waiting messages first, so that the answer for their predecessor can wake them. If that fails, the worker
-        // gets nothing.
+        // Schedule the waiting messages first, so that the answer for their predecessor can wake
+        // them. If that fails, the worker gets nothing.
         if !updates.is_empty() {
             let is_recorded = self.relay.settle(updates.into(), &leases).await;
             if !is_recorded {
@@ -353,12 +361,14 @@ async fn lease_to_worker(
     };
     let written = match claims.store.write(leasing).await {
         Ok(written) => written,
-        // The claim expired, and another fetch took over. The caller holds no lease yet, so this is no error.
+        // The claim expired, and another fetch took over.
+        // The caller holds no lease yet, so this is no error.
         Err(Error::Conflict { .. }) => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
 
-    // The messages belong to the worker now, so they must not be released with the rest of the claim.
+    // The messages belong to the worker now, so they must not be released with the rest of the
+    // claim.
     lock_leases(leases).finish(is_pulled);
     let pulled = ready
         .into_iter()

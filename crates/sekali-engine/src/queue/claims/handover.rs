@@ -1,13 +1,16 @@
 //! Hands new events from admission straight to an idle worker of the same process.
 //!
-//! Admission reserves the worker, writes the chunk already leased, and passes the events in memory after the commit.
-//! The database then looks exactly as it does after a claim, so renewals, failures and takeovers need no special rules.
+//! Admission reserves the worker, writes the chunk already leased, and passes the events in memory
+//! after the commit. The database then looks exactly as it does after a claim, so renewals,
+//! failures and takeovers need no special rules.
 //!
-//! If a source's events follow each other closely, the worker waits for a moment, and later batches join its hand-over.
-//! One transaction then applies them all. The [policy](super::policy) decides how long the worker waits.
+//! If a source's events follow each other closely, the worker waits for a moment, and later batches
+//! join its hand-over. One transaction then applies them all. The [policy](super::policy) decides
+//! how long the worker waits.
 //!
-//! Example: a source with quick effects gets events at 0 ms, 5 ms and 12 ms. The first is applied at once. The second reserves
-//! a worker, which waits until 25 ms. The third joins that hand-over, so the worker applies the last two together.
+//! Example: a source with quick effects gets events at 0 ms, 5 ms and 12 ms. The first is applied
+//! at once. The second reserves a worker, which waits until 25 ms. The third joins that hand-over,
+//! so the worker applies the last two together.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -33,7 +36,8 @@ struct HandoverState {
 
 /// A worker that waits for a job.
 struct IdleWorker {
-    /// A random number by which the worker finds this entry again, to remove it when it stops waiting.
+    /// A random number by which the worker finds this entry again, to remove it when it stops
+    /// waiting.
     ticket: u64,
     job_sender: oneshot::Sender<LeasedJob>,
 }
@@ -61,15 +65,18 @@ struct HandedOverChunk {
     handed_at: Instant,
 }
 
-/// One worker's job, to which one or more admissions contribute. If none of them commits, dropping it frees the worker.
+/// One worker's job, to which one or more admissions contribute.
+/// If none of them commits, dropping it frees the worker.
 struct Handover {
     lease: WorkerLease,
-    /// When the worker was reserved. The worker's deadline counts from here, which is before the database starts the lease.
+    /// When the worker was reserved. The worker's deadline counts from here, which is before the
+    /// database starts the lease.
     began: Instant,
     lease_duration: Duration,
     /// Until this time, later batches may join.
     open_until: Instant,
-    /// Carries committed chunks to the worker. It needs no bound, because batches stop joining at the size of a claim.
+    /// Carries committed chunks to the worker.
+    /// It needs no bound, because batches stop joining at the size of a claim.
     chunks: mpsc::UnboundedSender<HandedOverChunk>,
     /// Taken by the first admission that commits.
     unstarted: Mutex<Option<UnstartedHandover>>,
@@ -77,8 +84,8 @@ struct Handover {
 
 /// The parts of a job that has not been sent to its worker yet.
 struct UnstartedHandover {
-    // The order of the fields matters. If no admission commits, dropping `worker` wakes the worker, which may then claim from
-    // this source. So the slot has to be freed first.
+    // The order of the fields matters. If no admission commits, dropping `worker` wakes the worker,
+    // which may then claim from this source. So the slot has to be freed first.
     slot: SlotGuard,
     chunks: mpsc::UnboundedReceiver<HandedOverChunk>,
     worker: oneshot::Sender<LeasedJob>,
@@ -94,19 +101,23 @@ pub(crate) struct Reservation {
 /// The worker's end of a hand-over.
 pub(crate) struct HandedEvents {
     chunks: mpsc::UnboundedReceiver<HandedOverChunk>,
-    /// Keeps the hand-over alive for later batches to join, until the first call of [`Self::next`] has waited for them.
+    /// Keeps the hand-over alive for later batches to join, until the first call of [`Self::next`]
+    /// has waited for them.
     open: Option<Arc<Handover>>,
 }
 
 impl QueueConsumer {
-    /// Reserves a worker for a batch. Returns `None` if the batch has to be queued for a claim instead.
+    /// Reserves a worker for a batch.
+    /// Returns `None` if the batch has to be queued for a claim instead.
     ///
-    /// A worker must be idle, or still be waiting for more events of this source. And a claim would have to take all of the batch.
+    /// A worker must be idle, or still be waiting for more events of this source.
+    /// And a claim would have to take all of the batch.
     pub(crate) fn reserve(&self, batch: &[Delivery]) -> Option<Reservation> {
         self.reserve_with(batch, |source| self.scheduler.handover_delay(source))
     }
 
-    /// Reserves the caller as the worker for a batch. Also returns the channel through which it gets the job.
+    /// Reserves the caller as the worker for a batch.
+    /// Also returns the channel through which it gets the job.
     pub(crate) fn reserve_for_caller(
         &self,
         batch: &[Delivery],
@@ -120,7 +131,8 @@ impl QueueConsumer {
         Some((reservation, job_receiver))
     }
 
-    /// Joins the source's open hand-over, or starts a new one. `open_for` returns how long a new one stays open for a source.
+    /// Joins the source's open hand-over, or starts a new one.
+    /// `open_for` returns how long a new one stays open for a source.
     fn reserve_with(
         &self,
         batch: &[Delivery],
@@ -140,7 +152,8 @@ impl QueueConsumer {
         let mut state = self.idle.lock();
         let now = Instant::now();
 
-        // Join the source's latest hand-over if it is still open, and would not grow beyond the size of a claim.
+        // Join the source's latest hand-over if it is still open, and would not grow beyond the
+        // size of a claim.
         if let Some(latest) = state.latest.get_mut(source)
             && let Some(handover) = latest.handover.upgrade()
             && now < handover.open_until
@@ -152,8 +165,9 @@ impl QueueConsumer {
             return Some(Reservation::of(handover));
         }
 
-        // A new hand-over needs an idle worker and a slot. The scheduler refuses the slot if the source may have queued events,
-        // because this batch would overtake them. The worker leaves the idle list only once the slot is certain.
+        // A new hand-over needs an idle worker and a slot. The scheduler refuses the slot if the
+        // source may have queued events, because this batch would overtake them. The worker leaves
+        // the idle list only once the slot is certain.
         if state.idle.is_empty() {
             return None;
         }
@@ -183,7 +197,8 @@ impl QueueConsumer {
 
     /// Lists this worker as idle, and waits. Returns the job if admission hands one over.
     ///
-    /// Returns `None` if the worker is woken, if the engine stops, or if admission reserved the worker and then handed nothing over.
+    /// Returns `None` if the worker is woken, if the engine stops, or if admission reserved the
+    /// worker and then handed nothing over.
     pub(super) async fn wait_for_wake_or_handover(&self) -> Option<LeasedJob> {
         let (job_sender, mut job_receiver) = oneshot::channel();
         let ticket = fastrand::u64(..);
@@ -210,8 +225,9 @@ impl QueueConsumer {
             return None;
         }
 
-        // Admission has reserved this worker, and may be committing a chunk that is leased to it. If the worker left now, that
-        // chunk would wait for its lease to expire. So the worker stays, and passes the wake-up on for another worker to claim.
+        // Admission has reserved this worker, and may be committing a chunk that is leased to it.
+        // If the worker left now, that chunk would wait for its lease to expire. So the worker
+        // stays, and passes the wake-up on for another worker to claim.
         self.wake.notify_one();
         job_receiver.await.ok()
     }
@@ -225,7 +241,8 @@ impl Reservation {
         }
     }
 
-    /// Sends the events of a committed chunk to the worker. If the worker is gone, the lease expires.
+    /// Sends the events of a committed chunk to the worker.
+    /// If the worker is gone, the lease expires.
     pub(crate) fn hand_over(self, chunk_id: i64, events: Vec<ClaimedEvent>) {
         let Self { lease, handover } = self;
         let _ = handover.chunks.send(HandedOverChunk {
@@ -234,7 +251,8 @@ impl Reservation {
             handed_at: Instant::now(),
         });
 
-        // Only the first admission that commits starts the worker. The others just add their chunks to the channel.
+        // Only the first admission that commits starts the worker.
+        // The others just add their chunks to the channel.
         let unstarted = handover
             .unstarted
             .lock()
@@ -267,12 +285,14 @@ impl Reservation {
 }
 
 impl HandedEvents {
-    /// Waits for committed chunks, adds them to `leases`, and returns their events. Returns `None` if no more can come.
+    /// Waits for committed chunks, adds them to `leases`, and returns their events.
+    /// Returns `None` if no more can come.
     ///
-    /// The first call usually returns all events. An admission that is slow to commit does not hold up the others, because its
-    /// events are left for the next call.
+    /// The first call usually returns all events. An admission that is slow to commit does not hold
+    /// up the others, because its events are left for the next call.
     pub(crate) async fn next(&mut self, leases: &Mutex<Leases>) -> Option<Vec<ClaimedEvent>> {
-        // The first call waits for later batches to join. After that, only their reservations keep the channel open.
+        // The first call waits for later batches to join.
+        // After that, only their reservations keep the channel open.
         if let Some(handover) = self.open.take()
             && handover.open_until > Instant::now()
         {
@@ -290,7 +310,8 @@ impl HandedEvents {
             }));
         };
 
-        // Wait for one chunk however long it takes, and then only briefly for the admissions that are still committing.
+        // Wait for one chunk however long it takes, and then only briefly for the admissions that
+        // are still committing.
         add(self.chunks.recv().await?);
         let add_remaining = async {
             while let Some(chunk) = self.chunks.recv().await {

@@ -1,12 +1,13 @@
-//! The low-water mark of a queue: no row is below it, and no open transaction can still insert one there.
+//! The low-water mark of a queue: no row is below it, and no open transaction can still insert one
+//! there.
 
 use std::time::{Duration, Instant};
 
 /// Tracks the low-water mark of a sequence of positions, which are chunk ids or due times.
 ///
-/// The sequence grows at its end, but a transaction that began earlier may still commit a lower position. So the mark cannot
-/// simply follow the lowest visible row. It moves up to a past end of the queue only once that end is *safe*: all transactions
-/// that were open at its time have ended.
+/// The sequence grows at its end, but a transaction that began earlier may still commit a lower
+/// position. So the mark cannot simply follow the lowest visible row. It moves up to a past end of
+/// the queue only once that end is *safe*: all transactions that were open at its time have ended.
 #[derive(Default)]
 pub(super) struct LowWaterMark {
     /// The position at which claims start to scan.
@@ -19,14 +20,16 @@ pub(super) struct LowWaterMark {
 pub(super) struct EndMark {
     observed_at: Instant,
     position: i64,
-    /// Every transaction that could still insert a lower position has an id below this. `None` if the database reports no ids.
+    /// Every transaction that could still insert a lower position has an id below this.
+    /// `None` if the database reports no ids.
     next_transaction_id: Option<i64>,
 }
 
 /// When the queue's bounds were read, and which transactions were open.
 pub(super) struct BoundsObservation {
     pub(super) began: Instant,
-    /// The id of the oldest open transaction and that of the next one to begin, if the database reports them.
+    /// The id of the oldest open transaction and that of the next one to begin, if the database
+    /// reports them.
     pub(super) open: Option<(i64, i64)>,
     /// After this time a transaction is assumed to have ended.
     pub(super) max_transaction_age: Duration,
@@ -40,10 +43,12 @@ impl LowWaterMark {
             .is_some_and(|last| last.position > position)
     }
 
-    /// Updates the mark. `first` is the lowest row that exists. Transactions that begin from now on insert above `end`.
+    /// Updates the mark. `first` is the lowest row that exists.
+    /// Transactions that begin from now on insert above `end`.
     ///
-    /// Example: the queue ends at 10 while transactions 70 to 79 are open. Later its lowest visible row is 90, but transaction 79
-    /// is still open and might commit row 9, so the mark stays at 0. Once the oldest open transaction is 80, the mark moves to 10.
+    /// Example: the queue ends at 10 while transactions 70 to 79 are open. Later its lowest visible
+    /// row is 90, but transaction 79 is still open and might commit row 9, so the mark stays at 0.
+    /// Once the oldest open transaction is 80, the mark moves to 10.
     pub(super) fn update(
         &mut self,
         first: Option<i64>,
@@ -69,7 +74,8 @@ impl LowWaterMark {
             });
         }
 
-        // An end is safe once all transactions that were open at its time have ended. Either their age or their ids show that.
+        // An end is safe once all transactions that were open at its time have ended.
+        // Either their age or their ids show that.
         let is_safe = |end: &EndMark| {
             let is_old_enough = began.duration_since(end.observed_at) >= max_transaction_age;
             let have_all_ended = end
@@ -82,7 +88,8 @@ impl LowWaterMark {
             return;
         }
 
-        // The newest safe end is kept, because a row below it may hold the mark back until a later update.
+        // The newest safe end is kept, because a row below it may hold the mark back until a later
+        // update.
         let newest_safe_index = safe_count - 1;
         let safe_position = self.ends[newest_safe_index].position;
         self.ends.drain(..newest_safe_index);

@@ -1,8 +1,8 @@
 //! The scheduler's rules, as plain state without a lock, a clock or I/O.
 //!
-//! This file decides which sources a claim includes. [`sizing`] decides how much a claim and a transaction take, and
-//! [`refresh`] where a claim starts to scan. To add a rule, measure its gain, write a test that fails without it, and
-//! list both in `docs/understand/scheduler.md`.
+//! This file decides which sources a claim includes. [`sizing`] decides how much a claim and a
+//! transaction take, and [`refresh`] where a claim starts to scan. To add a rule, measure its gain,
+//! write a test that fails without it, and list both in `docs/understand/scheduler.md`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +23,9 @@ pub(crate) use sizing::CAUTIOUS_LEN;
 use refresh::RefreshTimer;
 use sizing::time_slice;
 
-/// The shortest time between two hand-overs of a source with quick effects. An event waits up to this long for others to
-/// share its transaction. At 200 events a second, that saves half of the processor time.
+/// The shortest time between two hand-overs of a source with quick effects. An event waits up to
+/// this long for others to share its transaction. At 200 events a second, that saves half of the
+/// processor time.
 pub(super) const HANDOVER_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The scheduler's state for one queue. A new process starts with small claims and learns it again.
@@ -62,8 +63,8 @@ enum Eligibility {
 
 /// How a claim treats a source that has both a concurrency limit and a backlog.
 ///
-/// In mixed claims, that source's few workers would spend much of their time on other sources. So claims alternate
-/// between that source and all the others.
+/// In mixed claims, that source's few workers would spend much of their time on other sources.
+/// So claims alternate between that source and all the others.
 enum Dedication {
     /// There is no such source.
     Mixed,
@@ -102,9 +103,11 @@ impl SchedulingPolicy {
         }
     }
 
-    /// Returns a fair share for each eligible source, takes a slot of each, and clears its pending flag.
+    /// Returns a fair share for each eligible source, takes a slot of each, and clears its pending
+    /// flag.
     ///
-    /// Each claim starts one source later than the previous one, or the first sources could fill every claim.
+    /// Each claim starts one source later than the previous one, or the first sources could fill
+    /// every claim.
     pub(super) fn next_claim(&mut self, now: Instant) -> Vec<FairShare> {
         let rules = self.claim_rules(now);
 
@@ -152,20 +155,23 @@ impl SchedulingPolicy {
         }
     }
 
-    /// Decides how much worker time a source may have used, and whether the claim is dedicated to one source.
+    /// Decides how much worker time a source may have used, and whether the claim is dedicated to
+    /// one source.
     fn claim_rules(&self, now: Instant) -> ClaimRules {
         let competing = self.sources.iter().filter(|(_, source)| {
             self.shares_time && source.has_backlog && source.has_free_slot(now)
         });
 
-        // A source may be one time slice ahead of the least served backlog. Without a backlog there is no limit.
+        // A source may be one time slice ahead of the least served backlog.
+        // Without a backlog there is no limit.
         let min_usage = competing
             .clone()
             .map(|(_, source)| source.usage(now))
             .fold(f64::INFINITY, f64::min);
         let max_usage = min_usage + time_slice(&self.limits);
 
-        // Of the competing sources that have a concurrency limit, the least served one gets every second claim to itself.
+        // Of the competing sources that have a concurrency limit, the least served one gets every
+        // second claim to itself.
         let limited = competing
             .filter(|(_, source)| source.concurrency < usize::MAX && source.usage(now) <= max_usage)
             .min_by(|(_, a), (_, b)| a.usage(now).total_cmp(&b.usage(now)));
@@ -194,7 +200,8 @@ impl SchedulingPolicy {
         true
     }
 
-    /// Returns whether a hand-over may have `len` events. They must not overtake a queued event, and must fit into a claim.
+    /// Returns whether a hand-over may have `len` events.
+    /// They must not overtake a queued event, and must fit into a claim.
     pub(super) fn may_join_handover(&self, id: &str, len: usize) -> bool {
         self.sources.get(id).is_some_and(|source| {
             !source.is_pending && !source.has_backlog && len <= source.claim_len(&self.limits)
@@ -203,9 +210,11 @@ impl SchedulingPolicy {
 
     /// Returns how long the worker of a new hand-over waits for more events.
     ///
-    /// Slow events do not wait. They gain little from a shared commit, and are faster on several workers.
+    /// Slow events do not wait. They gain little from a shared commit, and are faster on several
+    /// workers.
     ///
-    /// Example: the worker of the previous hand-over started 10 ms ago. This one waits for the other 15 ms of the interval.
+    /// Example: the worker of the previous hand-over started 10 ms ago.
+    /// This one waits for the other 15 ms of the interval.
     pub(super) fn handover_delay(&mut self, id: &str, now: Instant) -> Duration {
         let Some(source) = self.sources.get_mut(id) else {
             return Duration::ZERO;
@@ -222,12 +231,14 @@ impl SchedulingPolicy {
         delay
     }
 
-    /// Delays the next claim by [`HANDOVER_INTERVAL`]. Otherwise workers that keep up with a stream would take ever smaller batches.
+    /// Delays the next claim by [`HANDOVER_INTERVAL`].
+    /// Otherwise workers that keep up with a stream would take ever smaller batches.
     pub(super) fn record_stream(&mut self, now: Instant) {
         self.next_claim_at = now + HANDOVER_INTERVAL;
     }
 
-    /// Returns how long the next claim has to wait, or `None` if it may start now. With a backlog, batches are large anyway.
+    /// Returns how long the next claim has to wait, or `None` if it may start now.
+    /// With a backlog, batches are large anyway.
     pub(super) fn claim_delay(&self, now: Instant) -> Option<Duration> {
         let is_early =
             now < self.next_claim_at && !self.sources.values().any(|source| source.has_backlog);

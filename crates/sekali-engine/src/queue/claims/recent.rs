@@ -1,7 +1,9 @@
-//! Keeps events in memory for a moment if admission could not hand them over, so that a claim need not read them back.
+//! Keeps events in memory for a moment if admission could not hand them over, so that a claim need
+//! not read them back.
 //!
-//! The database still decides which worker gets a chunk. If an event has changed since it was cached, it fails the check of its
-//! lease and its transaction rolls back, just as after a hand-over.
+//! The database still decides which worker gets a chunk. If an event has changed since it was
+//! cached, it fails the check of its lease and its transaction rolls back, just as after a
+//! hand-over.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +14,8 @@ use sekali_model::event::ClaimedEvent;
 use super::{QueueConsumer, lock_leases};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
-/// How long a chunk is kept. Workers that keep up claim it much sooner. An older one is in a backlog, or another node has taken it.
+/// How long a chunk is kept. Workers that keep up claim it much sooner.
+/// An older one is in a backlog, or another node has taken it.
 const KEEP_FOR_MS: i64 = 1000;
 /// No chunk is added while the cached chunks take this much memory.
 const MAX_BYTES: usize = 32 << 20;
@@ -57,9 +60,11 @@ impl RecentChunks {
         }
     }
 
-    /// Removes and returns the events of a chunk, if it is cached. `received_at_ms` is when the chunk's first event arrived.
+    /// Removes and returns the events of a chunk, if it is cached.
+    /// `received_at_ms` is when the chunk's first event arrived.
     ///
-    /// After a database fail-over, other events may have the same `seqs`. So the arrival time must match too.
+    /// After a database fail-over, other events may have the same `seqs`.
+    /// So the arrival time must match too.
     fn take(&self, seqs: &[i64], received_at_ms: i64, now_ms: i64) -> Option<Vec<ClaimedEvent>> {
         let mut chunks = self.lock(now_ms);
         let index = chunks.iter().position(|CachedChunk { events, .. }| {
@@ -92,7 +97,8 @@ fn memory_of(event: &ClaimedEvent) -> usize {
 }
 
 impl QueueConsumer {
-    /// Returns the events of a claim, in the claim's order. Recent chunks come from memory, and all else from the database.
+    /// Returns the events of a claim, in the claim's order.
+    /// Recent chunks come from memory, and all else from the database.
     ///
     /// `may_skip_read` says which sources' events may come from memory.
     pub(crate) async fn read_events(
@@ -138,7 +144,8 @@ impl QueueConsumer {
             })
             .await?;
 
-        // Merge both kinds back into the claim's order. Scheduled events are in no chunk, so they have no index and stay in front.
+        // Merge both kinds back into the claim's order.
+        // Scheduled events are in no chunk, so they have no index and stay in front.
         if !cached.is_empty() {
             events.leased.extend(cached);
             let index_by_seq: HashMap<i64, usize> = claim_order.into_iter().zip(0..).collect();

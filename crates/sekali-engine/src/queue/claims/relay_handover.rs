@@ -1,7 +1,8 @@
 //! Hands new messages from an apply transaction straight to the relay of the same process.
 //!
-//! It works like [the hand-over of events](super::handover): the chunk is written already leased, and the messages
-//! follow in memory after the commit. The relay starts a task for each job, so only a slot of the destination is reserved.
+//! It works like [the hand-over of events](super::handover): the chunk is written already leased,
+//! and the messages follow in memory after the commit. The relay starts a task for each job, so
+//! only a slot of the destination is reserved.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,7 +12,8 @@ use tokio::sync::mpsc;
 use super::{LeasedJob, QueueConsumer, SlotGuard};
 use crate::store::{LeasedMessage, Leases, WorkerLease};
 
-/// The most jobs that can wait for the relay to start them. Each holds a slot, so there are only a few per destination.
+/// The most jobs that can wait for the relay to start them.
+/// Each holds a slot, so there are only a few per destination.
 const QUEUE_LEN: usize = 256;
 
 /// Leased messages for the relay.
@@ -28,7 +30,8 @@ pub(crate) struct RelayHandover {
     jobs: mpsc::Sender<HandedMessages>,
 }
 
-/// A slot of a destination, reserved until an apply transaction commits. Dropping the reservation frees the slot.
+/// A slot of a destination, reserved until an apply transaction commits.
+/// Dropping the reservation frees the slot.
 pub(crate) struct RelayReservation {
     pub(crate) lease: WorkerLease,
     began: Instant,
@@ -40,17 +43,20 @@ pub(crate) struct RelayReservation {
 }
 
 impl RelayHandover {
-    /// Returns both ends for the relay that consumes `relay`. Nothing is reserved once the relay's end is closed.
+    /// Returns both ends for the relay that consumes `relay`.
+    /// Nothing is reserved once the relay's end is closed.
     pub(crate) fn new(relay: QueueConsumer) -> (Self, mpsc::Receiver<HandedMessages>) {
         let (jobs, handed) = mpsc::channel(QUEUE_LEN);
         let relay = Arc::new(relay);
         (Self { relay, jobs }, handed)
     }
 
-    /// Reserves a slot for `len` new messages. Returns `None` if they have to be queued for a claim instead, for example because
-    /// they would overtake queued messages or exceed the size of a claim.
+    /// Reserves a slot for `len` new messages. Returns `None` if they have to be queued for a claim
+    /// instead, for example because they would overtake queued messages or exceed the size of a
+    /// claim.
     ///
-    /// `began` is the start of the apply transaction. The messages' lease starts no earlier than that.
+    /// `began` is the start of the apply transaction.
+    /// The messages' lease starts no earlier than that.
     pub(crate) fn reserve(
         &self,
         destination: &str,
@@ -59,10 +65,11 @@ impl RelayHandover {
     ) -> Option<RelayReservation> {
         let channel_permit = self.jobs.clone().try_reserve_owned().ok()?;
 
-        // The lease counts from the start of the transaction, but the relay first renews it a third of a lease after the hand-over.
-        // After a slow transaction, that could be too late.
+        // The lease counts from the start of the transaction, but the relay first renews it a third
+        // of a lease after the hand-over. After a slow transaction, that could be too late.
         //
-        // Example: with a lease of 30 s, a transaction that has run for 25 s would get its first renewal at 35 s.
+        // Example: with a lease of 30 s, a transaction that has run for 25 s would get its first
+        // renewal at 35 s.
         if began.elapsed() > self.relay.limits.lease / 3 {
             return None;
         }
@@ -80,7 +87,8 @@ impl RelayHandover {
         })
     }
 
-    /// Records that messages were queued instead, so that later ones are not handed over ahead of them.
+    /// Records that messages were queued instead, so that later ones are not handed over ahead of
+    /// them.
     pub(crate) fn note_queued(&self) {
         self.relay.scheduler.mark_all_pending();
     }
@@ -115,8 +123,9 @@ impl RelayReservation {
 
 impl Drop for RelayReservation {
     fn drop(&mut self) {
-        // If nothing was handed over, there are two reasons to announce work. The relay may have found every slot taken meanwhile.
-        // And if the commit succeeded but its answer was lost, the chunk has a lease that will expire.
+        // If nothing was handed over, there are two reasons to announce work. The relay may have
+        // found every slot taken meanwhile. And if the commit succeeded but its answer was lost,
+        // the chunk has a lease that will expire.
         if self.slot.take().is_some() {
             self.relay.wake.announce();
         }

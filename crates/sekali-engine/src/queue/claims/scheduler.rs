@@ -1,4 +1,5 @@
-//! The handle through which workers share a [`SchedulingPolicy`]. It adds the lock and the clock, and decides nothing.
+//! The handle through which workers share a [`SchedulingPolicy`].
+//! It adds the lock and the clock, and decides nothing.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -35,15 +36,16 @@ impl FairScheduler {
 
     /// Returns the fair shares for the next claim.
     ///
-    /// The worker holds a slot of each of these sources from now on, so concurrent claims cannot exceed a limit. It
-    /// releases the unused ones with [`SlotGuard::keep_only`].
+    /// The worker holds a slot of each of these sources from now on, so concurrent claims cannot
+    /// exceed a limit. It releases the unused ones with [`SlotGuard::keep_only`].
     pub(crate) fn next_claim(&self) -> (Vec<FairShare>, SlotGuard) {
         let shares = self.lock().next_claim(Instant::now());
         let slots = self.guard(shares.iter().map(|share| share.source.clone()).collect());
         (shares, slots)
     }
 
-    /// Takes a slot for `len` new events, unless they would overtake queued ones or exceed the source's limits.
+    /// Takes a slot for `len` new events, unless they would overtake queued ones or exceed the
+    /// source's limits.
     pub(super) fn reserve_handover(&self, source: &Arc<str>, len: usize) -> Option<SlotGuard> {
         let is_reserved = self.lock().reserve_handover(source, len, Instant::now());
         if is_reserved {
@@ -63,7 +65,8 @@ impl FairScheduler {
         self.lock().handover_delay(source, Instant::now())
     }
 
-    /// Records that a claim took several chunks and left none. More events are likely to follow, so the next claim waits briefly.
+    /// Records that a claim took several chunks and left none.
+    /// More events are likely to follow, so the next claim waits briefly.
     pub(crate) fn record_stream(&self) {
         self.lock().record_stream(Instant::now());
     }
@@ -99,7 +102,8 @@ impl FairScheduler {
         self.lock().is_any_claimable(Instant::now())
     }
 
-    /// Stops claims for a source for some time. Afterwards each claim takes a single item of it, until [`Self::recover`] is called.
+    /// Stops claims for a source for some time.
+    /// Afterwards each claim takes a single item of it, until [`Self::recover`] is called.
     pub(crate) fn back_off(&self, source: &str, duration: Duration) {
         self.lock().back_off(source, duration, Instant::now());
     }
@@ -129,13 +133,14 @@ impl FairScheduler {
         self.lock().record_failure(source, Instant::now());
     }
 
-    /// Sorts events so that the cheapest source comes first. Each source's events stay together and in order.
+    /// Sorts events so that the cheapest source comes first.
+    /// Each source's events stay together and in order.
     pub(crate) fn sort_by_cost<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
         self.lock().sort_by_cost(events, source_of);
     }
 
-    /// Returns how long a worker may run a claim's effects before it releases the rest. Effects can suddenly take a
-    /// thousand times their estimate.
+    /// Returns how long a worker may run a claim's effects before it releases the rest.
+    /// Effects can suddenly take a thousand times their estimate.
     pub(crate) fn claim_time_limit(&self) -> Duration {
         SchedulingPolicy::claim_time_limit(&self.limits)
     }
@@ -167,7 +172,8 @@ impl FairScheduler {
         self.lock().charge(sources, time, Instant::now());
     }
 
-    /// Counts claimed queue rows. Many of them bring the next refresh of the low-water marks forward.
+    /// Counts claimed queue rows. Many of them bring the next refresh of the low-water marks
+    /// forward.
     pub(super) fn count_claimed(&self, rows: usize) {
         self.lock().count_claimed(rows);
     }

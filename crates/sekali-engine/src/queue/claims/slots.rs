@@ -11,7 +11,8 @@ pub(crate) struct SlotGuard {
 }
 
 impl SlotGuard {
-    /// Releases the slot of every source for which `is_kept` is false. Returns whether another worker has something to claim now.
+    /// Releases the slot of every source for which `is_kept` is false.
+    /// Returns whether another worker has something to claim now.
     pub(crate) fn keep_only(&mut self, is_kept: impl Fn(&str) -> bool) -> bool {
         let (kept, released) = std::mem::take(&mut self.sources)
             .into_iter()

@@ -1,4 +1,5 @@
-//! The scheduler's settings and state for one source. For the relay, each destination counts as a source.
+//! The scheduler's settings and state for one source.
+//! For the relay, each destination counts as a source.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +20,8 @@ pub(crate) struct SourceQueue {
     pub(crate) concurrency: Option<u32>,
     /// The source's share of worker time, relative to other sources that have a backlog.
     pub(crate) weight: u32,
-    /// The lower bound of the claim size, whatever the cost. It is the number of items that are processed concurrently.
+    /// The lower bound of the claim size, whatever the cost.
+    /// It is the number of items that are processed concurrently.
     pub(crate) min_claim_len: usize,
     /// The expected time for an event's forward, until one has been measured.
     pub(crate) forward_cost: Duration,
@@ -29,7 +31,8 @@ pub(crate) struct SourceQueue {
 pub(super) struct SourceState {
     /// The estimated time for one event's effects, in seconds.
     pub(super) effects_cost: f64,
-    /// The estimated time for one event's forward, in seconds. The forward runs before the transaction.
+    /// The estimated time for one event's forward, in seconds.
+    /// The forward runs before the transaction.
     pub(super) forward_cost: f64,
     pub(super) weight: f64,
     /// The number of slots, or `usize::MAX` if there is no limit.
@@ -52,7 +55,8 @@ pub(super) struct SourceState {
     pub(super) handed_at: Option<Instant>,
     /// When one of the source's events last failed a transaction.
     pub(super) failed_at: Option<Instant>,
-    /// Nothing is claimed until this time. Afterwards one item is claimed at a time, until a recovery clears this field.
+    /// Nothing is claimed until this time.
+    /// Afterwards one item is claimed at a time, until a recovery clears this field.
     pub(super) backoff_until: Option<Instant>,
     /// Whether an operator paused the source.
     pub(super) is_paused: bool,
@@ -87,7 +91,8 @@ impl SourceState {
         self.effects_cost + self.forward_cost
     }
 
-    /// Returns the seconds of recent worker time, plus an estimate for work in flight, divided by the weight.
+    /// Returns the seconds of recent worker time, plus an estimate for work in flight, divided by
+    /// the weight.
     pub(super) fn usage(&self, now: Instant) -> f64 {
         (self.recently_used(now) + self.workers as f64 * self.cost()) / self.weight
     }
@@ -104,7 +109,8 @@ impl SourceState {
         self.used_secs * (-elapsed_secs / USAGE_DECAY_SECONDS).exp()
     }
 
-    /// Returns whether the source must not share a transaction with other sources, because one of its events failed recently.
+    /// Returns whether the source must not share a transaction with other sources, because one of
+    /// its events failed recently.
     pub(super) fn is_isolated(&self, now: Instant) -> bool {
         self.failed_at
             .is_some_and(|at| now.duration_since(at) < ISOLATE_FOR)
@@ -115,7 +121,8 @@ impl SourceState {
         self.workers < self.max_workers(now)
     }
 
-    /// Returns how many workers the source may have now: none during a pause or a backoff, and one from then until it recovers.
+    /// Returns how many workers the source may have now: none during a pause or a backoff, and one
+    /// from then until it recovers.
     pub(super) fn max_workers(&self, now: Instant) -> usize {
         if self.is_paused {
             return 0;

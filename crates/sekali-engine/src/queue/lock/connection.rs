@@ -1,4 +1,5 @@
-//! Maintains the Redis connection. The first failed command drops it, and only a background task reconnects.
+//! Maintains the Redis connection.
+//! The first failed command drops it, and only a background task reconnects.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,7 +73,8 @@ impl RedisConnection {
         }
     }
 
-    /// Connects if needed, and tries a write. A full or read-only Redis would answer a ping, but cannot store a lock.
+    /// Connects if needed, and tries a write.
+    /// A full or read-only Redis would answer a ping, but cannot store a lock.
     async fn check_health(&self) {
         let connection = match self.connection() {
             Some(connection) => Ok(connection),
@@ -96,7 +98,8 @@ impl RedisConnection {
         let connecting = self
             .client
             .get_multiplexed_async_connection_with_config(&config);
-        // The client's timeouts do not cover its handshake with a server that accepts the connection and stays silent.
+        // The client's timeouts do not cover its handshake with a server that accepts the
+        // connection and stays silent.
         match tokio::time::timeout(self.options.timeout * 2, connecting).await {
             Ok(connected) => connected,
             Err(_) => Err(RedisError::from((ErrorKind::Io, "no answer in time"))),
@@ -127,7 +130,8 @@ impl RedisConnection {
         }
     }
 
-    /// Drops the connection, so that commands fail at once until a health check passes. Logs only the start of an outage.
+    /// Drops the connection, so that commands fail at once until a health check passes.
+    /// Logs only the start of an outage.
     fn went_down(&self, error: &RedisError) {
         let mut state = self.state();
         state.connection = None;

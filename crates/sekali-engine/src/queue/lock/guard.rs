@@ -38,7 +38,8 @@ impl LockGuard {
         }
     }
 
-    /// Returns whether the lock ended early: Redis lost it, was unreachable for a whole TTL, or `max_run` passed.
+    /// Returns whether the lock ended early: Redis lost it, was unreachable for a whole TTL, or
+    /// `max_run` passed.
     pub fn is_lost(&self) -> bool {
         self.held
             .as_ref()

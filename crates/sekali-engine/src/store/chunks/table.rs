@@ -8,11 +8,13 @@ pub(in crate::store) struct ChunkTable {
     pub(super) insert: Insert,
     /// Locks a source's oldest chunks whose lease is absent or expired.
     pub(super) lock_free: Select,
-    /// Leases a chunk. It needs no condition on the old lease, because the claim has locked the row.
+    /// Leases a chunk. It needs no condition on the old lease, because the claim has locked the
+    /// row.
     pub(super) lease: Update,
     /// Removes from a locked, free chunk the events that a split has moved to a new chunk.
     pub(super) shrink_free: Update,
-    /// Removes the finished events from a chunk, and extends or releases the lease. Requires the lease's token.
+    /// Removes the finished events from a chunk, and extends or releases the lease.
+    /// Requires the lease's token.
     pub(super) shrink_leased: Update,
     /// Deletes a chunk whose events are all finished. Requires the lease's token.
     pub(super) delete_leased: Delete,
@@ -20,13 +22,15 @@ pub(in crate::store) struct ChunkTable {
     pub(super) renew: Update,
     /// Deletes a chunk that the claim has locked.
     pub(super) delete_locked: Delete,
-    /// Ends all leases now. The tokens stay, and the next claim treats the chunks like those of a dead worker.
+    /// Ends all leases now. The tokens stay, and the next claim treats the chunks like those of a
+    /// dead worker.
     pub(super) expire: &'static str,
     /// Finds a source's lowest and highest chunk id.
     pub(super) bounds: Select,
 }
 
-/// Builds the statements for `$table`. `$column` holds the source or destination, and `$index` starts with it.
+/// Builds the statements for `$table`.
+/// `$column` holds the source or destination, and `$index` starts with it.
 macro_rules! table {
     ($table:literal, $column:literal, $index:literal) => {
         ChunkTable {
@@ -67,7 +71,8 @@ macro_rules! table {
                 "id = {0}",
                 &[Kind::Int, Kind::Text, Kind::Int, Kind::Int],
             ),
-            // Parameters: id, present token, seqs, number of events, new end of the lease, new token.
+            // Parameters: id, present token, seqs, number of events, new end of the lease, new
+            // token.
             shrink_leased: Update::new(
                 $table,
                 "seqs = {2}, events = {3}, lease_until = {4}, lease_token = {5}",

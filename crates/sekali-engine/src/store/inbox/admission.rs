@@ -9,7 +9,8 @@ pub(super) const ADMIT_STEP: &str = "admit deliveries";
 /// Timeout for an admission transaction.
 pub(super) const ADMIT_TIMEOUT: Timeout = Timeout::seconds(8);
 
-/// The lease with which a new chunk is written, because a worker or the relay is waiting to take it over in memory.
+/// The lease with which a new chunk is written, because a worker or the relay is waiting to take it
+/// over in memory.
 #[derive(Clone)]
 pub struct WorkerLease {
     pub(crate) token: String,
@@ -33,7 +34,7 @@ pub struct AdmissionResult<R> {
     pub receipts: Vec<R>,
     /// The id of the chunk that was written under the [`WorkerLease`].
     pub(crate) leased: Option<i64>,
-    /// Whether a new event was queued under an id that differs from its delivery's. The copy in memory is then outdated, so
-    /// workers must read the event from the database.
+    /// Whether a new event was queued under an id that differs from its delivery's.
+    /// The copy in memory is then outdated, so workers must read the event from the database.
     pub(crate) has_renamed: bool,
 }

@@ -1,10 +1,13 @@
-//! Recognises an event whose id ends in one status code in its webhook, and in another in the provider's API.
+//! Recognises an event whose id ends in one status code in its webhook, and in another in the
+//! provider's API.
 //!
-//! Example: Midtrans' webhook for an expired payment has the id `tx:expire:202`, but its API reports `tx:expire:407`. Whichever
-//! arrives second is given the id of the first, so that the expiry is stored and applied once.
+//! Example: Midtrans' webhook for an expired payment has the id `tx:expire:202`, but its API
+//! reports `tx:expire:407`. Whichever arrives second is given the id of the first, so that the
+//! expiry is stored and applied once.
 //!
-//! This applies only to a source with an API whose description has `coded_types`. For the types listed there, another code is
-//! another event: Midtrans' `capture` has 201 while it is challenged, and 200 once it is accepted.
+//! This applies only to a source with an API whose description has `coded_types`. For the types
+//! listed there, another code is another event: Midtrans' `capture` has 201 while it is challenged,
+//! and 200 once it is accepted.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -38,7 +41,8 @@ pub(super) async fn adopt_stored_ids(
     Ok(())
 }
 
-/// Reads whether the inbox has an event: under its id, under that id's mask, or under the same id with another code.
+/// Reads whether the inbox has an event: under its id, under that id's mask, or under the same id
+/// with another code.
 pub struct IsStored {
     source: Arc<Sender>,
     scope: String,
@@ -105,7 +109,8 @@ impl Transaction for IsStored {
     }
 }
 
-/// Finds a stored id that differs from `event_id` only in its code. Returns `None` if `event_id` itself is stored.
+/// Finds a stored id that differs from `event_id` only in its code.
+/// Returns `None` if `event_id` itself is stored.
 async fn find_id_with_other_code(
     conn: &mut Conn<'_>,
     source: &Sender,
@@ -118,7 +123,8 @@ async fn find_id_with_other_code(
         return Ok(None);
     };
 
-    // `;` follows `:` in ASCII, so this range has the ids that continue the stem with `:` and a code.
+    // `;` follows `:` in ASCII, so this range has the ids that continue the stem with `:` and a
+    // code.
     let from = format!("{stem}:");
     let to = format!("{stem};");
     let values = [&*source.id, scope, &from, &to].map(Value::Text);

@@ -1,10 +1,12 @@
 //! The columns of `webhook_inbox` that every path of admission fills alike.
 //!
-//! The slow path and the fast paths of PostgreSQL and MySQL each have their own insert, and all three get these columns from
-//! here. To add a column, put it in the macro's list, and its value at the same index in [`plain_values`] or [`fact_values`].
+//! The slow path and the fast paths of PostgreSQL and MySQL each have their own insert, and all
+//! three get these columns from here. To add a column, put it in the macro's list, and its value at
+//! the same index in [`plain_values`] or [`fact_values`].
 //!
-//! The *facts* are an event's origin, its allowed effects and the form of its idempotency key. Their usual values are stored as
-//! null, so most batches can use a statement without these three columns.
+//! The *facts* are an event's origin, its allowed effects and the form of its idempotency key.
+//! Their usual values are stored as null, so most batches can use a statement without these three
+//! columns.
 
 use sekali_db::{Kind, Value};
 use sekali_model::event::Delivery;

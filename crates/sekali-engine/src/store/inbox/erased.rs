@@ -1,9 +1,10 @@
 //! Keeps erased data from coming back with a late or repeated delivery.
 //!
-//! An event's identity is fixed at admission, but an erasure replaces ids with their *masks*, which are keyed hashes. The entity's
-//! id is always masked, and an event's id is if it contains the entity's id. So admission looks for an event under both its id
-//! and its mask. An erasure also leaves an [`ErasureMark`] under the mask of the entity, customer or tenant, which says up to which
-//! time or version events are erased on arrival.
+//! An event's identity is fixed at admission, but an erasure replaces ids with their *masks*, which
+//! are keyed hashes. The entity's id is always masked, and an event's id is if it contains the
+//! entity's id. So admission looks for an event under both its id and its mask. An erasure also
+//! leaves an [`ErasureMark`] under the mask of the entity, customer or tenant, which says up to
+//! which time or version events are erased on arrival.
 //!
 //! Example: the entity `cus_1` is erased at 12:00.
 //!
@@ -30,9 +31,11 @@ static MARKS: Select = Select::new(
     &[Kind::Key],
 );
 
-/// Erases the deliveries that are older than the erasure of their entity, customer or tenant. A newer one revives its entity.
+/// Erases the deliveries that are older than the erasure of their entity, customer or tenant.
+/// A newer one revives its entity.
 ///
-/// An erased delivery stays in the batch. It gets masked ids and the state [`ERASED`], so that its content is not stored.
+/// An erased delivery stays in the batch.
+/// It gets masked ids and the state [`ERASED`], so that its content is not stored.
 pub(super) async fn erase_on_arrival(
     conn: &mut Conn<'_>,
     batch: &mut Cow<'_, [Delivery]>,
@@ -82,7 +85,8 @@ async fn erase_or_revive(
         return Ok(());
     }
 
-    // If the event is stored under its plain id, the delivery keeps that id. Under the mask it would be inserted a second time.
+    // If the event is stored under its plain id, the delivery keeps that id.
+    // Under the mask it would be inserted a second time.
     if !is_stored_unmasked {
         event.event_id = masked_id;
     }
@@ -95,7 +99,8 @@ async fn erase_or_revive(
     Ok(())
 }
 
-/// Returns when the entity, customer or tenant of each delivery was last erased, in milliseconds UTC.
+/// Returns when the entity, customer or tenant of each delivery was last erased, in milliseconds
+/// UTC.
 pub async fn erased_at(conn: &mut Conn<'_>, batch: &[Delivery]) -> Result<Vec<Option<i64>>> {
     let Some(erasure_key) = ErasureKey::read(conn).await? else {
         return Ok(vec![None; batch.len()]);
@@ -105,7 +110,8 @@ pub async fn erased_at(conn: &mut Conn<'_>, batch: &[Delivery]) -> Result<Vec<Op
     Ok(marks_by_delivery.into_iter().map(latest).collect())
 }
 
-/// Reads the erasure marks of each delivery's tenant, entity and customer, with one query for the batch.
+/// Reads the erasure marks of each delivery's tenant, entity and customer, with one query for the
+/// batch.
 async fn read_marks(
     conn: &mut Conn<'_>,
     erasure_key: &ErasureKey,

@@ -1,8 +1,10 @@
 //! The two exceptions that presets make to what counts as a new event.
 //!
-//! - **Former ids.** If a provider gives distinct events the same id, its preset appends `@` and a suffix. An earlier release may
-//!   have stored an event without that suffix. A retry of that event must still be a duplicate, although its id looks new.
-//! - **Bodies that repeat by design.** Some providers send the same body for distinct events. Those must not be refused as replays.
+//! - **Former ids.** If a provider gives distinct events the same id, its preset appends `@` and a
+//!   suffix. An earlier release may have stored an event without that suffix. A retry of that event
+//!   must still be a duplicate, although its id looks new.
+//! - **Bodies that repeat by design.** Some providers send the same body for distinct events.
+//!   Those must not be refused as replays.
 
 use std::borrow::Cow;
 use std::iter::successors;
@@ -18,10 +20,12 @@ use sha2::{Digest as _, Sha256};
 use super::key::EventKey;
 use super::known::{ExistingEvent, OriginalEvent, find_by_replay_key, find_known, is_same_content};
 
-/// Gives a delivery its former id if an event with the same type and content is stored under that id.
+/// Gives a delivery its former id if an event with the same type and content is stored under that
+/// id.
 ///
-/// Example: an earlier release stored Shopify's event `e1`, of the type `orders/create`. Its retry is identified as
-/// `e1@orders/create:7`. It gets the id `e1` back, and is a duplicate. `e1@orders/paid:7` has another type, so it keeps its id.
+/// Example: an earlier release stored Shopify's event `e1`, of the type `orders/create`. Its retry
+/// is identified as `e1@orders/create:7`. It gets the id `e1` back, and is a duplicate.
+/// `e1@orders/paid:7` has another type, so it keeps its id.
 pub(super) async fn restore_former_ids<'d>(
     conn: &mut Conn<'_>,
     deliveries: &'d [Delivery],
@@ -49,15 +53,18 @@ pub(super) async fn restore_former_ids<'d>(
     Ok(batch)
 }
 
-/// Lists the other ids under which the deliveries' events may be stored, each with the index of its delivery.
+/// Lists the other ids under which the deliveries' events may be stored, each with the index of its
+/// delivery.
 fn candidate_ids(deliveries: &[Delivery]) -> Vec<(usize, String)> {
     let mut candidates = Vec::new();
     for (index, delivery) in deliveries.iter().enumerate() {
-        // An id with two suffixes got them in different releases, so `a@b@c` has the former ids `a@b` and `a`.
+        // An id with two suffixes got them in different releases, so `a@b@c` has the former ids
+        // `a@b` and `a`.
         let former_ids = successors(delivery.former_id(), |id| Some(id.rsplit_once('@')?.0));
         for id in former_ids.take(2) {
             candidates.push((index, id.to_owned()));
-            // Another event may have had the former id first. This one was then a variant, which an operator may have accepted.
+            // Another event may have had the former id first.
+            // This one was then a variant, which an operator may have accepted.
             candidates.push((index, variant_id(id, &delivery.event.payload_hash)));
         }
 
@@ -69,7 +76,8 @@ fn candidate_ids(deliveries: &[Delivery]) -> Vec<(usize, String)> {
     candidates
 }
 
-/// Returns whether the event that is stored under `stored_id` may be the delivery's event, before their contents are compared.
+/// Returns whether the event that is stored under `stored_id` may be the delivery's event, before
+/// their contents are compared.
 fn may_be_same_event(delivery: &Delivery, stored_id: &str, stored: &ExistingEvent) -> bool {
     // The event may have been stored before a preset revision could determine its type.
     let has_same_type =
@@ -82,7 +90,8 @@ fn may_be_same_event(delivery: &Delivery, stored_id: &str, stored: &ExistingEven
     is_stored_under_delivery_id || !is_another_change(delivery, stored)
 }
 
-/// Returns the provider's id of a delivery, which is the second suffix of an event id such as `HASH@Product@DELIVERY`.
+/// Returns the provider's id of a delivery, which is the second suffix of an event id such as
+/// `HASH@Product@DELIVERY`.
 fn delivery_id(delivery: &Delivery) -> Option<&str> {
     let rules = &delivery.source.id_rules;
     if rules.iter().any(|rule| rule.delivery_id.is_some()) {
@@ -92,10 +101,12 @@ fn delivery_id(delivery: &Delivery) -> Option<&str> {
     }
 }
 
-/// Returns whether a delivery reports another change than an event that was stored without a delivery id, whatever their bodies.
+/// Returns whether a delivery reports another change than an event that was stored without a
+/// delivery id, whatever their bodies.
 ///
-/// Example: a price goes to 20, then to 15, and back to 20. The first and the third event have the same body and the same former
-/// id. Only their times show that the third is not a retry of the first.
+/// Example: a price goes to 20, then to 15, and back to 20. The first and the third event have the
+/// same body and the same former id. Only their times show that the third is not a retry of the
+/// first.
 fn is_another_change(delivery: &Delivery, stored: &ExistingEvent) -> bool {
     let times_differ = match (stored.occurred_at_ns, delivery.event.position.occurred_at) {
         (Some(stored_ns), Some(delivered_ns)) => stored_ns != delivered_ns,
@@ -106,7 +117,8 @@ fn is_another_change(delivery: &Delivery, stored: &ExistingEvent) -> bool {
     times_differ && delivery.source.id_rules.iter().any(gives_delivery_id)
 }
 
-/// Returns whether a delivery has a value that the rule's `has` asks for. This parses the body again.
+/// Returns whether a delivery has a value that the rule's `has` asks for.
+/// This parses the body again.
 fn has_value(delivery: &Delivery, rule: &MapRule) -> bool {
     let headers = headers::read(&delivery.event.headers);
     let body = &delivery.event.body;
@@ -116,11 +128,13 @@ fn has_value(delivery: &Delivery, rule: &MapRule) -> bool {
     rule.has_value_in(&View::whole(&headers, None, &opening, body).with_json(&lineage, None))
 }
 
-/// Returns a copy of a delivery that can pass the replay guard, if a rule of its preset allows it to repeat a stored event's body.
+/// Returns a copy of a delivery that can pass the replay guard, if a rule of its preset allows it
+/// to repeat a stored event's body.
 ///
-/// Example: WooCommerce's rule for `order.created` and `order.updated` has `repeats = "across_types"`. A body is stored as
-/// `order.created`. The same body under a new id is a new event if its type is `order.updated`, but only once. It is a replay if
-/// its type is `order.created` again, or `order.deleted`, which belongs to another rule.
+/// Example: WooCommerce's rule for `order.created` and `order.updated` has
+/// `repeats = "across_types"`. A body is stored as `order.created`. The same body under a new id is
+/// a new event if its type is `order.updated`, but only once. It is a replay if its type is
+/// `order.created` again, or `order.deleted`, which belongs to another rule.
 pub(super) async fn exempt_from_replay_guard(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -186,8 +200,8 @@ fn may_repeat(rule: &MapRule, delivery: &Delivery, original: &OriginalEvent) -> 
     covers_type(rule, &original.event_type, delivery)
 }
 
-/// Returns whether a rule applies to an event type. A rule that lists no types applies to the type of any delivery that has the
-/// value which its `has` asks for.
+/// Returns whether a rule applies to an event type. A rule that lists no types applies to the type
+/// of any delivery that has the value which its `has` asks for.
 fn covers_type(rule: &MapRule, event_type: &str, delivery: &Delivery) -> bool {
     if rule.types.is_empty() {
         // An imported key may have no type.

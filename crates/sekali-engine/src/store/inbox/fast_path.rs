@@ -1,9 +1,11 @@
 //! The fast path of admission, which stores and commits the usual deliveries in one round trip.
 //!
-//! PostgreSQL admits a batch of new events and byte-identical duplicates in one statement. [MySQL and MariaDB](mysql) admit a single
-//! new event with one packet. SQLite has no round trips, and so no fast path.
+//! PostgreSQL admits a batch of new events and byte-identical duplicates in one statement. [MySQL
+//! and MariaDB](mysql) admit a single new event with one packet. SQLite has no round trips, and so
+//! no fast path.
 //!
-//! Any other delivery is left untouched and gets no receipt. The caller passes it on to the slow path, [`super::Admit`]:
+//! Any other delivery is left untouched and gets no receipt.
+//! The caller passes it on to the slow path, [`super::Admit`]:
 //!
 //! - what [`FastAdmit::is_eligible`] excludes, such as expired times and delayed or unusable events
 //! - variants, replays, and duplicates whose bytes differ
@@ -11,8 +13,8 @@
 //! - new events whose tenant, entity or customer has an erasure mark, or whose former id is stored
 //! - keys that another node inserted concurrently
 //!
-//! So one batch may take two commits. The events of a request must commit together, so the fast path is used only if each request
-//! has one event.
+//! So one batch may take two commits. The events of a request must commit together, so the fast
+//! path is used only if each request has one event.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,7 +39,8 @@ mod receipt;
 
 use receipt::receipt_for;
 
-/// The longest body for the fast path on MySQL. A body takes twice its size in the packet, and servers limit the size of packets.
+/// The longest body for the fast path on MySQL.
+/// A body takes twice its size in the packet, and servers limit the size of packets.
 const MAX_MYSQL_BODY_BYTES: usize = 256 << 10;
 
 /// How many columns [`extra_values`] fills.
@@ -49,7 +52,8 @@ const PAYLOAD_LEN: usize = 3;
 pub struct FastAdmit {
     /// The deliveries, in arrival order.
     pub(crate) deliveries: Arc<[Delivery]>,
-    /// Set if a worker is reserved for the new events, so that their chunk is written with that worker's lease.
+    /// Set if a worker is reserved for the new events, so that their chunk is written with that
+    /// worker's lease.
     pub(crate) lease: Option<WorkerLease>,
 }
 
@@ -64,7 +68,8 @@ struct EligibleDelivery {
 
 /// Builds the statement for PostgreSQL, with the columns `plain` or `with_facts`.
 ///
-/// Its input is the table `v`, with one row per delivery in key order. Some of the columns need an explanation:
+/// Its input is the table `v`, with one row per delivery in key order.
+/// Some of the columns need an explanation:
 ///
 /// | column | holds |
 /// | --- | --- |
@@ -77,9 +82,11 @@ struct EligibleDelivery {
 ///
 /// The statement has five steps, and returns a row for each delivery that it has admitted:
 ///
-/// 1. `new` inserts the events, except those with an erasure mark or a stored former id. The range from `former_id` to
-///    `former_id$` includes the accepted variants of that id, which continue with `#`.
-/// 2. `met` finds each delivery's `seq`: that of the new event, or of a stored webhook with the same id and the same bytes.
+/// 1. `new` inserts the events, except those with an erasure mark or a stored former id. The range
+///    from `former_id` to `former_id$` includes the accepted variants of that id, which continue
+///    with `#`.
+/// 2. `met` finds each delivery's `seq`: that of the new event, or of a stored webhook with the
+///    same id and the same bytes.
 /// 3. `payloads` stores the bodies of the new events.
 /// 4. `parcels` queues one chunk per source, without the events that are leased to their requests.
 /// 5. `deliveries` records each delivery that has a `seq`.
@@ -235,7 +242,8 @@ impl Transaction for FastAdmit {
 }
 
 impl FastAdmit {
-    /// Returns whether the fast path is worth trying for a batch whose requests have one event each.
+    /// Returns whether the fast path is worth trying for a batch whose requests have one event
+    /// each.
     pub(crate) fn suits(store: &Store, batch: &[Delivery]) -> bool {
         let is_one_short_event =
             matches!(batch, [delivery] if delivery.event.body.len() <= MAX_MYSQL_BODY_BYTES);
@@ -244,14 +252,15 @@ impl FastAdmit {
         takes_one_round_trip && batch.iter().any(Self::is_eligible)
     }
 
-    /// Returns whether a delivery may take the fast path, as far as that can be known without the database.
+    /// Returns whether a delivery may take the fast path, as far as that can be known without the
+    /// database.
     fn is_eligible(delivery: &Delivery) -> bool {
         let runs_at_once =
             delivery.event.initial_state == InitialState::Due || is_synchronous(delivery);
         let is_expired = delivery.only_if_known.is_some();
 
-        // The statements have no column for a context, and do not look for an id with another code. They look for one former id,
-        // but an id with two suffixes has two.
+        // The statements have no column for a context, and do not look for an id with another code.
+        // They look for one former id, but an id with two suffixes has two.
         let has_context = delivery.event.context.is_some();
         let may_have_other_code = delivery.source.fingerprinter.coded_types.is_some();
         let has_two_former_ids = || delivery.former_id().is_some_and(|id| id.contains('@'));
@@ -259,10 +268,11 @@ impl FastAdmit {
         runs_at_once && !is_expired && !has_context && !may_have_other_code && !has_two_former_ids()
     }
 
-    /// Chooses the deliveries for the statement. They are in key order, so that two nodes cannot deadlock.
+    /// Chooses the deliveries for the statement.
+    /// They are in key order, so that two nodes cannot deadlock.
     ///
-    /// Example: three deliveries have the same new id, and the bodies X, X and Y. The first inserts the event, and the second is
-    /// its duplicate. The third is left for the slow path.
+    /// Example: three deliveries have the same new id, and the bodies X, X and Y. The first inserts
+    /// the event, and the second is its duplicate. The third is left for the slow path.
     fn eligible_in_key_order(&self) -> Vec<EligibleDelivery> {
         let batch = &self.deliveries[..];
         let mut first_by_key: HashMap<_, &Delivery> = HashMap::with_capacity(batch.len());

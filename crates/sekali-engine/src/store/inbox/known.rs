@@ -1,4 +1,5 @@
-//! Decides the outcome of a delivery that inserted no event. [`admit_not_inserted`] is the entry point.
+//! Decides the outcome of a delivery that inserted no event.
+//! [`admit_not_inserted`] is the entry point.
 //!
 //! | signed time | its id is stored | handled by | outcome |
 //! | --- | --- | --- | --- |
@@ -6,7 +7,8 @@
 //! | valid | no | [`admit_replay`] | `Replay`, because only its replay key can have stopped the insert |
 //! | outside the window | yes or no | [`admit_expired`] | a duplicate, or refused with `Timestamp` |
 //!
-//! A duplicate's outcome is `Duplicate`, unless its request is synchronous. [`admit_duplicate`] handles that.
+//! A duplicate's outcome is `Duplicate`, unless its request is synchronous.
+//! [`admit_duplicate`] handles that.
 
 use std::collections::HashMap;
 
@@ -112,7 +114,8 @@ impl ExistingEvent {
     }
 }
 
-/// Decides the outcome of a delivery that inserted no event. `known` is the event that is stored under its id, if any.
+/// Decides the outcome of a delivery that inserted no event.
+/// `known` is the event that is stored under its id, if any.
 pub(super) async fn admit_not_inserted(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -128,10 +131,12 @@ pub(super) async fn admit_not_inserted(
     }
 }
 
-/// Decides whether a delivery with a known id is a duplicate or a variant. The stored payload never changes.
+/// Decides whether a delivery with a known id is a duplicate or a variant.
+/// The stored payload never changes.
 ///
-/// Example: the webhook `a` is stored with `{"amount":5}`. Another `a` with `{ "amount": 5 }` has the same canonical fingerprint,
-/// and is a duplicate. One with `{"amount":6}` is stored as a variant, and its outcome is `InconsistentDuplicate`.
+/// Example: the webhook `a` is stored with `{"amount":5}`. Another `a` with `{ "amount": 5 }` has
+/// the same canonical fingerprint, and is a duplicate. One with `{"amount":6}` is stored as a
+/// variant, and its outcome is `InconsistentDuplicate`.
 async fn admit_known(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -142,16 +147,17 @@ async fn admit_known(
         adopt_replay_key(conn, delivery, known.seq).await?;
     }
 
-    // In two cases the id alone decides. An erased delivery must leave no content, so it cannot be a variant. And an event that
-    // was made from an object of the provider's API never has the same body twice.
+    // In two cases the id alone decides. An erased delivery must leave no content, so it cannot be
+    // a variant. And an event that was made from an object of the provider's API never has the same
+    // body twice.
     let either_has_origin = |origin| known.origin == origin || delivery.event.origin == origin;
     let id_alone_decides = is_erased(delivery) || either_has_origin(EventOrigin::Api);
     if id_alone_decides || is_same_content(conn, delivery, known).await? {
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
 
-    // A provider's event log may render an event differently from its webhook. The other body is kept as a variant that needs no
-    // review, and the delivery counts as a duplicate.
+    // A provider's event log may render an event differently from its webhook. The other body is
+    // kept as a variant that needs no review, and the delivery counts as a duplicate.
     if either_has_origin(EventOrigin::Reconciled) {
         store_variant(conn, known.seq, delivery, Some("reconciled")).await?;
         return admit_duplicate(conn, delivery, known, now_ms).await;
@@ -162,10 +168,12 @@ async fn admit_known(
     Ok(Receipt::new(outcome, None, Some(known.seq)))
 }
 
-/// Gives an event that did not come as a webhook the replay key of its first delivery, unless another event has that key.
+/// Gives an event that did not come as a webhook the replay key of its first delivery, unless
+/// another event has that key.
 ///
-/// Example: `a` is reconciled from the provider's log, and so has no replay key. Then its webhook arrives, as a duplicate. If `a`
-/// did not adopt the key, an attacker could resend that webhook as `b`, and it would be a new event.
+/// Example: `a` is reconciled from the provider's log, and so has no replay key. Then its webhook
+/// arrives, as a duplicate. If `a` did not adopt the key, an attacker could resend that webhook as
+/// `b`, and it would be a new event.
 async fn adopt_replay_key(conn: &mut Conn<'_>, delivery: &Delivery, seq: i64) -> Result<()> {
     const ADOPT: &str =
         "update webhook_inbox set replay_key = ? where seq = ? and replay_key is null";
@@ -181,11 +189,12 @@ async fn adopt_replay_key(conn: &mut Conn<'_>, delivery: &Delivery, seq: i64) ->
 
 /// Creates the receipt of a duplicate. It is simply `Duplicate`, unless the request is synchronous.
 ///
-/// A synchronous request answers with the result of its event, so its outcome depends on the event's state.
+/// A synchronous request answers with the result of its event, so its outcome depends on the
+/// event's state.
 ///
-/// Example: the first request for `a` fails in an effect, and is answered with 503. The sender's retry leases `a`, is `Accepted`,
-/// and applies it. A copy that arrives meanwhile is `InProgress`. One that arrives afterwards is a `Duplicate`, and gets the stored
-/// answer.
+/// Example: the first request for `a` fails in an effect, and is answered with 503. The sender's
+/// retry leases `a`, is `Accepted`, and applies it. A copy that arrives meanwhile is `InProgress`.
+/// One that arrives afterwards is a `Duplicate`, and gets the stored answer.
 async fn admit_duplicate(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -224,7 +233,8 @@ async fn admit_duplicate(
 const LEASE_FOR_RETRY: &str = "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, lease_until = ?, \
     next_attempt_at = ?, lease_token = ? where seq = ? and processing_status = ? and next_attempt_at = ?";
 
-/// Leases an event to a synchronous request. Returns `None` if its status or due time has changed since `state` was read.
+/// Leases an event to a synchronous request.
+/// Returns `None` if its status or due time has changed since `state` was read.
 async fn lease_for_retry(
     conn: &mut Conn<'_>,
     seq: i64,
@@ -248,8 +258,9 @@ async fn lease_for_retry(
         return Ok(None);
     }
 
-    // An event that was taken over is not run again once its attempts are used up. So an event that crashed the process on every
-    // attempt stays a dead letter, however often its sender retries, until an operator redrives it.
+    // An event that was taken over is not run again once its attempts are used up. So an event that
+    // crashed the process on every attempt stays a dead letter, however often its sender retries,
+    // until an operator redrives it.
     let lease_had_expired = state.status == Some(Status::Processing);
     let is_exhausted = state.reason == Some(Reason::AttemptsExhausted);
     Ok(Some(RequestLease {
@@ -259,17 +270,19 @@ async fn lease_for_retry(
     }))
 }
 
-/// Refuses a delivery whose id is new, but whose signed bytes belong to a stored event. It is kept as a variant of that event.
+/// Refuses a delivery whose id is new, but whose signed bytes belong to a stored event.
+/// It is kept as a variant of that event.
 ///
-/// Example: `a` is stored. An attacker resends its body and signature, with `b` in the unsigned id header. The outcome is `Replay`,
-/// and the receipt has the `seq` of `a`. No event `b` is stored.
+/// Example: `a` is stored. An attacker resends its body and signature, with `b` in the unsigned id
+/// header. The outcome is `Replay`, and the receipt has the `seq` of `a`. No event `b` is stored.
 async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receipt> {
     // If the conflicting event is gone, it was just pruned. The sender's retry will be accepted.
     let OriginalEvent { seq, .. } = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
 
-    // A replay has the same body as the original event. If either is erased, a variant would bring that body back.
+    // A replay has the same body as the original event.
+    // If either is erased, a variant would bring that body back.
     let body_is_erased =
         is_erased(delivery) || read_state(conn, seq).await?.status == Some(Status::Erased);
     if !body_is_erased {
@@ -278,13 +291,16 @@ async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receip
     Ok(Receipt::new(Outcome::Replay, None, Some(seq)))
 }
 
-/// Handles a correctly signed delivery whose signed time is outside the window. It is accepted only as a duplicate.
+/// Handles a correctly signed delivery whose signed time is outside the window.
+/// It is accepted only as a duplicate.
 ///
-/// Some providers retry with the original signed time. For a stored webhook the bytes must be identical, and an equal fingerprint
-/// is not enough. For an event that did not come as a webhook, the id is enough.
+/// Some providers retry with the original signed time. For a stored webhook the bytes must be
+/// identical, and an equal fingerprint is not enough. For an event that did not come as a webhook,
+/// the id is enough.
 ///
-/// Example: `a` is stored at 10:00, but the answer is lost. At 11:00 the same request arrives again, and is a duplicate. A request
-/// of that age with an unknown id, or with other bytes under `a`, is refused with `Timestamp`.
+/// Example: `a` is stored at 10:00, but the answer is lost. At 11:00 the same request arrives
+/// again, and is a duplicate. A request of that age with an unknown id, or with other bytes under
+/// `a`, is refused with `Timestamp`.
 async fn admit_expired(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -326,8 +342,9 @@ pub(super) async fn is_same_content(
         return Ok(stored_fingerprint == fingerprint);
     }
 
-    // The source's volatile paths or fingerprint rule have changed since the event was stored, so the two fingerprints cannot be
-    // compared. The stored one is computed again from the body, if that still exists.
+    // The source's volatile paths or fingerprint rule have changed since the event was stored, so
+    // the two fingerprints cannot be compared. The stored one is computed again from the body, if
+    // that still exists.
     let Some(stored_body) = read_body(conn, known.seq).await? else {
         return Ok(false);
     };
@@ -347,7 +364,8 @@ static BY_ID: Select = Select::new(
     &[Kind::Key, Kind::Key, Kind::Key],
 );
 
-/// Looks up stored events by key, with one query. A key that is not stored has no entry in the result.
+/// Looks up stored events by key, with one query.
+/// A key that is not stored has no entry in the result.
 pub(super) async fn find_known<'d>(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EventKey<'d>>,
@@ -426,7 +444,8 @@ pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result
 pub(super) const ERASED: InitialState =
     InitialState::Settled(Status::Erased, Reason::ErasedByOperator);
 
-/// Returns whether `erased::erase_on_arrival` has erased a delivery, so that none of its content may be stored.
+/// Returns whether `erased::erase_on_arrival` has erased a delivery, so that none of its content
+/// may be stored.
 pub(super) fn is_erased(delivery: &Delivery) -> bool {
     delivery.event.initial_state == ERASED
 }

@@ -1,6 +1,7 @@
 //! Gives a dead letter the identity that the current configuration reads from it, and queues it.
 //!
-//! An event's identity is otherwise fixed at admission. Changing it here is safe because an unusable event has run nothing.
+//! An event's identity is otherwise fixed at admission.
+//! Changing it here is safe because an unusable event has run nothing.
 
 use std::borrow::Cow;
 use std::time::Instant;
@@ -28,7 +29,8 @@ pub enum ReadmissionResult {
     Duplicate(i64),
 }
 
-/// Queues a dead letter under the identity of `delivery`. If another event has that id, the dead letter is discarded instead.
+/// Queues a dead letter under the identity of `delivery`.
+/// If another event has that id, the dead letter is discarded instead.
 pub(crate) async fn requeue_as(
     conn: &mut Conn<'_>,
     stored: &ClaimedEvent,
@@ -51,7 +53,8 @@ pub(crate) async fn requeue_as(
         )));
     }
 
-    // Example: the provider resent the event after the configuration was corrected, and it was stored under its real id.
+    // Example: the provider resent the event after the configuration was corrected, and it was
+    // stored under its real id.
     let known = find_known(conn, [event_key(delivery)].into_iter()).await?;
     let other_seq = known
         .values()
@@ -149,7 +152,8 @@ async fn discard(conn: &mut Conn<'_>, seq: i64, why: &str, now_ms: i64) -> Resul
     insert_attempts(conn, &[attempt.with_note(why)]).await
 }
 
-/// Returns whether reading an event again has changed nothing that identifies or orders it. The position includes the event id.
+/// Returns whether reading an event again has changed nothing that identifies or orders it.
+/// The position includes the event id.
 fn has_same_identity(stored: &ClaimedEvent, event: &NewEvent) -> bool {
     stored.scope == event.scope
         && stored.event_type == event.event_type

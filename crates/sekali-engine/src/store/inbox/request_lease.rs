@@ -15,8 +15,9 @@ pub(super) fn first_request_lease() -> RequestLease {
 
 /// Returns the lease token for synchronous requests.
 ///
-/// All requests of a process share one token, so that their events can be applied in one batch. That is safe because an event
-/// in `processing` has only one lease holder, and a request that is late to apply its event finds it already finished.
+/// All requests of a process share one token, so that their events can be applied in one batch.
+/// That is safe because an event in `processing` has only one lease holder, and a request that is
+/// late to apply its event finds it already finished.
 pub(super) fn request_token() -> &'static str {
     static TOKEN: OnceLock<String> = OnceLock::new();
     TOKEN.get_or_init(|| format!("request-{:032x}", fastrand::u128(..)))

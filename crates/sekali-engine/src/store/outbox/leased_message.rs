@@ -48,13 +48,16 @@ pub(crate) struct LeasedMessage {
     /// Its event, if the source is one of
     /// [`ReadMessages::at_test`](super::ReadMessages::at_test).
     pub(crate) event_at_test: Option<Box<ClaimedEvent>>,
-    /// The event's position for an application's handlers. `None` if the message was made for another kind of destination.
+    /// The event's position for an application's handlers.
+    /// `None` if the message was made for another kind of destination.
     pub(crate) handler_position: Option<HandlerPosition>,
-    /// When the message's current wait began, in milliseconds UTC. A failure or a redrive ends a wait.
+    /// When the message's current wait began, in milliseconds UTC.
+    /// A failure or a redrive ends a wait.
     pub(crate) waits_since_ms: Option<i64>,
     /// When a handler first asked the message to wait, in milliseconds UTC.
     pub(crate) first_wait_ms: Option<i64>,
-    /// The nearest earlier message with the same order key that is blocking or sent. If it is blocking, it must finish first.
+    /// The nearest earlier message with the same order key that is blocking or sent.
+    /// If it is blocking, it must finish first.
     pub(crate) predecessor: Option<Predecessor>,
     /// The `seq` of the event's other messages to the same application that may be in flight.
     pub(crate) rivals: Vec<i64>,

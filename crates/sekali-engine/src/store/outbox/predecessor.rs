@@ -13,11 +13,11 @@ pub(crate) struct Predecessor {
     pub(crate) due_at_ms: Option<i64>,
 }
 
-/// Finds the nearest earlier message with the same order key that is either blocking or sent. The search can stop at a sent
-/// message, because nothing before it was blocking.
+/// Finds the nearest earlier message with the same order key that is either blocking or sent.
+/// The search can stop at a sent message, because nothing before it was blocking.
 ///
-/// Example: message 1 is sent, 2 is a dead letter, and 3 is claimed. If dead letters block, the query finds 2, and 3 waits.
-/// Otherwise it finds 1, and 3 is sent.
+/// Example: message 1 is sent, 2 is a dead letter, and 3 is claimed.
+/// If dead letters block, the query finds 2, and 3 waits. Otherwise it finds 1, and 3 is sent.
 ///
 /// Parameters: order key, message `seq`, limit (1), whether dead letters block.
 pub(super) static PREDECESSOR: Select = Select::new(

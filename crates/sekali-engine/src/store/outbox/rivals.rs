@@ -124,9 +124,9 @@ fn rivalry(sibling: &SiblingMessage, seq: i64, is_first_try: bool) -> Rivalry {
         return Rivalry::Rival;
     }
 
-    // So while this message is still in its chunk, no later one has been sent. That assumes that the
-    // messages of one event commit in the order of their `seq`, which the lock on the event's entity
-    // ensures. An event without an entity would need two replays at the same moment.
+    // So while this message is still in its chunk, no later one has been sent. That assumes that
+    // the messages of one event commit in the order of their `seq`, which the lock on the event's
+    // entity ensures. An event without an entity would need two replays at the same moment.
     if is_first_try {
         return Rivalry::Harmless;
     }

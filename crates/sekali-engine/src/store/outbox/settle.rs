@@ -68,8 +68,9 @@ impl SettledMessage {
 
 /// Saves a message's new state and ends its lease, but only if the lease still holds.
 ///
-/// `{1}` is the token of a message that is leased individually. A message in a chunk has no token. It must still be `received`
-/// without a due time, which is no longer true once another claim has broken up the chunk.
+/// `{1}` is the token of a message that is leased individually. A message in a chunk has no token.
+/// It must still be `received` without a due time, which is no longer true once another claim has
+/// broken up the chunk.
 static SAVE_STATE: Update = Update::new(
     "webhook_outbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, http_status = {5}, processed_at = {6}, \
@@ -120,7 +121,8 @@ static FINISH_ATTEMPT: Update = Update::new(
     ],
 );
 
-/// The number of successors that a finished message wakes. Each of them wakes more when it finishes.
+/// The number of successors that a finished message wakes.
+/// Each of them wakes more when it finishes.
 const WAKE_LIMIT: i64 = 64;
 
 /// Finds the next messages with the same order key.
@@ -134,7 +136,8 @@ static SUCCESSORS: Select = Select::new(
 )
 .reading("seq", 2, "webhook_outbox_order");
 
-/// Makes a waiting message due earlier, at `{1}`. It never delays a message, and leaves a failed one to its backoff.
+/// Makes a waiting message due earlier, at `{1}`.
+/// It never delays a message, and leaves a failed one to its backoff.
 static WAKE: Update = Update::new(
     "webhook_outbox",
     "next_attempt_at = {1}",
@@ -174,13 +177,16 @@ pub(crate) async fn wake_seqs(
         .map(drop)
 }
 
-/// Checks again the predecessors of the messages that have just begun to wait, and shortens the waits that may be needless.
+/// Checks again the predecessors of the messages that have just begun to wait, and shortens the
+/// waits that may be needless.
 ///
-/// A predecessor that finishes while its successor is still leased cannot wake it, and the successor would sleep for a minute.
-/// So a message keeps its long wait only if its predecessor is certain to block it for now. The others are due in a second.
+/// A predecessor that finishes while its successor is still leased cannot wake it, and the
+/// successor would sleep for a minute. So a message keeps its long wait only if its predecessor is
+/// certain to block it for now. The others are due in a second.
 ///
-/// Example: the relay claims message 2, and sees that message 1 is being sent. Message 1 is accepted before the wait of 2 is
-/// saved, so it wakes nothing. This check finds 1 processed, and 2 is tried after a second.
+/// Example: the relay claims message 2, and sees that message 1 is being sent. Message 1 is
+/// accepted before the wait of 2 is saved, so it wakes nothing. This check finds 1 processed, and 2
+/// is tried after a second.
 async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: i64) -> Result<()> {
     const SOON_MS: i64 = 1000;
     const RECENT_MS: i64 = 5000;
@@ -202,7 +208,8 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
             Some(Status::Received | Status::Failed) => row
                 .get::<Option<i64>>("next_attempt_at")?
                 .is_some_and(|due_at_ms| due_at_ms > now_ms),
-            // The relay knew of an older dead letter when it decided that the successor must wait, so that dead letter blocks.
+            // The relay knew of an older dead letter when it decided that the successor must wait,
+            // so that dead letter blocks.
             Some(Status::DeadLetter) => row
                 .get::<Option<i64>>("processed_at")?
                 .is_some_and(|ended_at_ms| ended_at_ms < now_ms - RECENT_MS),
@@ -230,7 +237,8 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
         .map(drop)
 }
 
-/// Saves the new states of messages. Skips those whose lease was taken over, since the new holder sends them again.
+/// Saves the new states of messages.
+/// Skips those whose lease was taken over, since the new holder sends them again.
 #[derive(Clone)]
 pub(crate) struct SettleMessages {
     pub(crate) settled: Arc<[SettledMessage]>,
@@ -242,9 +250,10 @@ pub(crate) struct SettleMessages {
 impl SettleMessages {
     /// Runs the transaction, and returns whether all leases were still held.
     ///
-    /// If an event was erased while its message was being sent, the destination's answer may quote the erased data. Attempt rows
-    /// are append-only, so such a text must never be written. The transaction then rolls back with [`Error::LostLease`], and is
-    /// repeated without the texts of those messages.
+    /// If an event was erased while its message was being sent, the destination's answer may quote
+    /// the erased data. Attempt rows are append-only, so such a text must never be written. The
+    /// transaction then rolls back with [`Error::LostLease`], and is repeated without the texts of
+    /// those messages.
     pub(crate) async fn save(mut self, store: &Store) -> Result<bool> {
         loop {
             let seq = match store.write(self.clone()).await {
@@ -301,7 +310,8 @@ impl Transaction for SettleMessages {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let mut rows = ResultRows::with_capacity(self.settled.len());
         for settled in &*self.settled {
-            // The attempt ended a moment before this transaction. A test's manual clock has not moved since.
+            // The attempt ended a moment before this transaction.
+            // A test's manual clock has not moved since.
             let waited_ms = i64::try_from(settled.decided_at.elapsed().as_millis()).unwrap_or(0);
             let ended_at_ms = conn.manual_time().unwrap_or(now_ms - waited_ms);
             rows.push(settled, ended_at_ms, now_ms);
@@ -322,7 +332,8 @@ impl Transaction for SettleMessages {
         let holds_all_messages = counts[0] == self.settled.len() as u64;
         let holds_all_chunks = counts[1] + counts[2] == self.remainders.len() as u64;
 
-        // An erasure ends the message's lease. So there is no need to look for erasures if all leases held.
+        // An erasure ends the message's lease.
+        // So there is no need to look for erasures if all leases held.
         if !holds_all_messages {
             let erased = ErasedWithText(self.settled.clone()).run(conn).await?;
             if let Some(&seq) = erased.first() {

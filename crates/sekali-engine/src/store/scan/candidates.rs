@@ -21,8 +21,8 @@ pub struct Candidates {
     pub is_cut: bool,
 }
 
-// Dead letters all have the same due time (never), so the index lists them by `seq`. `seq > 0` is always true. It
-// enables a partial index on PostgreSQL that per-source claims must not use.
+// Dead letters all have the same due time (never), so the index lists them by `seq`. `seq > 0` is
+// always true. It enables a partial index on PostgreSQL that per-source claims must not use.
 const DEAD: &str =
     "select seq from webhook_inbox where next_attempt_at = ? and seq < ? and seq > 0";
 const SCHEDULED: &str = "select seq from webhook_inbox where next_attempt_at < ? and seq > 0";
@@ -30,7 +30,8 @@ const OF_ENTITY: &str = "select seq from webhook_positions where entity_id = ?";
 // Sorted in index order, so that only the first index entries are read.
 const OF_SOURCE: &str = "select seq from webhook_inbox where source = ? order by scope, event_id";
 
-/// Finds the candidates whose `seq` is less than `below`. Returns `None` if no filter field is selective enough.
+/// Finds the candidates whose `seq` is less than `below`.
+/// Returns `None` if no filter field is selective enough.
 pub async fn find(
     conn: &mut Conn<'_>,
     filter: &EventFilter,
@@ -39,7 +40,8 @@ pub async fn find(
     let source = filter.source.as_deref();
     let complete = |seqs| Ok(Some(Candidates::in_range(seqs, 0, below)));
 
-    // These lookups find all candidates, or give up if there are too many. The cheapest comes first.
+    // These lookups find all candidates, or give up if there are too many.
+    // The cheapest comes first.
     if let Some(entity_id) = &filter.entity_id
         && let Some(seqs) = fetch_if_few(conn, OF_ENTITY, &[Value::Text(entity_id)]).await?
     {
@@ -70,7 +72,8 @@ pub async fn find(
     Ok(None)
 }
 
-/// Finds the newest events below a `seq` that name a user's row by this key. That includes the events of an entity with that id.
+/// Finds the newest events below a `seq` that name a user's row by this key.
+/// That includes the events of an entity with that id.
 pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Candidates> {
     const OF_KEY: &str =
         "select seq from webhook_row_keys where key_hash = ? and seq < ? order by seq desc";
@@ -80,8 +83,8 @@ pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Ca
         lists.push(fetch_limited(conn, OF_KEY, &[row_keys::hash(key).into(), below.into()]).await?);
     }
 
-    // A list that hit its limit is complete only down to its last entry. So the merged list is cut at the highest
-    // such entry.
+    // A list that hit its limit is complete only down to its last entry.
+    // So the merged list is cut at the highest such entry.
     let cuts = lists
         .iter()
         .filter_map(|seqs| seqs.get(MAX_CANDIDATES).copied());
@@ -89,7 +92,8 @@ pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Ca
     Ok(Candidates::in_range(lists.concat(), lowest, below))
 }
 
-/// Finds a tenant's events below a `seq`. Returns `None` if the tenant has more than [`MAX_CANDIDATES`] events.
+/// Finds a tenant's events below a `seq`.
+/// Returns `None` if the tenant has more than [`MAX_CANDIDATES`] events.
 pub async fn of_tenant(
     conn: &mut Conn<'_>,
     source: Option<&str>,
@@ -135,7 +139,8 @@ async fn all_sources(conn: &mut Conn<'_>) -> Result<Vec<String>> {
 }
 
 impl Candidates {
-    /// Keeps the candidates in `lowest..below`. A positive `lowest` means that there are more below it.
+    /// Keeps the candidates in `lowest..below`.
+    /// A positive `lowest` means that there are more below it.
     pub fn in_range(mut seqs: Vec<i64>, lowest: i64, below: i64) -> Self {
         seqs.retain(|seq| (lowest..below).contains(seq));
         seqs.sort_unstable_by_key(|seq| std::cmp::Reverse(*seq));
@@ -145,7 +150,8 @@ impl Candidates {
     }
 }
 
-/// Finds the events that match the filter's `id_prefix`. Returns `None` if it has none, or if there are too many.
+/// Finds the events that match the filter's `id_prefix`.
+/// Returns `None` if it has none, or if there are too many.
 async fn by_id_prefix(conn: &mut Conn<'_>, filter: &EventFilter) -> Result<Option<Vec<i64>>> {
     let Some(prefix) = filter.id_prefix.as_deref() else {
         return Ok(None);
@@ -187,7 +193,8 @@ async fn unfinished(
     Ok(Some(Candidates::in_range(seqs, lowest, below)))
 }
 
-/// Finds pending events, both scheduled and in chunks. Returns `None` if the status is not pending, or if there are too many.
+/// Finds pending events, both scheduled and in chunks.
+/// Returns `None` if the status is not pending, or if there are too many.
 async fn pending(
     conn: &mut Conn<'_>,
     status: Status,

@@ -55,8 +55,8 @@ impl EventFilter {
 
     /// Returns the filter's SQL condition. `last_id` is the upper bound for `id_prefix`.
     ///
-    /// Callers select rows by `seq`. A planner without statistics would prefer an index on a filtered column and read
-    /// most of it. Wrapping the column in `coalesce` prevents that.
+    /// Callers select rows by `seq`. A planner without statistics would prefer an index on a
+    /// filtered column and read most of it. Wrapping the column in `coalesce` prevents that.
     #[doc(hidden)]
     pub fn condition<'f>(&'f self, last_id: Option<&'f str>) -> WhereClause<'f> {
         let mut clause = WhereClause {
@@ -107,7 +107,8 @@ impl<'f> WhereClause<'f> {
 
     /// Adds the conditions for an event type, in which one `*` matches any text.
     ///
-    /// This avoids `like`, because the databases disagree on whether it ignores case, and its wildcard `_` is common in types.
+    /// This avoids `like`, because the databases disagree on whether it ignores case, and its
+    /// wildcard `_` is common in types.
     fn and_type_matches(&mut self, pattern: &'f str) {
         let Some((start, end)) = pattern.split_once('*') else {
             self.and("event_type = ?", Value::Text(pattern));

@@ -1,7 +1,8 @@
 //! Finds events by id when the source or tenant is unknown.
 //!
-//! The only index on ids is `(source, scope, event_id)`, and a second one would slow down every admission. So a skip
-//! scan first lists the sources and tenants, and the id is then looked up in each.
+//! The only index on ids is `(source, scope, event_id)`, and a second one would slow down every
+//! admission. So a skip scan first lists the sources and tenants, and the id is then looked up in
+//! each.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -35,8 +36,9 @@ pub fn prefix_upper_bound(prefix: &str) -> String {
 
 /// Lists the pairs of source and tenant by emulating a skip scan.
 ///
-/// `known` gets the `seq` of one event for each pair, and `number` counts the pairs. Each step of the recursion finds the source's
-/// next tenant, or else the next source's first tenant. If there is neither, `seq` is null and the recursion ends.
+/// `known` gets the `seq` of one event for each pair, and `number` counts the pairs. Each step of
+/// the recursion finds the source's next tenant, or else the next source's first tenant. If there
+/// is neither, `seq` is null and the recursion ends.
 ///
 /// Parameters: first source, last source, last source again, maximum number of steps.
 const SCOPES: &str = "with recursive known (seq, number) as (\
@@ -61,7 +63,8 @@ static WITH_IDS: Select = Select::new(
 )
 .reading("event_id", 4, "webhook_inbox_key");
 
-/// Returns the `seq` of every event in the range, or `None` if there are more than `max_len` or too many tenants.
+/// Returns the `seq` of every event in the range, or `None` if there are more than `max_len` or too
+/// many tenants.
 pub async fn find(
     conn: &mut Conn<'_>,
     ids: &IdRange<'_>,
@@ -115,7 +118,8 @@ async fn in_scopes(
     let limit = i64::try_from(max_len).unwrap_or(i64::MAX).saturating_add(1);
     let mut found = Vec::new();
     let mut remaining = scopes;
-    // Start with small batches. A short prefix exceeds the limit in the first few tenants, which ends the search.
+    // Start with small batches. A short prefix exceeds the limit in the first few tenants, which
+    // ends the search.
     let mut batch_len = 1;
 
     while !remaining.is_empty() && found.len() <= max_len {
@@ -139,7 +143,8 @@ async fn in_scopes(
     Ok(found)
 }
 
-/// Lists up to `max` + 1 pairs of source and tenant, so that the caller can detect that there are more than `max`.
+/// Lists up to `max` + 1 pairs of source and tenant, so that the caller can detect that there are
+/// more than `max`.
 async fn list_scopes(
     conn: &mut Conn<'_>,
     source: Option<&str>,

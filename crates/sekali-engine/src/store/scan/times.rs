@@ -1,17 +1,18 @@
 //! Finds events by arrival time without an index on that column.
 //!
-//! Sequence numbers increase with time, so a binary search can map a time to a `seq`. A margin allows for concurrent
-//! deliveries and for clock skew between nodes.
+//! Sequence numbers increase with time, so a binary search can map a time to a `seq`.
+//! A margin allows for concurrent deliveries and for clock skew between nodes.
 
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
 
 const STEP: &str = "find events by arrival time";
-/// How far arrival times may be out of `seq` order. A delivery takes seconds at most, and the nodes' clocks must be accurate anyway
-/// to check signed timestamps.
+/// How far arrival times may be out of `seq` order. A delivery takes seconds at most, and the
+/// nodes' clocks must be accurate anyway to check signed timestamps.
 const MARGIN_MS: i64 = 30_000;
 
-// Two subqueries, because not every database uses index lookups for `min` and `max` in the same select.
+// Two subqueries, because not every database uses index lookups for `min` and `max` in the same
+// select.
 const ENDS: &str = "select (select min(seq) from webhook_inbox) as first_seq, \
     (select max(seq) from webhook_inbox) as last_seq";
 
@@ -29,7 +30,8 @@ pub async fn first_after(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
     first_at(conn, at_ms.saturating_add(MARGIN_MS)).await
 }
 
-/// Finds the first `seq` that was received at `at_ms` or later, by a binary search that assumes exactly ordered times.
+/// Finds the first `seq` that was received at `at_ms` or later, by a binary search that assumes
+/// exactly ordered times.
 async fn first_at(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
     let ends = conn.query_one(ENDS, &[], |row| {
         Ok(row

@@ -9,9 +9,11 @@ pub(in crate::store) struct ScheduledTable {
     pub(super) lock_due: Select,
     /// Reads the due time of a source's earliest due row, without locking it.
     pub(super) first_due: Select,
-    /// Leases a row and counts an attempt. It needs no condition on the old state, because the transaction has locked the row.
+    /// Leases a row and counts an attempt.
+    /// It needs no condition on the old state, because the transaction has locked the row.
     pub(super) lease_locked: Update,
-    /// Leases a row and counts an attempt, if the row is still queued through its chunk: `received` and without a due time.
+    /// Leases a row and counts an attempt, if the row is still queued through its chunk: `received`
+    /// and without a due time.
     pub(super) lease_from_chunk: Update,
     /// Ends a lease and takes back its attempt. Requires the lease's token.
     pub(super) release: Update,
@@ -21,8 +23,8 @@ pub(in crate::store) struct ScheduledTable {
     pub(super) expire: &'static str,
 }
 
-/// Builds the statements for `$table`. `$column` holds the source or destination, `$index` orders its rows by due time,
-/// and `$bytes` is the SQL expression for a row's body size.
+/// Builds the statements for `$table`. `$column` holds the source or destination, `$index` orders
+/// its rows by due time, and `$bytes` is the SQL expression for a row's body size.
 macro_rules! table {
     ($table:literal, $column:literal, $index:literal, $bytes:literal) => {
         ScheduledTable {

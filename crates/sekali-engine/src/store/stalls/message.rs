@@ -1,4 +1,5 @@
-//! The `error_message` of an event that cannot be applied for an outside reason, such as a lock or a failing database.
+//! The `error_message` of an event that cannot be applied for an outside reason, such as a lock or
+//! a failing database.
 
 use std::fmt;
 
@@ -8,8 +9,9 @@ const PROVIDER: &str = "the object cannot be fetched: ";
 
 /// Why an event is not applied. Each variant holds the text that describes the cause.
 ///
-/// A detail code has the same information, but a database role with old grants stores no details. Nodes of other versions write
-/// and read these messages too, so the prefixes are still written and must never change.
+/// A detail code has the same information, but a database role with old grants stores no details.
+/// Nodes of other versions write and read these messages too, so the prefixes are still written and
+/// must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StallMessage<'t> {
     /// The database fails, or an effect does not match its table.
@@ -21,7 +23,8 @@ pub(crate) enum StallMessage<'t> {
 }
 
 impl<'t> StallMessage<'t> {
-    /// Parses an `error_message`. Returns `None` if it is not a stall's message, but an error of the event itself.
+    /// Parses an `error_message`. Returns `None` if it is not a stall's message, but an error of
+    /// the event itself.
     pub(super) fn parse(message: &'t str) -> Option<Self> {
         let cause = message.strip_prefix(STALLED)?;
         Some(if let Some(lock) = cause.strip_prefix(LOCK) {
@@ -33,7 +36,8 @@ impl<'t> StallMessage<'t> {
         })
     }
 
-    /// Returns the cause for operators to read. A lock's description needs no prefix, because it already says that it is a lock.
+    /// Returns the cause for operators to read.
+    /// A lock's description needs no prefix, because it already says that it is a lock.
     pub(super) fn cause(self) -> String {
         match self {
             Self::Database(cause) | Self::Lock(cause) => cause.to_owned(),

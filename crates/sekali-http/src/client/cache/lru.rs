@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use super::FetchRequest;
 
-/// A cache by request. Eviction scans all entries, but there are so few that this is cheap compared with a fetch.
+/// A cache by request. Eviction scans all entries, but there are so few that this is cheap compared
+/// with a fetch.
 pub(super) struct LruMap<V> {
     /// Each value with the logical time of its last use.
     entries: HashMap<FetchRequest, (u64, V)>,

@@ -43,8 +43,9 @@ impl From<LogLabels> for RefusedDelivery {
 impl HookRequest<'_> {
     /// Stores all events of a request, or none, and builds the answer.
     ///
-    /// `only_if_known` is set if the signed time is outside the window, and says on which side. The events are then accepted only as
-    /// duplicates. `drift_ms` is the signature's age, and is only reported.
+    /// `only_if_known` is set if the signed time is outside the window, and says on which side. The
+    /// events are then accepted only as duplicates. `drift_ms` is the signature's age, and is only
+    /// reported.
     pub(super) async fn admit(
         &self,
         events: Vec<NewEvent>,
@@ -66,7 +67,8 @@ impl HookRequest<'_> {
         answer
     }
 
-    /// Submits the events to admission, and waits for their commit. A synchronous request then applies its event.
+    /// Submits the events to admission, and waits for their commit.
+    /// A synchronous request then applies its event.
     async fn store_and_answer(
         &self,
         events: Vec<NewEvent>,
@@ -74,7 +76,8 @@ impl HookRequest<'_> {
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
         let mut labels: Vec<LogLabels> = events.iter().map(LogLabels::of).collect();
-        // A synchronous request has only one event. It keeps a copy, to apply the event without reading it back.
+        // A synchronous request has only one event.
+        // It keeps a copy, to apply the event without reading it back.
         let sync_event = if self.source.is_synchronous() {
             events.first().cloned()
         } else {
@@ -118,7 +121,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Asks the sender to retry, because admission failed with `error`, or timed out if that is `None`.
+    /// Asks the sender to retry, because admission failed with `error`, or timed out if that is
+    /// `None`.
     ///
     /// After a timeout the events may still be committed. The sender's retry is then a duplicate.
     fn refuse_not_stored(
@@ -127,7 +131,8 @@ impl HookRequest<'_> {
         labels: Vec<LogLabels>,
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
-        // Only a timeout or an unavailable database makes the receiver unready. A full queue or one faulty request does not.
+        // Only a timeout or an unavailable database makes the receiver unready.
+        // A full queue or one faulty request does not.
         if error.is_none_or(is_store_unavailable) {
             self.state.store_health.record_failure();
         }
@@ -146,7 +151,8 @@ impl HookRequest<'_> {
         self.refuse(Outcome::Unavailable, reason, details)
     }
 
-    /// Reports the outcome of each event to the observer. Only the first report has the request's trace context.
+    /// Reports the outcome of each event to the observer.
+    /// Only the first report has the request's trace context.
     fn report_receipts(&self, receipts: &[Receipt], labels: &[LogLabels], drift_ms: Option<i64>) {
         for (index, (receipt, labels)) in receipts.iter().zip(labels).enumerate() {
             let mut observed = observer::Received {
@@ -162,10 +168,12 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Builds the answer to a request from the most significant outcome among its events. A request without events is `Accepted`.
+    /// Builds the answer to a request from the most significant outcome among its events.
+    /// A request without events is `Accepted`.
     ///
-    /// Example: a request has a duplicate and a new event, and is answered as `Accepted`. If it also has a variant, it is
-    /// answered as `InconsistentDuplicate`. The new event is stored in both cases.
+    /// Example: a request has a duplicate and a new event, and is answered as `Accepted`. If it
+    /// also has a variant, it is answered as `InconsistentDuplicate`. The new event is stored in
+    /// both cases.
     fn answer_for_receipts(&self, receipts: &[Receipt], labels: Vec<LogLabels>) -> HttpAnswer {
         let most_significant = receipts
             .iter()
@@ -178,7 +186,8 @@ impl HookRequest<'_> {
             Ok([labels]) => Some(labels.event_id),
             Err(_) => None,
         };
-        // Every outcome but a refused time gets the source's body for success. That includes variants and replays.
+        // Every outcome but a refused time gets the source's body for success.
+        // That includes variants and replays.
         let body = if outcome == Outcome::Timestamp {
             None
         } else {
@@ -219,7 +228,8 @@ impl HookRequest<'_> {
     }
 }
 
-/// Returns the reason to put into an answer. A duplicate's reason, such as its expired time, is recorded but not sent.
+/// Returns the reason to put into an answer.
+/// A duplicate's reason, such as its expired time, is recorded but not sent.
 pub(super) fn reason_for_sender(outcome: Outcome, reason: Option<Reason>) -> Option<Reason> {
     if outcome == Outcome::Duplicate {
         None

@@ -30,7 +30,8 @@ impl SyncOutcome {
 }
 
 impl HookRequest<'_> {
-    /// Applies the event if this request got its lease, and builds the answer. Without the lease, the receipt decides the answer.
+    /// Applies the event if this request got its lease, and builds the answer.
+    /// Without the lease, the receipt decides the answer.
     pub(super) async fn apply_and_answer(
         &self,
         receipt: Receipt,
@@ -91,7 +92,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Applies the leased event, and waits for the result until `answer_within` has passed since the request arrived.
+    /// Applies the leased event, and waits for the result until `answer_within` has passed since
+    /// the request arrived.
     async fn apply(&self, leased: LeasedEvent, event_id: &str) -> SyncOutcome {
         let answer_within = self.state.config.answer_within;
         let time_left = answer_within.saturating_sub(self.started.elapsed());
@@ -111,7 +113,8 @@ impl HookRequest<'_> {
                 );
                 SyncOutcome::unfinished(Outcome::Failed, Some(Reason::StoreUnavailable))
             }
-            // The event is stored and may still succeed, so the request gets the status for `Accepted`.
+            // The event is stored and may still succeed, so the request gets the status for
+            // `Accepted`.
             Err(_timed_out) => SyncOutcome::unfinished(Outcome::Accepted, None),
         }
     }

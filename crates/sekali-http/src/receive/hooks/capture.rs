@@ -1,8 +1,10 @@
-//! Stores requests with a wrong signature for inspection with `sekali verify`, with credentials redacted.
+//! Stores requests with a wrong signature for inspection with `sekali verify`, with credentials
+//! redacted.
 //!
-//! Signatures are stored unchanged, since they are useless for any other content. A header, query parameter or path
-//! suffix is replaced by its digest if a scheme reads a token from it, its name suggests a credential, or it contains a
-//! secret of the source or of a tenant. A body that contains a token is not stored.
+//! Signatures are stored unchanged, since they are useless for any other content. A header, query
+//! parameter or path suffix is replaced by its digest if a scheme reads a token from it, its name
+//! suggests a credential, or it contains a secret of the source or of a tenant. A body that
+//! contains a token is not stored.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ use crate::receive::tenants::SourceTenants;
 const TOKEN_PARAMETERS: [&str; 4] = ["code", "k", "key", "sig"];
 
 impl HookRequest<'_> {
-    /// Stores a request with a wrong signature in the background, if the source sets `keep_rejected`.
+    /// Stores a request with a wrong signature in the background, if the source sets
+    /// `keep_rejected`.
     pub(super) fn capture_rejected(&self, reason: Reason, request: &Request<'_>) {
         let keep = self.source.keep_rejected;
         if keep == 0 {
@@ -72,7 +75,8 @@ impl HookRequest<'_> {
 struct Redactor {
     /// The source's secrets, which are redacted wherever they occur.
     secrets: Vec<Secret>,
-    /// The secrets of all tenants, which are redacted too. A tenant may have put its secret into the URL, in place of its id.
+    /// The secrets of all tenants, which are redacted too.
+    /// A tenant may have put its secret into the URL, in place of its id.
     tenant_secrets: Option<Arc<TenantSecrets>>,
     /// The headers that hold signatures, and are stored although their names suggest a credential.
     signature_headers: Vec<HeaderName>,
@@ -132,7 +136,8 @@ impl Redactor {
         }
     }
 
-    /// Returns a URL with digests in place of credentials. `tail` is the part of its path after `/hooks/{source}/`.
+    /// Returns a URL with digests in place of credentials.
+    /// `tail` is the part of its path after `/hooks/{source}/`.
     fn url(&self, url: &str, tail: &str) -> String {
         let Some((before_query, query)) = url.split_once('?') else {
             return self.url_without_query(url, tail);
@@ -157,7 +162,8 @@ impl Redactor {
         }
     }
 
-    /// Returns one `name=value` of a query, with the value's digest if it may be a credential. Without `=`, all of it is the value.
+    /// Returns one `name=value` of a query, with the value's digest if it may be a credential.
+    /// Without `=`, all of it is the value.
     fn query_pair<'p>(&self, pair: &'p str) -> Cow<'p, str> {
         let (name, value) = pair.split_once('=').unwrap_or(("", pair));
         let name_bytes = decoded(name);

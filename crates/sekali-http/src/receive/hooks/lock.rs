@@ -1,5 +1,5 @@
-//! The optional Redis lock on the event of a synchronous request. It keeps concurrent duplicates away from the
-//! database. The database alone guarantees that an event is applied once.
+//! The optional Redis lock on the event of a synchronous request. It keeps concurrent duplicates
+//! away from the database. The database alone guarantees that an event is applied once.
 
 use sekali_model::event::NewEvent;
 
@@ -29,8 +29,8 @@ impl RequestLock {
 }
 
 impl HookRequest<'_> {
-    /// Acquires the lock, or returns `None` if another request holds it. The guard is empty if no lock applies or Redis
-    /// is unavailable.
+    /// Acquires the lock, or returns `None` if another request holds it.
+    /// The guard is empty if no lock applies or Redis is unavailable.
     #[cfg(feature = "redis-lock")]
     pub(super) async fn lock(&self, events: &[NewEvent]) -> Option<RequestLock> {
         let Some(lock) = &self.state.config.lock else {

@@ -58,7 +58,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Asks the sender to retry, because its key or secret could not be read. The signature may well be right.
+    /// Asks the sender to retry, because its key or secret could not be read.
+    /// The signature may well be right.
     fn refuse_unchecked(&self, reason: Reason, request: &sekali_verify::Request<'_>) -> HttpAnswer {
         let details = RefusedDelivery {
             signature_valid: None,
@@ -69,11 +70,13 @@ impl HookRequest<'_> {
 
     /// Handles a correctly signed request whose signed time is outside the window.
     ///
-    /// Some providers retry with the original signed time. So the request goes on to admission, which accepts it only as a duplicate
-    /// of a stored event. It is refused here if the source sets `strict_expiry`, or if it has no event to look up.
+    /// Some providers retry with the original signed time. So the request goes on to admission,
+    /// which accepts it only as a duplicate of a stored event. It is refused here if the source
+    /// sets `strict_expiry`, or if it has no event to look up.
     ///
-    /// Example: an event is stored at 10:00, but the answer is lost. The same request arrives again at 11:00, and is answered as a
-    /// duplicate. If the event had not been stored, it would be refused with `Timestamp`.
+    /// Example: an event is stored at 10:00, but the answer is lost. The same request arrives again
+    /// at 11:00, and is answered as a duplicate. If the event had not been stored, it would be
+    /// refused with `Timestamp`.
     async fn admit_if_duplicate(
         &self,
         stale: &Stale,
@@ -96,7 +99,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Refuses a request whose signature is wrong or missing. Above its address's rate limit, it gets 429 and is not captured.
+    /// Refuses a request whose signature is wrong or missing.
+    /// Above its address's rate limit, it gets 429 and is not captured.
     fn refuse_signature(&self, reason: Reason, request: &sekali_verify::Request<'_>) -> HttpAnswer {
         let mut details = RefusedDelivery {
             signature_valid: Some(false),
@@ -125,7 +129,8 @@ impl HookRequest<'_> {
         )
     }
 
-    /// Returns the details for a request whose body was read. They say that the signature was right, unless the caller changes that.
+    /// Returns the details for a request whose body was read.
+    /// They say that the signature was right, unless the caller changes that.
     pub(super) fn refusal_details(&self, body: &Bytes, drift_ms: Option<i64>) -> RefusedDelivery {
         RefusedDelivery {
             payload_hash: Some(payload_hash(body)),
@@ -135,7 +140,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Returns the `signature_valid` to record for a request that passed the signature check. An unsigned source checks none.
+    /// Returns the `signature_valid` to record for a request that passed the signature check.
+    /// An unsigned source checks none.
     pub(super) fn signature_valid_if_verified(&self) -> Option<bool> {
         if self.source.is_signed() {
             Some(true)

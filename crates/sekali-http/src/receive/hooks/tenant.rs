@@ -1,4 +1,5 @@
-//! Verifies a request to a source with `secrets_query`, with the secrets of the tenant that its URL names.
+//! Verifies a request to a source with `secrets_query`, with the secrets of the tenant that its URL
+//! names.
 
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_model::reason::{Outcome, Reason};
@@ -9,7 +10,8 @@ use crate::receive::MemoryShare;
 use crate::receive::answer::HttpAnswer;
 use crate::receive::tenants::SourceTenants;
 
-/// What a waiting request counts for beside its body. That limits how many connections a flood of small requests can hold.
+/// What a waiting request counts for beside its body.
+/// That limits how many connections a flood of small requests can hold.
 const WAITING_OVERHEAD_BYTES: usize = 8 << 10;
 
 impl HookRequest<'_> {
@@ -38,8 +40,9 @@ impl HookRequest<'_> {
             return verdict;
         }
 
-        // The refusal comes from the source's own verifier, which has no secret. So it is the same for a known tenant and an unknown
-        // one. It also shows whether the request has a signature at all.
+        // The refusal comes from the source's own verifier, which has no secret. So it is the same
+        // for a known tenant and an unknown one. It also shows whether the request has a signature
+        // at all.
         let problem = match self
             .source
             .verify(request, self.received_at_ms, &NoDocuments)
@@ -52,7 +55,8 @@ impl HookRequest<'_> {
             SignatureProblem::Missing | SignatureProblem::Malformed | SignatureProblem::TooMany
         );
 
-        // A request that will be kept needs the newest secrets in any case, because they have to be removed from it.
+        // A request that will be kept needs the newest secrets in any case, because they have to be
+        // removed from it.
         let new_secret_may_match = has_signature && self.tenant.is_some();
         let needs_new_secrets = new_secret_may_match || self.source.keep_rejected > 0;
         if needs_new_secrets && cached.started < self.started {
@@ -70,9 +74,11 @@ impl HookRequest<'_> {
         Err(NotVerified::Rejected(problem.into()))
     }
 
-    /// Counts a request among those that wait for new secrets. If there are too many, its sender is asked to retry.
+    /// Counts a request among those that wait for new secrets.
+    /// If there are too many, its sender is asked to retry.
     ///
-    /// Forged requests wait too, and hold their share of `max_in_flight` meanwhile. They must not take it all from valid ones.
+    /// Forged requests wait too, and hold their share of `max_in_flight` meanwhile.
+    /// They must not take it all from valid ones.
     fn reserve_room_to_wait(&self, request: &Request<'_>) -> Result<MemoryShare, NotVerified> {
         // Even the largest body can wait if it is alone.
         let bytes =
@@ -85,7 +91,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Returns `None` unless one of the tenant's secrets has signed the request. Its signed time may still be refused.
+    /// Returns `None` unless one of the tenant's secrets has signed the request.
+    /// Its signed time may still be refused.
     fn try_secrets(
         &self,
         secrets: &TenantSecrets,
@@ -98,7 +105,8 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Records an answer for the tenant's note in `sekali status`. An answer that asks for a retry is not the tenant's mistake.
+    /// Records an answer for the tenant's note in `sekali status`.
+    /// An answer that asks for a retry is not the tenant's mistake.
     pub(super) fn record_answer_for_tenant(&self, answer: &HttpAnswer) {
         match answer.outcome {
             Outcome::Signature | Outcome::Timestamp | Outcome::Malformed | Outcome::TooLarge => {

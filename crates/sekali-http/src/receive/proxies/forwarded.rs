@@ -26,7 +26,8 @@ impl Scanner<'_> {
         self.0.is_empty()
     }
 
-    /// Consumes an element and its comma, and adds its hop unless the element is empty. Returns `None` if it is malformed.
+    /// Consumes an element and its comma, and adds its hop unless the element is empty.
+    /// Returns `None` if it is malformed.
     fn read_element(&mut self, hops: &mut Vec<Hop>) -> Option<()> {
         let mut hop = Hop::default();
         let mut names = Vec::<String>::new();
@@ -59,10 +60,12 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// Consumes a parameter's value, with or without quotes. Returns `None` if there is none, or its closing quote is missing.
+    /// Consumes a parameter's value, with or without quotes.
+    /// Returns `None` if there is none, or its closing quote is missing.
     fn value(&mut self) -> Option<String> {
         let Some(text) = self.0.strip_prefix('"') else {
-            // Many proxies omit the quotes that a port's colon requires. That is unambiguous, so accept it.
+            // Many proxies omit the quotes that a port's colon requires.
+            // That is unambiguous, so accept it.
             let value = self.take_while(|byte| is_token(byte) || b":[]".contains(&byte));
             if value.is_empty() {
                 return None;

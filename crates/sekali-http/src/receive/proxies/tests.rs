@@ -128,7 +128,8 @@ fn conflicting_headers_are_ignored() {
     }
 }
 
-/// Asserts the base URL for each set of headers, written as `proto: https | host: out` without `X-Forwarded-`.
+/// Asserts the base URL for each set of headers, written as `proto: https | host: out` without
+/// `X-Forwarded-`.
 fn assert_urls(cases: &[(&str, &str)]) {
     for (headers, base) in cases {
         let named: Vec<_> = headers

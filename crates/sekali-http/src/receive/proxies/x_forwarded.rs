@@ -1,8 +1,8 @@
 //! The headers `X-Forwarded-For`, `-Proto`, `-Host` and `-Port`, which no standard describes.
 //!
-//! Each is either a list that every proxy extends, or a single value from the outermost proxy. A list must have one
-//! value per address, and a single value applies to all hops. Any other length is ambiguous and invalidates all four
-//! headers.
+//! Each is either a list that every proxy extends, or a single value from the outermost proxy. A
+//! list must have one value per address, and a single value applies to all hops. Any other length
+//! is ambiguous and invalidates all four headers.
 
 use http::HeaderMap;
 

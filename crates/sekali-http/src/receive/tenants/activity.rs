@@ -1,4 +1,5 @@
-//! Remembers how the latest request of each known tenant has ended, for the node's report. No event depends on it.
+//! Remembers how the latest request of each known tenant has ended, for the node's report.
+//! No event depends on it.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,7 +13,8 @@ use super::is_outage;
 
 /// How long a request is remembered.
 const REMEMBERED_MS: i64 = 24 * 3_600_000;
-/// The times that change under normal traffic are rounded to this, because each change of a report causes a heartbeat.
+/// The times that change under normal traffic are rounded to this, because each change of a report
+/// causes a heartbeat.
 const ROUNDED_MS: i64 = 10_000;
 
 /// The latest run of one source's query, and the latest request of each of its tenants.
@@ -45,7 +47,8 @@ impl TenantActivity {
             return;
         };
 
-        // A request says nothing about a tenant whose secrets have changed since. The change may have corrected a mistake, or made one.
+        // A request says nothing about a tenant whose secrets have changed since.
+        // The change may have corrected a mistake, or made one.
         if let Some(former) = self.secrets.replace(secrets.clone()) {
             self.requests
                 .retain(|tenant, _| former.get(tenant) == secrets.get(tenant));
@@ -54,7 +57,8 @@ impl TenantActivity {
 
     pub(super) fn record_request(&mut self, tenant: &str, refusal: Option<Reason>, at_ms: i64) {
         let request = LatestRequest { refusal, at_ms };
-        // Uptime checks and scanners send no signature. That says nothing against a tenant whose provider's requests succeed.
+        // Uptime checks and scanners send no signature.
+        // That says nothing against a tenant whose provider's requests succeed.
         let is_unsigned = refusal == Some(Reason::SignatureMissing);
         if let Some(latest) = self.requests.get_mut(tenant) {
             if !is_unsigned || latest.refusal.is_some() {
@@ -131,9 +135,11 @@ impl TenantActivity {
         })
     }
 
-    /// Lists the first tenants whose secret is unusable. Mistyped secrets come first, since many tenants may have none yet.
+    /// Lists the first tenants whose secret is unusable.
+    /// Mistyped secrets come first, since many tenants may have none yet.
     ///
-    /// A name that could be a secret is listed only if a request's URL had it, which shows that it is an id.
+    /// A name that could be a secret is listed only if a request's URL had it, which shows that it
+    /// is an id.
     fn list_unusable(&self, secrets: &TenantSecrets) -> Vec<UnusableTenant> {
         let shown = secrets.unusable().iter().filter(|(tenant, fault)| {
             !TenantSecrets::name_may_be_secret(tenant, **fault)

@@ -1,7 +1,8 @@
 //! The kinds of destination, each with its own settings and its publisher.
 //!
-//! To add a kind, write its publisher in `crate::destination` and add a variant to [`DestinationKind`]. Compile errors
-//! then show what else is needed. A new key also needs a field in [`DestinationConfig`].
+//! To add a kind, write its publisher in `crate::destination` and add a variant to
+//! [`DestinationKind`]. Compile errors then show what else is needed. A new key also needs a field
+//! in [`DestinationConfig`].
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -400,7 +401,8 @@ impl ConnectionSettings {
             .map_err(|problem| InvalidKey::new("ca_file", problem))
     }
 
-    /// Builds a broker's destination. The URL may contain a password, so the errors of `connect` must not quote it.
+    /// Builds a broker's destination.
+    /// The URL may contain a password, so the errors of `connect` must not quote it.
     fn broker<P: Publisher + 'static>(
         &self,
         id: &str,

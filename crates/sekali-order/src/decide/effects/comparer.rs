@@ -1,4 +1,5 @@
-//! Compares an event with the events that wrote a shared row before it. Those may be about any entity, of any source.
+//! Compares an event with the events that wrote a shared row before it.
+//! Those may be about any entity, of any source.
 //!
 //! | the other event                         | the event may overwrite it if                       |
 //! | --------------------------------------- | --------------------------------------------------- |
@@ -7,8 +8,9 @@
 //! | was applied before its entity's reset   | always                                              |
 //! | any, if the effect has `order = "none"` | it was admitted later, or an operator sent it again |
 //!
-//! Example: a customer's event of 10:05 with version 1 has written a row. A subscription's event of 10:03 with version 8 does not
-//! overwrite it, because the versions of different entities cannot be compared.
+//! Example: a customer's event of 10:05 with version 1 has written a row. A subscription's event of
+//! 10:03 with version 8 does not overwrite it, because the versions of different entities cannot be
+//! compared.
 
 use std::sync::Arc;
 
@@ -31,7 +33,8 @@ pub(crate) struct OriginComparer<'a, 's> {
     /// How the event compares with its entity's last event.
     freshness: Freshness,
     entity_last_event_id: Option<&'a str>,
-    /// Whether the event overwrites an origin. The rows of a list mostly have the same origins, so each is asked about many times.
+    /// Whether the event overwrites an origin.
+    /// The rows of a list mostly have the same origins, so each is asked about many times.
     cache: HashMap<Origin, bool>,
 }
 
@@ -53,7 +56,8 @@ impl<'a, 's> OriginComparer<'a, 's> {
         }
     }
 
-    /// Returns whether the event may overwrite what `other` wrote. `other` may be this same event, in an earlier attempt.
+    /// Returns whether the event may overwrite what `other` wrote.
+    /// `other` may be this same event, in an earlier attempt.
     pub(crate) fn overwrites(&mut self, order: EffectOrder, other: &Origin) -> Result<bool> {
         let facts = &self.snapshot.facts;
         let origin = &self.event_origin;
@@ -61,8 +65,9 @@ impl<'a, 's> OriginComparer<'a, 's> {
             return Ok(origin.seq >= other.seq || facts.was_requeued(origin.seq)?);
         }
 
-        // Within one entity, the gate has usually answered already. An event that is newer than the entity's last event is newer
-        // than all of its events. An event that is not newer cannot overwrite that last event.
+        // Within one entity, the gate has usually answered already. An event that is newer than the
+        // entity's last event is newer than all of its events. An event that is not newer cannot
+        // overwrite that last event.
         let is_same_entity = origin.has_entity_of(other);
         if is_same_entity {
             let other_precedes_reset = origin.epoch_ms > other.epoch_ms;
@@ -94,7 +99,8 @@ impl<'a, 's> OriginComparer<'a, 's> {
         Ok(overwrites)
     }
 
-    /// Returns whether `other` is about the same entity under the key of another preset revision, and has a comparable position.
+    /// Returns whether `other` is about the same entity under the key of another preset revision,
+    /// and has a comparable position.
     ///
     /// The positions are comparable if both have a version, or neither has.
     fn is_same_entity_renamed(&self, other: &Origin) -> bool {

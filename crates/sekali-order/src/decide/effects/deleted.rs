@@ -1,7 +1,7 @@
 //! Finds the lookups that cannot succeed, because Sekali has deleted the row that they search for.
 //!
-//! If a lookup finds no row, its event normally waits for that row. But a deleted row will not come, so the event must go on. The
-//! target is the row that the effect writes:
+//! If a lookup finds no row, its event normally waits for that row. But a deleted row will not
+//! come, so the event must go on. The target is the row that the effect writes:
 //!
 //! | the column that is looked up         | result                                                 |
 //! | ------------------------------------ | ------------------------------------------------------ |
@@ -9,11 +9,12 @@
 //! | is `not null`, and the target exists | It keeps its value, and the other columns are written. |
 //! | is in the key, or there is no target | The write is left out. The event's other effects run.  |
 //!
-//! Example: a customer is deleted, and then an event for a new invoice of that customer arrives. The invoice gets a null
-//! `customer_id`. If that column is `not null`, the invoice is not written.
+//! Example: a customer is deleted, and then an event for a new invoice of that customer arrives.
+//! The invoice gets a null `customer_id`. If that column is `not null`, the invoice is not written.
 //!
-//! The table is searched first, so if the application has created the row again, the lookup finds it. All of this happens only if
-//! rows are checked first. Otherwise every lookup is assumed to succeed.
+//! The table is searched first, so if the application has created the row again, the lookup finds
+//! it. All of this happens only if rows are checked first. Otherwise every lookup is assumed to
+//! succeed.
 
 use foldhash::HashSet;
 use sekali_model::reason::Reason;
@@ -31,7 +32,8 @@ use crate::stored::shared::SharedRow;
 pub(super) enum LookupStatus<'a, 's> {
     /// No lookup stops the write. Optional lookups of deleted rows have been replaced by null.
     Resolvable,
-    /// This lookup's row is deleted, and its column cannot be null. The column keeps its value, and the others are written.
+    /// This lookup's row is deleted, and its column cannot be null.
+    /// The column keeps its value, and the others are written.
     ColumnKept(&'a Lookup<'s>),
     /// The write cannot run, because the row that it needs in this table is deleted.
     NeedsDeletedRow(&'s str),
@@ -49,7 +51,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(may_be_deleted && self.order.peek(id)?.is_gone())
     }
 
-    /// Returns the lookups whose rows are gone: Sekali has deleted them, or a row that they depend on.
+    /// Returns the lookups whose rows are gone: Sekali has deleted them, or a row that they depend
+    /// on.
     pub(super) fn lookups_of_deleted_rows(
         &mut self,
         lookups: impl IntoIterator<Item = &'a Lookup<'s>>,
@@ -110,7 +113,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Takes the lookups of deleted rows out of a write. Each such column gets null if it can, and otherwise keeps its value.
+    /// Takes the lookups of deleted rows out of a write.
+    /// Each such column gets null if it can, and otherwise keeps its value.
     pub(super) fn drop_deleted_lookups(
         &mut self,
         row: TargetRow<'a, 's>,
@@ -155,7 +159,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                     return Ok(Some(table));
                 }
 
-                // An earlier event deleted the parent, but the application may have created it again.
+                // An earlier event deleted the parent, but the application may have created it
+                // again.
                 let missing = || self.missing_table_fact(MissingTableFact::ParentExists);
                 let exists = *known(&self.facts.parent_exists, &self.plan_index, missing)?;
                 if exists { Ok(None) } else { Ok(Some(table)) }
@@ -164,32 +169,38 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
     }
 
-    /// Returns whether a row is absent because Sekali deleted another: a cascade removed it, or its write was left out.
+    /// Returns whether a row is absent because Sekali deleted another: a cascade removed it, or its
+    /// write was left out.
     ///
-    /// Example: a subscription looks up its customer. The customer is deleted, and a foreign key removes the subscription. Sekali
-    /// never deleted the subscription itself, but an invoice that looks it up must not wait for it.
+    /// Example: a subscription looks up its customer. The customer is deleted, and a foreign key
+    /// removes the subscription. Sekali never deleted the subscription itself, but an invoice that
+    /// looks it up must not wait for it.
     fn is_orphaned(&self, id: &RowId) -> Result<bool> {
         let may_be_orphaned = self.snapshot.schema.may_be_orphaned(&id.shape.table);
         if !may_be_orphaned || !self.has_lost_an_ancestor(id)? {
             return Ok(false);
         }
 
-        // Another worker may have created the row since the first search, so the table is searched once more.
+        // Another worker may have created the row since the first search, so the table is searched
+        // once more.
         let missing = || self.missing_table_fact(MissingTableFact::FoundLater(id.clone()));
         let is_found_now = *known(&self.facts.found_later, id, missing)?;
         Ok(!is_found_now)
     }
 
-    /// Returns whether Sekali has written a row, and one of its ancestors is absent or has ever been deleted.
+    /// Returns whether Sekali has written a row, and one of its ancestors is absent or has ever
+    /// been deleted.
     ///
-    /// A row's parents are the rows that it looks up. Its ancestors are its parents, their parents, and so on.
+    /// A row's parents are the rows that it looks up.
+    /// Its ancestors are its parents, their parents, and so on.
     fn has_lost_an_ancestor(&self, id: &RowId) -> Result<bool> {
         let mut seen = HashSet::from_iter([id]);
         let mut to_visit = vec![(id, self.order.peek(id)?)];
 
         while let Some((child_id, child)) = to_visit.pop() {
             let Some(parent_ids) = self.parents_of(child_id, &child)? else {
-                // The event that wrote this row is pruned or erased. No replay can bring the row back, so waiting cannot help.
+                // The event that wrote this row is pruned or erased.
+                // No replay can bring the row back, so waiting cannot help.
                 return Ok(true);
             };
 
@@ -198,7 +209,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                     continue;
                 }
 
-                // A parent that was deleted and created again counts too, because its deletion may have cascaded.
+                // A parent that was deleted and created again counts too, because its deletion may
+                // have cascaded.
                 let parent = self.order.peek(parent_id)?;
                 let was_ever_deleted =
                     parent.origins.wiped_by().is_some() || self.event_deletes(parent_id);
@@ -213,10 +225,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(false)
     }
 
-    /// Lists the rows that a row looks up, according to its newest upsert and the origins of its looked-up columns.
+    /// Lists the rows that a row looks up, according to its newest upsert and the origins of its
+    /// looked-up columns.
     ///
-    /// The list is empty if Sekali has never created the row. Returns `None` if one of those events has lost its body, or no longer
-    /// writes the row under the present configuration.
+    /// The list is empty if Sekali has never created the row. Returns `None` if one of those events
+    /// has lost its body, or no longer writes the row under the present configuration.
     fn parents_of(&self, id: &RowId, row: &SharedRow) -> Result<Option<Vec<&'a RowId>>> {
         let Some(table) = self.snapshot.schema.tables.get(&id.shape.table) else {
             return Ok(Some(Vec::new()));

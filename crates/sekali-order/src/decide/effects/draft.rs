@@ -1,4 +1,5 @@
-//! A write of one row while it is being decided. It starts with the event's own values, and the rules replace some of them.
+//! A write of one row while it is being decided.
+//! It starts with the event's own values, and the rules replace some of them.
 
 use crate::decision::{Replacement, RowWrite};
 use crate::event::{Lookup, RowOperation, RowValues};
@@ -22,7 +23,8 @@ impl<'a, 's> TargetRow<'a, 's> {
         self.values.id.as_ref()
     }
 
-    /// Lists the table's columns that follow the order of events, apart from those in the effect's key.
+    /// Lists the table's columns that follow the order of events, apart from those in the effect's
+    /// key.
     ///
     /// That includes the columns that only other effects write.
     pub(super) fn ordered_columns(self) -> impl Iterator<Item = &'s str> {
@@ -38,7 +40,8 @@ impl<'a, 's> TargetRow<'a, 's> {
 /// A write that is not final yet.
 pub(super) struct DraftWrite<'a, 's> {
     pub(super) write: RowWrite<'s>,
-    /// The lookups that the write still needs. A column whose value is replaced no longer needs the event's lookup.
+    /// The lookups that the write still needs.
+    /// A column whose value is replaced no longer needs the event's lookup.
     pub(super) lookups: Vec<&'a Lookup<'s>>,
 }
 
@@ -61,7 +64,8 @@ impl<'a, 's> DraftWrite<'a, 's> {
         self.write.replaced.push((column, value));
     }
 
-    /// Gives a column the value that a stored event has for it. If that value is looked up, the draft takes over the lookup.
+    /// Gives a column the value that a stored event has for it.
+    /// If that value is looked up, the draft takes over the lookup.
     pub(super) fn take_from_past(&mut self, column: &'s str, past_write: &'a PastWrite<'s>) {
         self.set(column, Replacement::Past(past_write.pointer));
 

@@ -1,4 +1,5 @@
-//! Reads the values that a row really has in its [guarded](Guard) columns, which the application may have written.
+//! Reads the values that a row really has in its [guarded](Guard) columns, which the application
+//! may have written.
 
 use super::order::WritePermission;
 use super::{EarlyExit, EffectDecider, Result};
@@ -36,7 +37,8 @@ impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
 
     fn paid_elsewhere(&self) -> Result<Option<&'s str>> {
         for (index, guard) in self.guards.iter().enumerate() {
-            // If the column's last event was a payment, the history explains the value, and the row need not be read.
+            // If the column's last event was a payment, the history explains the value, and the row
+            // need not be read.
             let origin = self.order.origins.of_column(&guard.column);
             let update = origin.and_then(|origin| self.order.payments.find(origin));
             if guard.paid.is_empty() || update.is_some_and(PaymentUpdate::has_money) {
@@ -50,8 +52,9 @@ impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
                 continue;
             }
 
-            // The value looks like a payment, but may still be Sekali's own. An effect without `states` may have written it. Or the
-            // state is made of several fields, as in `complete:unpaid`, and the column has only `complete`.
+            // The value looks like a payment, but may still be Sekali's own. An effect without
+            // `states` may have written it. Or the state is made of several fields, as in
+            // `complete:unpaid`, and the column has only `complete`.
             let is_from_event = match origin {
                 Some(origin) => self.has_written(origin, &guard.column, value)?,
                 None => false,
@@ -77,11 +80,12 @@ impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
 }
 
 impl<'s> GuardedRow<'_, '_, 's> {
-    /// Lists the columns whose value is none of the provider's states, and is not what their last event wrote.
-    /// `history` has the row's payments with the event that is being decided.
+    /// Lists the columns whose value is none of the provider's states, and is not what their last
+    /// event wrote. `history` has the row's payments with the event that is being decided.
     ///
-    /// The comparison with the last event matters if a filter translates the states. Example: it turns `capture` into AUTHORIZED, and
-    /// `settlement` into SETTLED. The settlement must replace AUTHORIZED, but not SHIPPED.
+    /// The comparison with the last event matters if a filter translates the states. Example: it
+    /// turns `capture` into AUTHORIZED, and `settlement` into SETTLED. The settlement must replace
+    /// AUTHORIZED, but not SHIPPED.
     pub(super) fn changed_after_payment(&self, history: &PaymentHistory) -> Result<Vec<&'s str>> {
         let mut columns = Vec::new();
         for (index, guard) in self.guards.iter().enumerate() {
@@ -120,17 +124,19 @@ impl<'s> GuardedRow<'_, '_, 's> {
 }
 
 impl<'a, 's> EffectDecider<'a, 's> {
-    /// Returns the value that the present plan's row has in the column of the guard with this index.
+    /// Returns the value that the present plan's row has in the column of the guard with this
+    /// index.
     fn guarded_value(&self, index: usize) -> Result<Option<&'a str>> {
         let need = || self.missing_table_fact(MissingTableFact::Guarded);
         let row = known(&self.facts.guarded, &self.plan_index, need)?;
         Ok(row.as_ref().and_then(|values| values[index].as_deref()))
     }
 
-    /// Takes the columns that have one of the application's own values out of a write. A delete still removes the whole row.
+    /// Takes the columns that have one of the application's own values out of a write.
+    /// A delete still removes the whole row.
     ///
-    /// Example: `states.keep` has SHIPPED, and so does the row's status. A second "paid" event with a corrected fee writes the fee,
-    /// and leaves the status alone.
+    /// Example: `states.keep` has SHIPPED, and so does the row's status.
+    /// A second "paid" event with a corrected fee writes the fee, and leaves the status alone.
     pub(super) fn keep_application_values(
         &self,
         values: &KeptValues<'_, 's>,
@@ -146,7 +152,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(permission)
     }
 
-    /// Lists those of `columns` that have one of the application's values, and notes that in the decision.
+    /// Lists those of `columns` that have one of the application's values, and notes that in the
+    /// decision.
     pub(super) fn columns_with_application_values(
         &self,
         values: &KeptValues<'_, 's>,

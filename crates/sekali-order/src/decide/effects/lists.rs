@@ -1,8 +1,10 @@
-//! Decides an upsert with `each`, which keeps one row for each element of a list. Also deletes the rows that have left a list.
+//! Decides an upsert with `each`, which keeps one row for each element of a list.
+//! Also deletes the rows that have left a list.
 //!
-//! The rule is that a parent's rows are those of the newest event that has the whole list, and those that still newer events
-//! have upserted. That holds in any order of arrival. Two things are stored for it. The list remembers its newest event and its
-//! rows. Each row remembers its newest upsert, in `origins.presence`.
+//! The rule is that a parent's rows are those of the newest event that has the whole list, and
+//! those that still newer events have upserted. That holds in any order of arrival. Two things are
+//! stored for it. The list remembers its newest event and its rows. Each row remembers its newest
+//! upsert, in `origins.presence`.
 //!
 //! **A row has left its list if the list's newest event is newer than the row's newest upsert.**
 //!
@@ -14,8 +16,8 @@
 //! | `e3`  | `b`    | deleted: `e1` is older    | created                      |
 //! | `e2`  | `a, b` | stays away: `e2` is older | gets the columns `e3` lacked |
 //!
-//! Deleting the parent counts as an empty list. A list that the provider has cut short upserts its elements, but deletes no other
-//! rows, and does not become the newest.
+//! Deleting the parent counts as an empty list. A list that the provider has cut short upserts its
+//! elements, but deletes no other rows, and does not become the newest.
 
 use std::sync::Arc;
 
@@ -49,7 +51,8 @@ pub(super) struct ListContext<'p> {
 /// Whether a row is in its list, before and after the present write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListMembership {
-    /// No list removes the row: it is in its list, belongs to none, or a delete effect has removed it.
+    /// No list removes the row: it is in its list, belongs to none, or a delete effect has removed
+    /// it.
     Stays,
     /// The row had left its list, and is now in a list again.
     Returns,
@@ -63,13 +66,15 @@ pub(super) enum ListMembership {
 }
 
 impl<'a, 's> EffectDecider<'a, 's> {
-    /// Decides an upsert with `each`: deletes the rows that the event's list lacks, and writes the rows that it has.
+    /// Decides an upsert with `each`: deletes the rows that the event's list lacks, and writes the
+    /// rows that it has.
     pub(super) fn decide_list(
         &mut self,
         plan: &'a ListPlan<'s>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<()> {
-        // A list that is missing or null changes nothing, whereas an empty list deletes all of its rows.
+        // A list that is missing or null changes nothing, whereas an empty list deletes all of its
+        // rows.
         let Some(list) = &plan.values else {
             if decision.runs() {
                 decision.count_rows(0);
@@ -80,8 +85,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
             "each needs the grants on webhook_origins; run the grants script of this version",
         )?;
 
-        // A newer event of the entity may have had the list before rows had origins of their own. Only the entity knows of that
-        // write, and not which rows it had, so the whole list is skipped.
+        // A newer event of the entity may have had the list before rows had origins of their own.
+        // Only the entity knows of that write, and not which rows it had, so the whole list is
+        // skipped.
         let request = WriteRequest {
             table: plan.effect.key.table,
             order: self.plan().order,
@@ -105,8 +111,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let deleted_parent_table = self.table_of_deleted_parent(&list.parent)?;
         let newer_list = self.event_with_newer_list(&list.id)?;
         if newer_list.is_none() {
-            // The stored order has no newer list. But a newer event of the entity may have had it under another name, before the
-            // configuration changed.
+            // The stored order has no newer list. But a newer event of the entity may have had it
+            // under another name, before the configuration changed.
             if request.order == EffectOrder::LatestWins
                 && let Some(newer_events) = self.order.newer_events()?
                 && newer_events.had_list(&list.id)?
@@ -115,8 +121,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 return Ok(());
             }
 
-            // A list cannot be written without its parent. If the parent's deletion is the newer event, the decision goes on
-            // instead, so that the elements leave the list. One of them may still be stored under its former parent.
+            // A list cannot be written without its parent. If the parent's deletion is the newer
+            // event, the decision goes on instead, so that the elements leave the list. One of them
+            // may still be stored under its former parent.
             if let Some(table) = deleted_parent_table {
                 decision.lacks_deleted_row(table);
                 return Ok(());
@@ -134,7 +141,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             decision.add_note(LEFTOVER_ROWS_NOTE);
         }
 
-        // A late event's elements are written too. They may have columns that the newer lists lacked.
+        // A late event's elements are written too.
+        // They may have columns that the newer lists lacked.
         let ids: HashSet<&RowId> = list.rows.iter().filter_map(|row| row.id.as_ref()).collect();
         let mut changed_rows = self.delete_rows_not_in_list(list, &ids, newer_list.as_deref())?;
         let mut deleted_lookup_table = None;
@@ -169,14 +177,16 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Deletes the parent's rows that are not among `ids`, if the event's list is complete and the newest. Returns their number.
+    /// Deletes the parent's rows that are not among `ids`, if the event's list is complete and the
+    /// newest. Returns their number.
     fn delete_rows_not_in_list(
         &mut self,
         list: &ListValues<'s>,
         ids: &HashSet<&RowId>,
         newer_list: Option<&Origin>,
     ) -> Result<u64> {
-        // Example: `e1` has `a`. The newer `e2` has `b`, and says that there are more elements. Both rows exist afterwards.
+        // Example: `e1` has `a`. The newer `e2` has `b`, and says that there are more elements.
+        // Both rows exist afterwards.
         if list.is_cut_short {
             return Ok(0);
         }
@@ -186,8 +196,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             deleted_rows += self.replace_list(&list.id, ids)?;
         }
 
-        // If the newest event is replayed, it finds itself as the newer list. It deletes unknown rows again, so that a user can turn
-        // on `delete_unknown` later.
+        // If the newest event is replayed, it finds itself as the newer list.
+        // It deletes unknown rows again, so that a user can turn on `delete_unknown` later.
         let is_newest = newer_list.is_none_or(|newer| newer.is(&self.order.event_origin()));
         if is_newest {
             deleted_rows += self.delete_unknown_rows(&list.id, None)?;
@@ -195,7 +205,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(deleted_rows)
     }
 
-    /// Decides the write of each row in `ids`. If several elements have the same key, only the first one is written.
+    /// Decides the write of each row in `ids`.
+    /// If several elements have the same key, only the first one is written.
     fn write_elements(
         &mut self,
         plan: &'a ListPlan<'s>,
@@ -210,7 +221,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             parents: &list.parents,
         };
 
-        // The result is not needed here. The call checks the lookups of all rows with one query, and caches the answers.
+        // The result is not needed here.
+        // The call checks the lookups of all rows with one query, and caches the answers.
         self.lookups_of_deleted_rows(list.rows.iter().flat_map(|row| &row.lookups))?;
 
         // Taking an id out of the set makes later elements with the same key drop out.
@@ -232,7 +244,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             };
             let permission = self.order.permit_by_row(id, &request, |_| None)?;
 
-            // If a list that is no longer configured wrote this row, nothing deletes the other rows of that list.
+            // If a list that is no longer configured wrote this row, nothing deletes the other rows
+            // of that list.
             if let Some(stored_row) = permission.shared_row()
                 && let Some(former_list) = &stored_row.list_position.list
                 && schema.list(&list.id.table, former_list).is_none()
@@ -252,13 +265,15 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Returns the newest event that had a list, if this event may not overwrite it.
     ///
-    /// Returns `None` if the list has no event yet, or if this event is newer. A replayed event may get itself.
+    /// Returns `None` if the list has no event yet, or if this event is newer.
+    /// A replayed event may get itself.
     pub(super) fn event_with_newer_list(&mut self, id: &ListId) -> Result<Option<Arc<Origin>>> {
         let Some(newest) = self.order.list_mut(id)?.newest.clone() else {
             return Ok(None);
         };
 
-        // An event's effects run in sequence, so it may replace a list that one of its earlier effects has replaced.
+        // An event's effects run in sequence, so it may replace a list that one of its earlier
+        // effects has replaced.
         let may_replace = self.replaced_lists.contains(id)
             || self.order.overwrites(self.plan().row_order(), &newest)?;
         if may_replace {
@@ -268,9 +283,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
     }
 
-    /// Makes the event the newest of a list, and deletes the list's rows that are not among `kept_ids`. Returns their number.
+    /// Makes the event the newest of a list, and deletes the list's rows that are not among
+    /// `kept_ids`. Returns their number.
     ///
-    /// A row is spared if it has moved to another parent, or if its newest upsert is not older than this event.
+    /// A row is spared if it has moved to another parent, or if its newest upsert is not older than
+    /// this event.
     fn replace_list(&mut self, list_id: &ListId, kept_ids: &HashSet<&RowId>) -> Result<u64> {
         let event_origin = self.order.event_origin();
         self.replaced_lists.insert(list_id.clone());
@@ -290,7 +307,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         for_all(dropped_ids, |id| -> Result<()> {
             // A row that has moved to another parent is left to that parent's list.
             //
-            // Example: item `x` is in order A, and then in order B. A newer, empty list of A does not delete `x`.
+            // Example: item `x` is in order A, and then in order B.
+            // A newer, empty list of A does not delete `x`.
             let mut row = self.order.row(&id)?;
             let schema = self.snapshot.schema;
             let present_list = schema.list_of(&list_id.table, &row.list_position);
@@ -313,8 +331,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
     ///
     /// A list that a newer event had is left alone.
     ///
-    /// Example: `e1` creates an order with the item `x`, and `e2` deletes the order. `x` is deleted too. If `e1` arrives last, it
-    /// finds the newer, empty list of `e2`, and does not create `x`.
+    /// Example: `e1` creates an order with the item `x`, and `e2` deletes the order. `x` is deleted
+    /// too. If `e1` arrives last, it finds the newer, empty list of `e2`, and does not create `x`.
     pub(super) fn empty_lists_under(&mut self, parent: &RowId) -> Result<u64> {
         let mut deleted_rows = 0;
         for list_id in self.snapshot.lists_under(parent)? {
@@ -328,7 +346,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Records a write in its row's origins, and decides whether the row is in its list afterwards.
     ///
-    /// Every upsert, update and delete comes here, because an effect without `each` may also move a row to another parent.
+    /// Every upsert, update and delete comes here, because an effect without `each` may also move a
+    /// row to another parent.
     pub(super) fn record_write_and_membership(
         &mut self,
         row: TargetRow<'_, 's>,
@@ -343,8 +362,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(ListMembership::Stays);
         };
 
-        // A row that no upsert has written does not move. Otherwise an update alone could bring back a row that `delete_unknown`
-        // has deleted.
+        // A row that no upsert has written does not move.
+        // Otherwise an update alone could bring back a row that `delete_unknown` has deleted.
         let allowed = &permission.allowed;
         let has_new_parent_or_list = stored_row.list_position.record(
             context.parents,
@@ -354,12 +373,14 @@ impl<'a, 's> EffectDecider<'a, 's> {
         );
         let has_moved = has_new_parent_or_list && stored_row.origins.presence.is_some();
 
-        // The membership can change only if the row has a new newest upsert or delete, or another list. Otherwise the stored answer
-        // holds. Comparing the same two events again could break their tie the other way.
+        // The membership can change only if the row has a new newest upsert or delete, or another
+        // list. Otherwise the stored answer holds. Comparing the same two events again could break
+        // their tie the other way.
         let had_left = stored_row.list_position.has_left;
         let membership = if allowed.decides_presence || has_moved {
-            // A row that belongs to no list may still be deleted by a list with `delete_unknown`. But only the user's table knows
-            // the parent of such a row, unless this upsert writes it.
+            // A row that belongs to no list may still be deleted by a list with `delete_unknown`.
+            // But only the user's table knows the parent of such a row, unless this upsert writes
+            // it.
             let list = self.list_after_write(&id, &stored_row, context);
             if list.is_some() || upsert_writes_all_parents(row, allowed, &stored_row) || had_left {
                 self.update_membership(&id, list.as_ref(), &mut stored_row, existed)?
@@ -378,7 +399,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Returns the list that a row belongs to, once a write is recorded in `row`.
     ///
-    /// That is usually the list that made the write. It is another if, for example, a newer event has moved the row elsewhere.
+    /// That is usually the list that made the write.
+    /// It is another if, for example, a newer event has moved the row elsewhere.
     fn list_after_write(
         &self,
         id: &RowId,
@@ -394,9 +416,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
     }
 
-    /// Compares a row with the list that it belongs to, and stores the result in both. Adds a delete if the row leaves now.
+    /// Compares a row with the list that it belongs to, and stores the result in both.
+    /// Adds a delete if the row leaves now.
     ///
-    /// `list` is `None` if the row belongs to no list. `existed` is only passed on to [`ListMembership::Leaves`].
+    /// `list` is `None` if the row belongs to no list.
+    /// `existed` is only passed on to [`ListMembership::Leaves`].
     fn update_membership(
         &mut self,
         id: &RowId,
@@ -435,7 +459,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(ListMembership::StaysAway);
         }
 
-        // A list can delete a row only by one of its own keys. Another effect may have named the row by other columns.
+        // A list can delete a row only by one of its own keys.
+        // Another effect may have named the row by other columns.
         let schema = self.snapshot.schema;
         let list_rules = schema.list(&excluding_list.table, &excluding_list.name);
         let can_delete =
@@ -446,7 +471,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(ListMembership::Leaves { existed })
     }
 
-    /// Adds the write that deletes a row which has left a list. If the row is itself a parent, its lists are emptied first.
+    /// Adds the write that deletes a row which has left a list.
+    /// If the row is itself a parent, its lists are emptied first.
     pub(super) fn delete_from_list(&mut self, list: &ListId, id: &RowId) -> Result<()> {
         self.empty_lists_under(id)?;
         self.push_write(PlannedWrite::Leave(list.clone(), id.clone()));
@@ -454,7 +480,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Returns whether a list's newest event is newer than a row's newest upsert, which means that the list lacked the row.
+    /// Returns whether a list's newest event is newer than a row's newest upsert, which means that
+    /// the list lacked the row.
     ///
     /// Returns `false` if the list or the row has no such event.
     pub(super) fn list_is_newer_than_row(
@@ -476,7 +503,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(false);
         }
 
-        // If one of the two is the event that is being decided, the full comparison applies, with the source's tie-breakers.
+        // If one of the two is the event that is being decided, the full comparison applies, with
+        // the source's tie-breakers.
         if row_event.is(&this_event) {
             return Ok(!self.order.overwrites(order, &list_event)?);
         }

@@ -1,12 +1,14 @@
-//! Compares a late event with the newer events of its entity directly, as the present configuration reads their bodies.
+//! Compares a late event with the newer events of its entity directly, as the present configuration
+//! reads their bodies.
 //!
-//! Stored origins know only what the configuration of their time ordered, under the names of that time. After a rename, or a
-//! change of `order` or of the edition, they would let a late event win. So a late event that may still write something is also
-//! checked against the newer events themselves. With an unchanged configuration, that finds nothing new.
+//! Stored origins know only what the configuration of their time ordered, under the names of that
+//! time. After a rename, or a change of `order` or of the edition, they would let a late event win.
+//! So a late event that may still write something is also checked against the newer events
+//! themselves. With an unchanged configuration, that finds nothing new.
 //!
-//! Example: `e2` writes a shared row of the table `people`, which the user then renames to `customers`. The older `e1` arrives, and
-//! finds no origins under the new name. But with the present effects, `e2` writes the same columns of that row. So `e1` writes
-//! nothing.
+//! Example: `e2` writes a shared row of the table `people`, which the user then renames to
+//! `customers`. The older `e1` arrives, and finds no origins under the new name. But with the
+//! present effects, `e2` writes the same columns of that row. So `e1` writes nothing.
 
 use std::collections::BTreeSet;
 
@@ -22,16 +24,19 @@ use crate::snapshot::missing::{MissingFact, Result, for_all};
 use crate::snapshot::past::{PastEvent, WriteSummary};
 use crate::stored::origins::EntityOrigins;
 
-/// The recent events of an entity that are applied, and are newer than the event that is being decided.
+/// The recent events of an entity that are applied, and are newer than the event that is being
+/// decided.
 pub(super) struct NewerEvents<'a, 's> {
     facts: &'a Facts<'s>,
     events: Vec<&'a PastEvent<'s>>,
-    /// Whether these are certainly all newer events: none is pruned or erased, and the entity has fewer than [`RECENT_EVENTS`].
+    /// Whether these are certainly all newer events: none is pruned or erased, and the entity has
+    /// fewer than [`RECENT_EVENTS`].
     pub(super) is_complete: bool,
 }
 
 impl<'a, 's> NewerEvents<'a, 's> {
-    /// Finds the events that are newer than `event`. `origins` are those of its entity before the event.
+    /// Finds the events that are newer than `event`.
+    /// `origins` are those of its entity before the event.
     pub(super) fn of(
         event: &OrderEvent<'_>,
         origins: &EntityOrigins,
@@ -45,7 +50,8 @@ impl<'a, 's> NewerEvents<'a, 's> {
                     .is_none_or(|reset_ms| other.received_at_ms > reset_ms)
         };
 
-        // The inbox does not show yet what the present transaction has applied, but the origins do. They lack the events' numbers.
+        // The inbox does not show yet what the present transaction has applied, but the origins do.
+        // They lack the events' numbers.
         let from_inbox = recent
             .iter()
             .filter(is_applied_since_reset)
@@ -81,7 +87,8 @@ impl<'a, 's> NewerEvents<'a, 's> {
         })
     }
 
-    /// Removes from `allowed` whatever the newer events have written to a row. Without an `id`, every row of the table counts.
+    /// Removes from `allowed` whatever the newer events have written to a row.
+    /// Without an `id`, every row of the table counts.
     pub(super) fn limit(
         &self,
         table: &OrderedTable,
@@ -112,24 +119,28 @@ impl<'a, 's> NewerEvents<'a, 's> {
         Ok(false)
     }
 
-    /// Returns whether an effect ran for a newer event. An effect that the user has added since did not, and so blocks nothing.
+    /// Returns whether an effect ran for a newer event.
+    /// An effect that the user has added since did not, and so blocks nothing.
     fn has_run(&self, past: &PastEvent<'_>, effect: &str) -> Result<bool> {
         let seq = past.origin.seq;
         match known(&self.facts.ran, &seq, || MissingFact::Ran(seq))? {
             Some(effects_that_ran) => Ok(effects_that_ran.iter().any(|name| name == effect)),
-            // The attempts are pruned, or an effect has been renamed. This effect may have run under another name.
+            // The attempts are pruned, or an effect has been renamed.
+            // This effect may have run under another name.
             None => Ok(true),
         }
     }
 }
 
-/// Returns what is left of a late event's allowed changes, if a newer event has made `newer_write` to the same row.
+/// Returns what is left of a late event's allowed changes, if a newer event has made `newer_write`
+/// to the same row.
 fn remaining_after<'s>(
     newer_write: &WriteSummary<'_>,
     allowed: &AllowedChanges<'s>,
     table: &OrderedTable,
 ) -> AllowedChanges<'s> {
-    // These are the origins of a row that only the newer event has written. There is just one event, so `()` identifies it.
+    // These are the origins of a row that only the newer event has written.
+    // There is just one event, so `()` identifies it.
     let mut origins = RowOrigins::<()>::default();
     let written = origins.allowed_changes(|()| true, newer_write.change, &newer_write.columns);
     origins.record(&(), |()| true, &written);

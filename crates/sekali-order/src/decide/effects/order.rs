@@ -1,6 +1,8 @@
-//! Decides how much of each row one event may write, and collects what its writes change in the stored order.
+//! Decides how much of each row one event may write, and collects what its writes change in the
+//! stored order.
 //!
-//! A write first gets a [`WritePermission`], and is recorded once it is decided. Up to three things limit it:
+//! A write first gets a [`WritePermission`], and is recorded once it is decided.
+//! Up to three things limit it:
 //!
 //! | limit                                 | applies to                                                                 |
 //! | ------------------------------------- | -------------------------------------------------------------------------- |
@@ -8,9 +10,10 @@
 //! | the origins stored with the row       | a shared row                                                               |
 //! | the entity's newer events, read again | any row, if the event is late. See [`newer_events`](super::newer_events)   |
 //!
-//! Every write is recorded with the event's entity, because nodes of older releases know no other order. A write to a shared row is
-//! recorded with that row too. An *entity-only* write is one that no shared row has recorded: a write to an own row, a write by an
-//! older node, or a write by a handler or by statements that name no row.
+//! Every write is recorded with the event's entity, because nodes of older releases know no other
+//! order. A write to a shared row is recorded with that row too. An *entity-only* write is one that
+//! no shared row has recorded: a write to an own row, a write by an older node, or a write by a
+//! handler or by statements that name no row.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -61,7 +64,8 @@ struct EntityOrder<'a> {
     origins: EntityOrigins,
     /// Which of the other events in `origins` this event is newer than.
     event: IncomingEvent,
-    /// The entity's new tombstone. It is `None` unless the event is the entity's newest to create or delete some row.
+    /// The entity's new tombstone. It is `None` unless the event is the entity's newest to create
+    /// or delete some row.
     is_deleted: Option<bool>,
     /// The new state of the entity's state machine, if a transition has changed it.
     machine_state: Option<String>,
@@ -73,7 +77,8 @@ pub(super) struct WriteRequest<'r, 's> {
     pub(super) table: &'r str,
     pub(super) order: EffectOrder,
     pub(super) change: RowChange,
-    /// The ordered columns that the write sets. For a delete, they are those that it resets if the row stays.
+    /// The ordered columns that the write sets.
+    /// For a delete, they are those that it resets if the row stays.
     pub(super) columns: &'r [&'s str],
 }
 
@@ -81,13 +86,15 @@ pub(super) struct WriteRequest<'r, 's> {
 pub(super) struct WritePermission<'s> {
     /// How much of the row the write may change.
     pub(super) allowed: AllowedChanges<'s>,
-    /// What is recorded with the entity. It is `None` if the event has no entity, or its source does not order the table.
+    /// What is recorded with the entity.
+    /// It is `None` if the event has no entity, or its source does not order the table.
     by_entity: Option<EntityPermission<'s>>,
     /// The row before the write, if it is shared.
     shared: Option<(RowId, SharedRow)>,
     /// The origins of the shared row that the event may not overwrite.
     newer_writers: Vec<Arc<Origin>>,
-    /// The columns that keep the application's own values. They are recorded as written all the same.
+    /// The columns that keep the application's own values.
+    /// They are recorded as written all the same.
     pub(super) kept_columns: Vec<&'s str>,
 }
 
@@ -97,10 +104,12 @@ struct EntityPermission<'s> {
     allowed: AllowedChanges<'s>,
 }
 
-/// Whether a row's version column guards a write, and which version Sekali's own writes have left there.
+/// Whether a row's version column guards a write, and which version Sekali's own writes have left
+/// there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum VersionGuard {
-    /// The row's version cannot be compared, because it is another entity's, or from before a reset.
+    /// The row's version cannot be compared, because it is another entity's, or from before a
+    /// reset.
     Off,
     /// The row should have no version.
     ExpectsNull,
@@ -109,7 +118,8 @@ pub(super) enum VersionGuard {
 }
 
 impl WritePermission<'_> {
-    /// Returns this permission for a shared row, set up to be recorded with the entity too, as far as `entity_permission` allows.
+    /// Returns this permission for a shared row, set up to be recorded with the entity too, as far
+    /// as `entity_permission` allows.
     pub(super) fn with_entity_permission(self, entity_permission: Self) -> Self {
         Self {
             by_entity: entity_permission.by_entity,
@@ -142,7 +152,8 @@ impl WritePermission<'_> {
 }
 
 impl<'a> EntityOrder<'a> {
-    /// Compares an event with each of its entity's origins, and adds it to them. It is not the origin of any column yet.
+    /// Compares an event with each of its entity's origins, and adds it to them.
+    /// It is not the origin of any column yet.
     fn new(
         event: &OrderEvent<'_>,
         entity: &'a EntityBefore<'_, '_>,
@@ -152,8 +163,8 @@ impl<'a> EntityOrder<'a> {
         let positioned = PositionedEvent::of(event);
         let mut origins = entity.origins.clone();
 
-        // The first origin is the entity's last event, with which the gate has already compared this event. An event that is newer
-        // than that one is newer than all.
+        // The first origin is the entity's last event, with which the gate has already compared
+        // this event. An event that is newer than that one is newer than all.
         let is_newest = comparison.row_freshness == Freshness::Newer;
         let is_newer_than_origin =
             for_all(origins.events().iter().enumerate(), |(index, other)| {
@@ -166,10 +177,12 @@ impl<'a> EntityOrder<'a> {
                 }
             })?;
 
-        // While the entity's last event is an import, the gate compares webhooks with the newest webhook, which is `last_sent`.
+        // While the entity's last event is an import, the gate compares webhooks with the newest
+        // webhook, which is `last_sent`.
         //
-        // Example: a webhook of 10:00 is followed by an import of 10:05, which sets `last_sent` to 10:00. A webhook of 10:03 then
-        // moves `last_sent` to 10:03, and the entity's position stays at 10:05.
+        // Example: a webhook of 10:00 is followed by an import of 10:05, which sets `last_sent` to
+        // 10:00. A webhook of 10:03 then moves `last_sent` to 10:03, and the entity's position
+        // stays at 10:05.
         let last = entity.state.position.as_ref();
         if event.position.is_import() {
             if last.is_some_and(|last| !last.is_import()) {
@@ -192,7 +205,8 @@ impl<'a> EntityOrder<'a> {
 }
 
 impl<'a, 's> EventOrder<'a, 's> {
-    /// Starts the order of an event that has written nothing yet. `comparison` is the gate's result.
+    /// Starts the order of an event that has written nothing yet.
+    /// `comparison` is the gate's result.
     pub(super) fn new(
         event: &'a OrderEvent<'s>,
         entity: Option<&'a EntityBefore<'a, 's>>,
@@ -223,7 +237,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         self.entity.as_ref().map(|entity| entity.state_before)
     }
 
-    /// Returns the entity with its state, which differs from the snapshot's if it was inherited from another preset revision.
+    /// Returns the entity with its state, which differs from the snapshot's if it was inherited
+    /// from another preset revision.
     fn inherited_entity(&self) -> InheritedEntity<'a> {
         self.event.key().zip(self.entity_state())
     }
@@ -262,7 +277,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         self.comparer().overwrites(order, other)
     }
 
-    /// Decides how much of a row a write may change, with all limits that apply. Without an `id`, the row counts as an own row.
+    /// Decides how much of a row a write may change, with all limits that apply.
+    /// Without an `id`, the row counts as an own row.
     pub(super) fn permit(
         &mut self,
         id: Option<&RowId>,
@@ -274,11 +290,11 @@ impl<'a, 's> EventOrder<'a, 's> {
             .as_ref()
             .map(|by_entity| by_entity.table);
 
-        // A shared row is decided by its own origins. The entity's origins limit it only if they may know of a newer write that the
-        // row does not.
+        // A shared row is decided by its own origins. The entity's origins limit it only if they
+        // may know of a newer write that the row does not.
         //
-        // Example: `e2` runs a handler, which may have written any row. The older `e1` then upserts a shared row. The row's origins
-        // would allow that, but the entity's do not.
+        // Example: `e2` runs a handler, which may have written any row. The older `e1` then upserts
+        // a shared row. The row's origins would allow that, but the entity's do not.
         if let Some(id) = id
             && self.is_shared(id)
         {
@@ -294,7 +310,8 @@ impl<'a, 's> EventOrder<'a, 's> {
             permission = row_permission.with_entity_permission(permission);
         }
 
-        // The stored origins may be from another configuration, so a late event is also checked against the newer events themselves.
+        // The stored origins may be from another configuration, so a late event is also checked
+        // against the newer events themselves.
         if request.order == EffectOrder::LatestWins
             && !permission.allowed.is_superseded()
             && let Some(table) = ordered_table
@@ -310,8 +327,8 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Returns whether a row has origins of its own.
     ///
-    /// That is so if the event has no entity, if another entity has written this entity's rows, or if the batch has locked the row
-    /// as a shared one.
+    /// That is so if the event has no entity, if another entity has written this entity's rows, or
+    /// if the batch has locked the row as a shared one.
     fn is_shared(&self, id: &RowId) -> bool {
         self.entity_state().is_none_or(|state| state.is_shared)
             || self.snapshot.entries.row(id).is_some()
@@ -329,7 +346,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         Ok(self.newer_events.as_ref())
     }
 
-    /// Returns whether a newer entity-only write to a table may have written a shared row, so that the entity's order must apply.
+    /// Returns whether a newer entity-only write to a table may have written a shared row, so that
+    /// the entity's order must apply.
     pub(super) fn may_lose_to_entity_only_write(&mut self, table: &OrderedTable) -> Result<bool> {
         if self.is_newer_than_entity_only_writes(&table.name) {
             return Ok(false);
@@ -340,14 +358,15 @@ impl<'a, 's> EventOrder<'a, 's> {
             return Ok(true);
         }
 
-        // Otherwise the newer events show exactly which rows they wrote, if all of them can be read. That may have been only the
-        // entity's own row.
+        // Otherwise the newer events show exactly which rows they wrote, if all of them can be
+        // read. That may have been only the entity's own row.
         let newer_events = self.newer_events()?;
         let are_written_rows_known = newer_events.is_some_and(|events| events.is_complete);
         Ok(!are_written_rows_known)
     }
 
-    /// Decides how much of a row a write may change, by the origins that are stored with the event's entity alone.
+    /// Decides how much of a row a write may change, by the origins that are stored with the
+    /// event's entity alone.
     pub(super) fn permit_by_entity(&self, request: &WriteRequest<'_, 's>) -> WritePermission<'s> {
         let WriteRequest {
             change, columns, ..
@@ -362,7 +381,8 @@ impl<'a, 's> EventOrder<'a, 's> {
             by_entity = Some(EntityPermission { table, allowed });
         }
 
-        // With `order = "none"`, or without an entity's order, everything is allowed, as for a row that has no origins.
+        // With `order = "none"`, or without an entity's order, everything is allowed, as for a row
+        // that has no origins.
         let allowed = match &by_entity {
             Some(by_entity) if request.order == EffectOrder::LatestWins => {
                 by_entity.allowed.clone()
@@ -381,7 +401,8 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Decides how much of a shared row a write may change, by that row's origins alone.
     ///
-    /// `overrule` may say whether the event overwrites an origin. If it returns `None`, the usual order decides.
+    /// `overrule` may say whether the event overwrites an origin.
+    /// If it returns `None`, the usual order decides.
     pub(super) fn permit_by_row(
         &mut self,
         id: &RowId,
@@ -425,7 +446,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         })
     }
 
-    /// Returns whether the event is newer than all of its entity's entity-only writes to a table. That is so if there are none.
+    /// Returns whether the event is newer than all of its entity's entity-only writes to a table.
+    /// That is so if there are none.
     pub(super) fn is_newer_than_entity_only_writes(&self, table: &str) -> bool {
         self.entity.as_ref().is_none_or(|entity| {
             entity
@@ -436,7 +458,8 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Records a write in the origins that are stored with the entity.
     ///
-    /// `is_recorded_with_rows` says whether shared rows record the write too. If not, it is an entity-only write.
+    /// `is_recorded_with_rows` says whether shared rows record the write too.
+    /// If not, it is an entity-only write.
     pub(super) fn record_with_entity(
         &mut self,
         permission: &WritePermission<'s>,
@@ -450,8 +473,9 @@ impl<'a, 's> EventOrder<'a, 's> {
         };
         let origins = &mut entity.origins;
 
-        // If effects name a table's rows by different keys, one row has separate origins under each key. Only the entity can order
-        // its events across those keys, so such a write always counts as entity-only.
+        // If effects name a table's rows by different keys, one row has separate origins under each
+        // key. Only the entity can order its events across those keys, so such a write always
+        // counts as entity-only.
         if is_recorded_with_rows && !table.has_several_keys {
             origins.share(&table.name);
         } else {
@@ -464,7 +488,8 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Records a write of one row with the entity, and with the row if that is shared.
     ///
-    /// A shared row is taken out of `permission`, and returned with the write. The caller must pass it to [`Self::set_row`].
+    /// A shared row is taken out of `permission`, and returned with the write.
+    /// The caller must pass it to [`Self::set_row`].
     pub(super) fn record(
         &mut self,
         permission: &mut WritePermission<'s>,
@@ -483,9 +508,11 @@ impl<'a, 's> EventOrder<'a, 's> {
         Ok(Some((id, row)))
     }
 
-    /// Sets the entity's tombstone from a write that creates or deletes a row, unless a newer event of the entity has decided that.
+    /// Sets the entity's tombstone from a write that creates or deletes a row, unless a newer event
+    /// of the entity has decided that.
     ///
-    /// Example: an event deletes a customer, and also upserts a row in another table. The delete wins, so it leaves a tombstone.
+    /// Example: an event deletes a customer, and also upserts a row in another table.
+    /// The delete wins, so it leaves a tombstone.
     pub(super) fn update_tombstone(&mut self, permission: &WritePermission<'s>) {
         let change = permission.allowed.change;
         let decides_presence = match &permission.by_entity {
@@ -506,7 +533,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
     }
 
-    /// Returns the stored order of a shared row, with the event's changes so far. The row has to be locked.
+    /// Returns the stored order of a shared row, with the event's changes so far.
+    /// The row has to be locked.
     pub(super) fn row(&self, id: &RowId) -> Result<SharedRow> {
         match self.changes.rows.get(id) {
             Some(row) => Ok(row.clone()),
@@ -514,7 +542,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
     }
 
-    /// Returns the stored order of any row, own or shared, without the event's changes. The row need not be locked.
+    /// Returns the stored order of any row, own or shared, without the event's changes.
+    /// The row need not be locked.
     pub(super) fn peek(&self, id: &RowId) -> Result<SharedRow> {
         self.snapshot.any_row(id, self.inherited_entity())
     }
@@ -524,7 +553,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         self.changes.rows.insert(id, row);
     }
 
-    /// Returns the stored order of a list, which has to be locked. Whatever the caller changes becomes part of the event's changes.
+    /// Returns the stored order of a list, which has to be locked.
+    /// Whatever the caller changes becomes part of the event's changes.
     pub(super) fn list_mut(&mut self, id: &ListId) -> Result<&mut SharedList> {
         Ok(match self.changes.lists.entry(id.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -532,7 +562,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         })
     }
 
-    /// Returns the origins of an own row. They are indexes into the events of the entity's origins, which are returned too.
+    /// Returns the origins of an own row.
+    /// They are indexes into the events of the entity's origins, which are returned too.
     fn own_row(
         &self,
         permission: &WritePermission<'s>,
@@ -552,9 +583,11 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
     }
 
-    /// Returns the version that the row should have before a write, which is that of the newest event that wrote it.
+    /// Returns the version that the row should have before a write, which is that of the newest
+    /// event that wrote it.
     pub(super) fn version_guard(&mut self, permission: &WritePermission<'s>) -> VersionGuard {
-        // Example: the row has version 9, and the sender starts over. After the reset, the guard must not block version 1.
+        // Example: the row has version 9, and the sender starts over.
+        // After the reset, the guard must not block version 1.
         let is_first_since_reset = self
             .entity_state()
             .is_some_and(|state| state.reset_at_ms.is_some());
@@ -586,7 +619,8 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
     }
 
-    /// Lists those of `columns` that have an origin, each with that event. The delete that removed the row does not count.
+    /// Lists those of `columns` that have an origin, each with that event.
+    /// The delete that removed the row does not count.
     pub(super) fn column_origins(
         &self,
         permission: &WritePermission<'s>,
@@ -608,7 +642,8 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Returns all that the event changes in the stored order.
     ///
-    /// The entity changes only if the event is applied or has become an origin. Its position moves only if the event is its newest.
+    /// The entity changes only if the event is applied or has become an origin.
+    /// Its position moves only if the event is its newest.
     pub(super) fn finish(mut self, is_applied: bool) -> OrderChanges {
         let Some(entity) = self.entity else {
             return self.changes;
@@ -636,12 +671,14 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 }
 
-/// Returns whether `origins` has this very origin. It compares pointers, so both must come from the same row.
+/// Returns whether `origins` has this very origin.
+/// It compares pointers, so both must come from the same row.
 fn contains_origin(origins: &[Arc<Origin>], origin: &Arc<Origin>) -> bool {
     origins.iter().any(|other| Arc::ptr_eq(other, origin))
 }
 
-/// Lists those of `columns` that have an origin in `row`, unless that origin is the delete that removed the row.
+/// Lists those of `columns` that have an origin in `row`, unless that origin is the delete that
+/// removed the row.
 fn origins_of_columns<'s, O: Clone + PartialEq>(
     row: &RowOrigins<O>,
     columns: &[&'s str],

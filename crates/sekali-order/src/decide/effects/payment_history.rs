@@ -1,7 +1,8 @@
 //! Adds an event to the history of its row's payment attempts.
 //!
-//! The stored history may be behind the configuration: the effect may not have had `states` yet, or a column may have been
-//! renamed. Both are repaired here from the stored events, before any rule looks at the history.
+//! The stored history may be behind the configuration: the effect may not have had `states` yet, or
+//! a column may have been renamed. Both are repaired here from the stored events, before any rule
+//! looks at the history.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ impl UpdatedHistory {
 }
 
 impl<'s> EffectDecider<'_, 's> {
-    /// Returns a row's history with and without the event. `columns` are those of the table that follow the order of events.
+    /// Returns a row's history with and without the event.
+    /// `columns` are those of the table that follow the order of events.
     pub(super) fn add_to_history(
         &mut self,
         id: &RowId,
@@ -111,10 +113,12 @@ impl<'s> EffectDecider<'_, 's> {
         Ok(newer)
     }
 
-    /// Fills an empty history from the events that were applied before the effect had `states`. Returns those events.
+    /// Fills an empty history from the events that were applied before the effect had `states`.
+    /// Returns those events.
     ///
-    /// Example: "`a` is paid" was applied last week. Today the user adds `states`, and "`b` has expired" arrives. Without the first
-    /// event in the history, `b` would be the only attempt, and would win.
+    /// Example: "`a` is paid" was applied last week. Today the user adds `states`, and "`b` has
+    /// expired" arrives. Without the first event in the history, `b` would be the only attempt, and
+    /// would win.
     fn restore_history(
         &self,
         id: &RowId,
@@ -127,7 +131,8 @@ impl<'s> EffectDecider<'_, 's> {
         })?;
         let mut seqs: BTreeSet<i64> = writers.into_iter().flatten().collect();
 
-        // The entity's other events count too, since a payment may have been overwritten or ignored as late.
+        // The entity's other events count too, since a payment may have been overwritten or ignored
+        // as late.
         let entity_has_events = self
             .order
             .entity_state()
@@ -153,10 +158,11 @@ impl<'s> EffectDecider<'_, 's> {
         Ok(restored)
     }
 
-    /// Corrects the updates that name a column which the table no longer has, by reading their events with today's effects.
+    /// Corrects the updates that name a column which the table no longer has, by reading their
+    /// events with today's effects.
     ///
-    /// Example: "`a` is paid" wrote `state`, which is then renamed to `status`. A late "`a` is pending" would be the only event with
-    /// a value for `status`, and would overwrite the payment.
+    /// Example: "`a` is paid" wrote `state`, which is then renamed to `status`. A late "`a` is
+    /// pending" would be the only event with a value for `status`, and would overwrite the payment.
     fn follow_renames(&self, id: &RowId, columns: &[String], row: &mut SharedRow) -> Result<()> {
         let mut has_renames = false;
         for update in &mut row.payments.0 {
@@ -170,7 +176,8 @@ impl<'s> EffectDecider<'_, 's> {
             }
         }
 
-        // The origins lack the new names too. The row shows the winning attempt, so its values came from there.
+        // The origins lack the new names too.
+        // The row shows the winning attempt, so its values came from there.
         if has_renames && let Some(winner) = row.payments.winning_update() {
             for column in columns {
                 if row.origins.of_column(column).is_none() {

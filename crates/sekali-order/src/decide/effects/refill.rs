@@ -1,13 +1,15 @@
 //! Creates a row with the values that other events gave it.
 //!
-//! An upsert may lack some columns. Its row may be absent although those columns have origins, for one of three reasons: the
-//! database removed the row by a cascade, the row had left its list, or updates arrived before any upsert. The new row then gets
-//! the values of those origins, which are read from the stored events.
+//! An upsert may lack some columns. Its row may be absent although those columns have origins, for
+//! one of three reasons: the database removed the row by a cascade, the row had left its list, or
+//! updates arrived before any upsert. The new row then gets the values of those origins, which are
+//! read from the stored events.
 //!
-//! Example: `e1` writes `name` and `email`, and a cascade removes the row. `e2` has only `name`. The new row gets the `name` of `e2`
-//! and the `email` of `e1`.
+//! Example: `e1` writes `name` and `email`, and a cascade removes the row. `e2` has only `name`.
+//! The new row gets the `name` of `e2` and the `email` of `e1`.
 //!
-//! Required columns are also taken from events that wait for the row, so that two partial events do not wait for each other.
+//! Required columns are also taken from events that wait for the row, so that two partial events do
+//! not wait for each other.
 
 use super::draft::{DraftWrite, TargetRow};
 use super::order::WritePermission;
@@ -49,7 +51,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             .shared_row()
             .is_some_and(|stored_row| stored_row.waiting.iter().any(|seq| *seq != self.event.seq));
 
-        // Usually no other event has anything to add. Nor is a refill needed if an earlier effect of this event creates the row.
+        // Usually no other event has anything to add.
+        // Nor is a refill needed if an earlier effect of this event creates the row.
         let others_have_values = !origins.is_empty() || others_are_waiting;
         let Some(id) = row.id() else {
             return Ok(draft);
@@ -58,8 +61,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(draft);
         }
 
-        // Reading the other events is expensive, and the row usually exists. So the write is first tried as an update. If that
-        // finds no row, the event is decided again.
+        // Reading the other events is expensive, and the row usually exists. So the write is first
+        // tried as an update. If that finds no row, the event is decided again.
         let is_deleted_by_event = self.order.was_deleted(permission) && self.event_deletes(id);
         let is_known_absent =
             self.checks_rows_first && (is_deleted_by_event || !self.row_exists(row)?);
@@ -68,7 +71,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(draft);
         }
 
-        // The other events may have run other effects, so the write covers the columns of all effects on the table.
+        // The other events may have run other effects, so the write covers the columns of all
+        // effects on the table.
         let mut new_row = DraftWrite::new(row);
         new_row.write.is_widened = true;
         new_row.write.is_guarded = draft.write.is_guarded;
@@ -94,9 +98,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(*exists)
     }
 
-    /// Gives each column in `origins` the value that its origin has for it, and returns the columns for which that worked.
+    /// Gives each column in `origins` the value that its origin has for it, and returns the columns
+    /// for which that worked.
     ///
-    /// If an origin's body is pruned or erased, the row is created without that value, and the decision says so.
+    /// If an origin's body is pruned or erased, the row is created without that value, and the
+    /// decision says so.
     fn take_from_origins(
         &self,
         id: &RowId,
@@ -132,10 +138,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(refilled)
     }
 
-    /// Gives each required column that still has no value the newest value among the events that wait for the row.
+    /// Gives each required column that still has no value the newest value among the events that
+    /// wait for the row.
     ///
-    /// Example: `name` and `email` are both `not null`. `e1` has only `name`, so it cannot create the row, and waits. `e2` has only
-    /// `email`. It takes the `name` of `e1`, and creates the row.
+    /// Example: `name` and `email` are both `not null`. `e1` has only `name`, so it cannot create
+    /// the row, and waits. `e2` has only `email`. It takes the `name` of `e1`, and creates the row.
     fn take_from_waiting_events(
         &self,
         id: &RowId,
@@ -152,7 +159,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             }
             let waiting_events = for_all(&row.waiting, |seq| self.facts.past(*seq))?;
 
-            // A delete is the origin of every column that no later event has written. An older event's value must not come back.
+            // A delete is the origin of every column that no later event has written.
+            // An older event's value must not come back.
             let deleted_by = row.origins.of_column(column);
             let mut newest: Option<(&Origin, &PastWrite<'s>)> = None;
             for past in waiting_events.into_iter().flatten() {

@@ -1,19 +1,25 @@
-//! Decides an upsert, update or delete of one row. The rows of a list are written here too, one by one.
+//! Decides an upsert, update or delete of one row.
+//! The rows of a list are written here too, one by one.
 //!
-//! The rule is that each column has the newest value that any event gave it. A write takes three steps:
+//! The rule is that each column has the newest value that any event gave it.
+//! A write takes three steps:
 //!
-//! 1. [`order`](super::order) compares the event with the row's origins, and returns a [`WritePermission`].
+//! 1. [`order`](super::order) compares the event with the row's origins, and returns a
+//!    [`WritePermission`].
 //! 2. This module drafts a write that changes no more than the permission allows.
-//! 3. The write is recorded in the row's origins. That also shows whether the row has left a list, which may cancel the write.
+//! 3. The write is recorded in the row's origins.
+//!    That also shows whether the row has left a list, which may cancel the write.
 //!
-//! The permission's [`AllowedChanges`] has the `columns` that no newer event wrote. A write *decides presence* if it is an upsert or
-//! delete, and the row has had no newer one. It *is newest* if no newer event wrote any of the row. It *is superseded* if
-//! neither holds, and it has no column left.
+//! The permission's [`AllowedChanges`] has the `columns` that no newer event wrote. A write
+//! *decides presence* if it is an upsert or delete, and the row has had no newer one. It *is
+//! newest* if no newer event wrote any of the row. It *is superseded* if neither holds, and it has
+//! no column left.
 //!
-//! A delete counts as writing every column. An update never decides presence, so a newer update does not keep a row from being
-//! deleted.
+//! A delete counts as writing every column.
+//! An update never decides presence, so a newer update does not keep a row from being deleted.
 //!
-//! Example: a row has the columns `name` and `email`. Its events arrive in this order, and a higher number is newer:
+//! Example: a row has the columns `name` and `email`.
+//! Its events arrive in this order, and a higher number is newer:
 //!
 //! | event | is                  | write                                            |
 //! | ----- | ------------------- | ------------------------------------------------ |
@@ -41,7 +47,8 @@ use crate::snapshot::missing::for_all;
 pub(super) enum RowOutcome<'s> {
     /// A write changes the row. That may be the delete of a row that leaves its list.
     Written,
-    /// The event's values are not written. Newer events have replaced them all, or a newer list lacks the row.
+    /// The event's values are not written.
+    /// Newer events have replaced them all, or a newer list lacks the row.
     Superseded,
     /// The write is left out, because it looks up a row in this table that Sekali has deleted.
     NeedsDeletedRow(&'s str),
@@ -77,7 +84,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             self.record_arrivals_during_wait(id)?;
         }
 
-        // There is no permission if the effect has `states`, and the row's payment attempts have already decided everything.
+        // There is no permission if the effect has `states`, and the row's payment attempts have
+        // already decided everything.
         let Some(permission) = self.permit_by_states(plan, row, &request, decision)? else {
             return Ok(());
         };
@@ -87,8 +95,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
             request.order,
         );
 
-        // The rows of a parent's lists are deleted before the parent. Each list has its own order, so even a delete that is too
-        // late to remove the parent empties the lists that are older than it.
+        // The rows of a parent's lists are deleted before the parent. Each list has its own order,
+        // so even a delete that is too late to remove the parent empties the lists that are older
+        // than it.
         let mut deleted_children = 0;
         if request.change == RowChange::Delete
             && let Some(id) = row.id()
@@ -115,7 +124,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Records a write in its row's origins, and adds it to the event's writes unless it is superseded or cannot run.
+    /// Records a write in its row's origins, and adds it to the event's writes unless it is
+    /// superseded or cannot run.
     pub(super) fn write_row(
         &mut self,
         row: TargetRow<'a, 's>,
@@ -125,8 +135,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
     ) -> Result<RowOutcome<'s>> {
         let change = permission.allowed.change;
 
-        // The draft needs the row's origins as they are before this write, so it comes first. A superseded write gets none, unless
-        // its row has left a list: recording the write may bring that row back.
+        // The draft needs the row's origins as they are before this write, so it comes first. A
+        // superseded write gets none, unless its row has left a list: recording the write may bring
+        // that row back.
         let mut write = None;
         if !permission.allowed.is_superseded() || permission.row_has_left_list() {
             let mut draft = self.draft_write(row, &permission, decision)?;
@@ -146,7 +157,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
                     ));
                     write = Some(draft.write);
                 }
-                // A delete that needs a deleted row has nothing to run. It is recorded below, and ends as superseded.
+                // A delete that needs a deleted row has nothing to run.
+                // It is recorded below, and ends as superseded.
                 LookupStatus::NeedsDeletedRow(_) if change == RowChange::Delete => {}
                 LookupStatus::NeedsDeletedRow(table) => {
                     self.record_left_out_write(row, permission, context)?;
@@ -157,7 +169,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
         let membership = self.record_write_and_membership(row, &mut permission, context)?;
 
-        // The event's later effects may look this row up, so they have to know whether it will exist.
+        // The event's later effects may look this row up, so they have to know whether it will
+        // exist.
         let affects_presence =
             permission.allowed.decides_presence || membership != ListMembership::Stays;
         if affects_presence && let Some(id) = row.id() {
@@ -168,17 +181,19 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(self.add_write_unless_superseded(write, membership, &permission.allowed))
     }
 
-    /// Adds a drafted write to the event's writes, if the row's list and its origins leave anything to write.
+    /// Adds a drafted write to the event's writes, if the row's list and its origins leave anything
+    /// to write.
     fn add_write_unless_superseded(
         &mut self,
         write: Option<RowWrite<'s>>,
         membership: ListMembership,
         allowed: &AllowedChanges<'s>,
     ) -> RowOutcome<'s> {
-        // A row that leaves its list is deleted instead of written. That counts as a change only if Sekali had created the row.
+        // A row that leaves its list is deleted instead of written.
+        // That counts as a change only if Sekali had created the row.
         //
-        // Example: the newest list of an order is empty. A late list with the item `x` arrives. `x` leaves at once, and the late
-        // event has changed nothing.
+        // Example: the newest list of an order is empty. A late list with the item `x` arrives.
+        // `x` leaves at once, and the late event has changed nothing.
         if let ListMembership::Leaves { existed } = membership {
             return if existed {
                 RowOutcome::Written
@@ -190,7 +205,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return RowOutcome::Superseded;
         };
 
-        // A row that returns to a list is absent, so its write runs even if newer events gave all of its values.
+        // A row that returns to a list is absent, so its write runs even if newer events gave all
+        // of its values.
         if membership == ListMembership::Returns {
             self.push_write(PlannedWrite::Row(write));
             return RowOutcome::Written;
@@ -203,7 +219,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return RowOutcome::Superseded;
         }
 
-        // A late upsert only fills in columns. A newer upsert or delete has decided whether the row exists.
+        // A late upsert only fills in columns.
+        // A newer upsert or delete has decided whether the row exists.
         if is_upsert && !allowed.decides_presence {
             write.if_absent = Some(IfAbsent::Skip);
         }
@@ -213,8 +230,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Returns whether an update would wait for an absent row that will never come.
     ///
-    /// That is so if no upsert has written the row, and its parent has a newer list with `delete_unknown`. Such a list deletes the
-    /// rows that it lacks, and Sekali has no record of a row that was not there to delete.
+    /// That is so if no upsert has written the row, and its parent has a newer list with
+    /// `delete_unknown`. Such a list deletes the rows that it lacks, and Sekali has no record of a
+    /// row that was not there to delete.
     fn would_wait_for_ever(
         &mut self,
         row: TargetRow<'a, 's>,
@@ -236,8 +254,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Records a write that is left out because it looks up a deleted row.
     ///
-    /// The origins become the same as if the write had run before that delete, and a cascade had then removed its row. So if a later
-    /// event creates the row, the row gets this event's values, whichever of the write and the delete arrived first.
+    /// The origins become the same as if the write had run before that delete, and a cascade had
+    /// then removed its row. So if a later event creates the row, the row gets this event's values,
+    /// whichever of the write and the delete arrived first.
     fn record_left_out_write(
         &mut self,
         row: TargetRow<'a, 's>,
@@ -258,7 +277,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Drafts a write that changes no more than its permission allows, and says what happens if the row is absent.
+    /// Drafts a write that changes no more than its permission allows, and says what happens if the
+    /// row is absent.
     fn draft_write(
         &mut self,
         row: TargetRow<'a, 's>,
@@ -268,8 +288,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let allowed = &permission.allowed;
         let mut draft = DraftWrite::new(row);
 
-        // A delete that is older than the row's newest upsert leaves the row, and resets the columns whose values are older than
-        // it. That needs a statement for all of the table's columns, instead of the effect's own.
+        // A delete that is older than the row's newest upsert leaves the row, and resets the
+        // columns whose values are older than it. That needs a statement for all of the table's
+        // columns, instead of the effect's own.
         let is_delete = allowed.change == RowChange::Delete;
         let deletes_row = is_delete && allowed.decides_presence;
         let is_late_delete = is_delete && !allowed.decides_presence;
@@ -310,13 +331,14 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(draft)
     }
 
-    /// Sets up the guard that blocks a write if another program has stored a higher version in the row.
+    /// Sets up the guard that blocks a write if another program has stored a higher version in the
+    /// row.
     ///
-    /// The guard normally compares the row's version with the event's. For a late event, it compares it with the version that
-    /// Sekali's own writes have left there.
+    /// The guard normally compares the row's version with the event's.
+    /// For a late event, it compares it with the version that Sekali's own writes have left there.
     ///
-    /// Example: version 3 wrote `name`, and the late version 2 may still write `email`. Compared with 2, the row's version 3 would
-    /// block that write. So the guard compares with 3.
+    /// Example: version 3 wrote `name`, and the late version 2 may still write `email`.
+    /// Compared with 2, the row's version 3 would block that write. So the guard compares with 3.
     fn set_version_guard(
         &mut self,
         version_column: &'s str,
@@ -338,12 +360,14 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
     }
 
-    /// Adds to a row's origins what the entity's later events wrote while this event waited for a row.
+    /// Adds to a row's origins what the entity's later events wrote while this event waited for a
+    /// row.
     ///
-    /// This is for effects with `order = "none"`, where the later arrival wins. A node of an older release records no origins for
-    /// such a write, so they are restored from the stored events.
+    /// This is for effects with `order = "none"`, where the later arrival wins. A node of an older
+    /// release records no origins for such a write, so they are restored from the stored events.
     ///
-    /// Example: `e1` waits for a row. `e2` arrives later, and an older node applies it. The retried `e1` must not overwrite `e2`.
+    /// Example: `e1` waits for a row. `e2` arrives later, and an older node applies it.
+    /// The retried `e1` must not overwrite `e2`.
     fn record_arrivals_during_wait(&mut self, id: &RowId) -> Result<()> {
         if !self.event.has_waited_for_row {
             return Ok(());
@@ -352,7 +376,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(());
         };
 
-        // Only the events that arrived after this one, and after all that the row knows of, can be missing.
+        // Only the events that arrived after this one, and after all that the row knows of, can be
+        // missing.
         let mut row = self.order.row(id)?;
         let last_known_seq = row
             .origins

@@ -1,12 +1,15 @@
 //! Decides whether the statements of an `sql` effect run.
 //!
-//! Sekali cannot leave single columns out of the user's SQL. So with `latest_wins`, the statements run as a whole or not at all.
-//! An `update` counts as writing the columns that it sets. An `insert` or a `delete` counts as writing the whole row.
+//! Sekali cannot leave single columns out of the user's SQL. So with `latest_wins`, the statements
+//! run as a whole or not at all. An `update` counts as writing the columns that it sets. An
+//! `insert` or a `delete` counts as writing the whole row.
 //!
-//! Example: `e4` sets `name`. The late `e3` sets only `email`, and runs. The late `e2` sets both, and is skipped.
+//! Example: `e4` sets `name`. The late `e3` sets only `email`, and runs.
+//! The late `e2` sets both, and is skipped.
 //!
-//! If the effect has `table` and `key`, its statements write a *named row*, and take part in that row's order. Any other write is a
-//! *table write*: only its table is known, so it is compared with the events of the same entity, and recorded only with that entity.
+//! If the effect has `table` and `key`, its statements write a *named row*, and take part in that
+//! row's order. Any other write is a *table write*: only its table is known, so it is compared with
+//! the events of the same entity, and recorded only with that entity.
 
 use sekali_model::order::EffectOrder;
 
@@ -44,7 +47,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             write.if_absent = IfAbsent::SkipDeleted;
         }
 
-        // The writes are recorded even with `order = "none"`, so that an older event does not undo them.
+        // The writes are recorded even with `order = "none"`, so that an older event does not undo
+        // them.
         let table_of_named_row = plan.row.as_ref().map(|row| row.key.table);
         for (table, table_write) in &plan.writes {
             if table_of_named_row != Some(table.name.as_str()) {
@@ -64,9 +68,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Compares the statements with the events that wrote the same columns, and sets in `decision` whether they run.
+    /// Compares the statements with the events that wrote the same columns, and sets in `decision`
+    /// whether they run.
     ///
-    /// Returns the permission for the named row, if the statements write something there that has to be recorded.
+    /// Returns the permission for the named row, if the statements write something there that has
+    /// to be recorded.
     fn check_order_of_statements(
         &mut self,
         plan: &StatementsPlan<'s>,
@@ -79,7 +85,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             && let Some(write) = &row.write
             && let Some(table) = self.snapshot.schema.tables.get(&row.key.shape.table)
         {
-            // Whatever the effect's `order` is, the statements become the origin only of what no newer event wrote.
+            // Whatever the effect's `order` is, the statements become the origin only of what no
+            // newer event wrote.
             let request = WriteRequest {
                 table: row.key.table,
                 order: EffectOrder::LatestWins,
@@ -100,7 +107,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(Some(permission));
         }
 
-        // If columns are not compared, the gate's decision holds: any newer event of the entity skips the statements.
+        // If columns are not compared, the gate's decision holds: any newer event of the entity
+        // skips the statements.
         if is_ordered && plan.compares_columns {
             let is_allowed = self.allows_table_writes(plan)?;
             decision.allow_if(is_allowed, None);
@@ -108,9 +116,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(None)
     }
 
-    /// Returns the write that runs the statements. Optional parameters that look up a deleted row get null.
+    /// Returns the write that runs the statements.
+    /// Optional parameters that look up a deleted row get null.
     ///
-    /// Returns `None` if a required parameter looks up a deleted row. The decision then says that the effect is left out.
+    /// Returns `None` if a required parameter looks up a deleted row.
+    /// The decision then says that the effect is left out.
     pub(super) fn statements_write(
         &mut self,
         plan: &'a StatementsPlan<'s>,
@@ -160,11 +170,12 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return true;
         }
 
-        // An import runs no `sql` effect, so it has not run these statements. If only imports are newer, the statements still run,
-        // unless all they do is to set columns that the imports have written.
+        // An import runs no `sql` effect, so it has not run these statements. If only imports are
+        // newer, the statements still run, unless all they do is to set columns that the imports
+        // have written.
         //
-        // Example: an import has written a newer `status`. An effect that sets `status` and also adds a ledger entry runs. An effect
-        // that only sets `status` is skipped.
+        // Example: an import has written a newer `status`. An effect that sets `status` and also
+        // adds a ledger entry runs. An effect that only sets `status` is skipped.
         let only_imports_are_newer =
             self.comparison.freshness == Freshness::Newer && !permission.has_newer_webhook();
         let only_sets_these_columns = plan.only_sets == Some(request.columns.len());
@@ -172,10 +183,12 @@ impl<'a, 's> EffectDecider<'a, 's> {
         only_imports_are_newer && !is_fully_replaced
     }
 
-    /// Records a write to a table that names no row. It counts for every row that the event's entity writes in that table.
+    /// Records a write to a table that names no row.
+    /// It counts for every row that the event's entity writes in that table.
     pub(super) fn record_table_write(&mut self, table: &'s OrderedTable, write: &TableWrite) {
-        // Only an update says which columns it writes. Any other write counts as writing the whole row, unless the event also has a
-        // row effect on the table. That effect then says which columns the event writes.
+        // Only an update says which columns it writes. Any other write counts as writing the whole
+        // row, unless the event also has a row effect on the table. That effect then says which
+        // columns the event writes.
         if write.change != RowChange::Update && self.has_row_effect_on(table) {
             return;
         }
@@ -199,7 +212,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         })
     }
 
-    /// Records that statements or a transition write a named row. Their values are unknown, so the row's list is not checked.
+    /// Records that statements or a transition write a named row.
+    /// Their values are unknown, so the row's list is not checked.
     pub(super) fn record_named_row(
         &mut self,
         mut permission: WritePermission<'s>,
@@ -220,7 +234,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
     }
 }
 
-/// Describes a write to a table that names no row. Returns `None` for an update that sets no ordered column.
+/// Describes a write to a table that names no row.
+/// Returns `None` for an update that sets no ordered column.
 fn table_write_request<'r, 's>(
     table: &'r OrderedTable,
     write: &TableWrite,
@@ -229,7 +244,8 @@ fn table_write_request<'r, 's>(
     let change = match write.change {
         RowChange::Update if columns.is_empty() => return None,
         RowChange::Update => RowChange::Update,
-        // A delete may have removed any row of the table, so it must not mark the entity's own row as deleted.
+        // A delete may have removed any row of the table, so it must not mark the entity's own row
+        // as deleted.
         RowChange::Upsert | RowChange::Delete | RowChange::Replace => RowChange::Replace,
     };
     Some(WriteRequest {
@@ -240,7 +256,8 @@ fn table_write_request<'r, 's>(
     })
 }
 
-/// Returns whether a write may do all that it would, so that it overwrites nothing of a newer event.
+/// Returns whether a write may do all that it would, so that it overwrites nothing of a newer
+/// event.
 fn allows_whole_write(allowed: &AllowedChanges<'_>) -> bool {
     match allowed.change {
         RowChange::Update => allowed.is_whole,

@@ -1,6 +1,7 @@
 //! Decides a write whose effect has `states`, in three steps:
 //!
-//! 1. [`payment_history`](super::payment_history) adds the event to the row's history of payment attempts.
+//! 1. [`payment_history`](super::payment_history) adds the event to the row's history of payment
+//!    attempts.
 //! 2. [`classify`] decides what the event does. All rules about money are there, with examples.
 //! 3. This module turns that [`PaymentCase`] into a write, and records it in the row's origins.
 
@@ -25,7 +26,8 @@ use crate::stored::shared::SharedRow;
 impl<'a, 's> EffectDecider<'a, 's> {
     /// Decides a write by the row's payment attempts, or as usual if the effect has no `states`.
     ///
-    /// Returns what the event may write of its own values. Returns `None` if it writes none of them. The decision is then complete.
+    /// Returns what the event may write of its own values.
+    /// Returns `None` if it writes none of them. The decision is then complete.
     pub(super) fn permit_by_states(
         &mut self,
         plan: &RowPlan<'s>,
@@ -118,8 +120,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Decides how much of the row an event of the winning attempt may write.
     ///
-    /// Among payment events, times do not decide that. The event overwrites those of other attempts, however new they are. In its
-    /// own attempt, it overwrites those that come before it in the history.
+    /// Among payment events, times do not decide that. The event overwrites those of other
+    /// attempts, however new they are. In its own attempt, it overwrites those that come before it
+    /// in the history.
     fn permit_own_values(
         &mut self,
         id: &RowId,
@@ -139,7 +142,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(by_row.with_entity_permission(self.order.permit_by_entity(request)))
     }
 
-    /// Adds the write that gives the row the values of the winning attempt. Returns `false` if the row has to stay as it is.
+    /// Adds the write that gives the row the values of the winning attempt.
+    /// Returns `false` if the row has to stay as it is.
     fn write_winner(
         &mut self,
         row: TargetRow<'a, 's>,
@@ -152,7 +156,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let winner_id = &winner.position.event_id;
         let changed_columns: Vec<&str> = changes.iter().map(|change| change.column).collect();
 
-        // The write covers the columns of all effects on the table, since the winner may have run another effect than this event.
+        // The write covers the columns of all effects on the table, since the winner may have run
+        // another effect than this event.
         let mut draft = DraftWrite::new(row);
         draft.write.is_widened = true;
         draft.write.if_absent = match row.effect.change {
@@ -168,7 +173,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             }
         }
 
-        // A column whose event is pruned stays reset. Only the winner's newest event is essential, because it has the state.
+        // A column whose event is pruned stays reset.
+        // Only the winner's newest event is essential, because it has the state.
         for change in changes {
             let Some(origin) = &change.origin else {
                 continue;
@@ -204,8 +210,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
 
     /// Handles a winner whose payload is pruned or erased, so that the row cannot get its values.
     ///
-    /// The row would silently show the wrong attempt, so the event becomes a dead letter. An operator who redrives it has
-    /// seen that message, so the event then finishes without a write.
+    /// The row would silently show the wrong attempt, so the event becomes a dead letter. An
+    /// operator who redrives it has seen that message, so the event then finishes without a write.
     fn give_up_on_winner(&self, winner_id: &str, decision: &mut EffectDecision<'s>) -> Result<()> {
         if !self.facts.was_requeued(self.event.seq)? {
             let problem = format!(
@@ -223,7 +229,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
     }
 }
 
-/// Decides which of the application's values an event must leave. An event that takes the money back replaces them all.
+/// Decides which of the application's values an event must leave.
+/// An event that takes the money back replaces them all.
 fn values_to_keep<'p, 's>(
     plan: &'p RowPlan<'s>,
     case: &PaymentCase<'_, 's>,
@@ -258,7 +265,8 @@ fn record_winner(
         row.origins.set_column(change.column, change.origin);
     }
 
-    // The winner takes the place of other payment events. An event of an effect without `states` keeps its place.
+    // The winner takes the place of other payment events.
+    // An event of an effect without `states` keeps its place.
     for origin in [&mut row.origins.newest, &mut row.origins.presence] {
         if origin
             .as_deref()
@@ -271,10 +279,12 @@ fn record_winner(
 
 /// Forgets the origins of unwritten columns whose events have left the history.
 ///
-/// Such an origin would look like an event of an effect without `states`, which only a newer event may replace.
+/// Such an origin would look like an event of an effect without `states`, which only a newer event
+/// may replace.
 ///
-/// Example: "`a` is pending" wrote the status, and the shop then wrote PAID. "`a` has expired" is not written, but it replaces the
-/// pending event in the history. If an older "`b` is paid" arrives now, the pending event must not stop it.
+/// Example: "`a` is pending" wrote the status, and the shop then wrote PAID. "`a` has expired" is
+/// not written, but it replaces the pending event in the history. If an older "`b` is paid" arrives
+/// now, the pending event must not stop it.
 fn forget_obsolete_origins(
     row: &mut SharedRow,
     unwritten: &[OriginChange<'_>],

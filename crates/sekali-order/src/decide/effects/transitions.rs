@@ -1,4 +1,5 @@
-//! Decides an event's state machine transitions. The present state is stored with the entity, or in a locked row of the user's.
+//! Decides an event's state machine transitions.
+//! The present state is stored with the entity, or in a locked row of the user's.
 //!
 //! Example: a machine goes from PENDING to PAID to REFUNDED.
 //!
@@ -9,7 +10,8 @@
 //! | REFUNDED      | PAID              | The transition is ignored: the state can no longer be reached.         |
 //! | PENDING       | REFUNDED          | The event is early, and waits. If its time is up, the step is ignored. |
 //!
-//! An early event waits as a whole, so none of its effects runs. An ignored transition does not stop the other effects.
+//! An early event waits as a whole, so none of its effects runs.
+//! An ignored transition does not stop the other effects.
 
 use sekali_model::machine::Step;
 use sekali_model::order::EffectOrder;
@@ -23,13 +25,15 @@ use crate::rules::row::RowChange;
 use crate::snapshot::facts::known;
 use crate::snapshot::missing::MissingTableFact;
 
-/// How often a waiting event checks for a change that would not wake it, such as another program's write to the state column.
+/// How often a waiting event checks for a change that would not wake it, such as another program's
+/// write to the state column.
 const RECHECK_MS: i64 = 60_000;
 
 impl<'a, 's> EffectDecider<'a, 's> {
     /// Adds a transition's write, unless it looks up a deleted row.
     ///
-    /// The state is not read yet. [`Self::check_transitions`] does that later, and may remove the write again.
+    /// The state is not read yet. [`Self::check_transitions`] does that later, and may remove the
+    /// write again.
     pub(super) fn add_transition(
         &mut self,
         plan: &'a TransitionPlan<'s>,
@@ -41,7 +45,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(());
         }
 
-        // If the statements of the target state need a deleted row, the decision no longer runs, and the state stays too.
+        // If the statements of the target state need a deleted row, the decision no longer runs,
+        // and the state stays too.
         let statements = match &plan.on {
             Some(statements) => self.statements_write(statements, decision)?,
             None => None,
@@ -52,9 +57,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Checks each transition against the present state, and removes the writes of those that are ignored.
+    /// Checks each transition against the present state, and removes the writes of those that are
+    /// ignored.
     ///
-    /// Reading a state locks its row. So this comes after all other effects, and an event that one of them refuses takes no such lock.
+    /// Reading a state locks its row. So this comes after all other effects, and an event that one
+    /// of them refuses takes no such lock.
     pub(super) fn check_transitions(&mut self, decisions: &mut [EffectDecision<'s>]) -> Result<()> {
         for (index, (plan, decision)) in self.event.plans.iter().zip(decisions).enumerate() {
             let PlanAction::Transition(transition) = &plan.action else {
@@ -109,7 +116,8 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Returns the state in the transition's row. If the row is absent, the event waits for it, and then becomes a dead letter.
+    /// Returns the state in the transition's row.
+    /// If the row is absent, the event waits for it, and then becomes a dead letter.
     fn state_in_row(&self, plan: &TransitionPlan<'s>) -> Result<&'a str> {
         let missing = || self.missing_table_fact(MissingTableFact::State);
         match known(&self.facts.states, &self.plan_index, missing)? {
@@ -125,12 +133,14 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }
     }
 
-    /// Returns when a waiting event is tried again, or `None` if its time is up. The wait counts from the event's arrival.
+    /// Returns when a waiting event is tried again, or `None` if its time is up.
+    /// The wait counts from the event's arrival.
     fn wait_until_ms(&self, plan: &TransitionPlan<'_>) -> Result<Option<i64>> {
         let deadline_ms = self.event.received_at_ms.saturating_add(plan.wait_ms);
         let recheck_at_ms = self.now_ms + RECHECK_MS;
 
-        // Another event's transition wakes this event. Another program's write to the user's row does not, so a row is polled.
+        // Another event's transition wakes this event.
+        // Another program's write to the user's row does not, so a row is polled.
         if self.now_ms < deadline_ms {
             let until_ms = if plan.row.is_some() {
                 deadline_ms.min(recheck_at_ms)
@@ -140,10 +150,12 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(Some(until_ms));
         }
 
-        // The event that this one waits for may have arrived, and only be held because of its table.
+        // The event that this one waits for may have arrived, and only be held because of its
+        // table.
         //
-        // Example: a refund waits for its payment, which is held because a column was dropped. The refund goes on waiting after its
-        // deadline. Otherwise it would be ignored, and the order would end as paid.
+        // Example: a refund waits for its payment, which is held because a column was dropped. The
+        // refund goes on waiting after its deadline. Otherwise it would be ignored, and the order
+        // would end as paid.
         if let Some(key) = self.event.key()
             && self.facts.is_other_held(key, self.event.seq)?
         {

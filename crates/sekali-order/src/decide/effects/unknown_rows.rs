@@ -1,9 +1,10 @@
-//! Implements `delete_unknown`: deletes the rows that a parent has in the user's table, although no list ever had them.
+//! Implements `delete_unknown`: deletes the rows that a parent has in the user's table, although no
+//! list ever had them.
 //!
 //! Without that setting, a list deletes only the rows that it once wrote.
 //!
-//! Example: `order_items` had the item `x` of an order before Sekali was installed. The order's newest list has only `y`. With
-//! `delete_unknown`, `x` is deleted. Without it, `x` stays.
+//! Example: `order_items` had the item `x` of an order before Sekali was installed. The order's
+//! newest list has only `y`. With `delete_unknown`, `x` is deleted. Without it, `x` stays.
 
 use foldhash::HashSet;
 
@@ -19,7 +20,8 @@ use crate::stored::shared::{Parents, SharedRow};
 impl EffectDecider<'_, '_> {
     /// Deletes the unknown rows of a list, if the list has `delete_unknown`. Returns their number.
     ///
-    /// The event must be the list's newest. `deleted_parent` is set if the event empties the list by deleting its parent.
+    /// The event must be the list's newest.
+    /// `deleted_parent` is set if the event empties the list by deleting its parent.
     pub(super) fn delete_unknown_rows(
         &mut self,
         list: &ListId,
@@ -56,9 +58,11 @@ impl EffectDecider<'_, '_> {
         Ok(deleted_rows)
     }
 
-    /// Returns the rows of a table that any plan of the event names, or that already leave a list in this event.
+    /// Returns the rows of a table that any plan of the event names, or that already leave a list
+    /// in this event.
     ///
-    /// Their keys are in lower case. The table may ignore letter case, and so have one of these rows in another spelling.
+    /// Their keys are in lower case. The table may ignore letter case, and so have one of these
+    /// rows in another spelling.
     fn rows_handled_by_event(&self, table: &str) -> HashSet<RowId> {
         let named = self.event.plans.iter().flat_map(Plan::rows);
         let leaving = self.writes.iter().filter_map(|(_, write)| match write {
@@ -72,9 +76,11 @@ impl EffectDecider<'_, '_> {
             .collect()
     }
 
-    /// Returns whether a row that the event's list lacks must stay, because it belongs to a list or a newer upsert wrote it.
+    /// Returns whether a row that the event's list lacks must stay, because it belongs to a list or
+    /// a newer upsert wrote it.
     fn is_spared(&mut self, list: &ListId, row: &SharedRow) -> Result<bool> {
-        // Sekali has removed this row before, so neither its former list nor its former upsert protects it.
+        // Sekali has removed this row before, so neither its former list nor its former upsert
+        // protects it.
         if row.is_gone() {
             return Ok(false);
         }
@@ -88,11 +94,14 @@ impl EffectDecider<'_, '_> {
         Ok(belongs_to_list || has_newer_upsert)
     }
 
-    /// Finds a list with `delete_unknown` that is newer than a row's newest upsert, and lacks the row. The row belongs to no list.
+    /// Finds a list with `delete_unknown` that is newer than a row's newest upsert, and lacks the
+    /// row. The row belongs to no list.
     ///
-    /// Such a list would have deleted the row if it had arrived last, and the result must not depend on the order of arrival.
+    /// Such a list would have deleted the row if it had arrived last, and the result must not
+    /// depend on the order of arrival.
     ///
-    /// Example: an order's list of 10:05 lacks `x`. Then a plain upsert of `x` arrives, dated 10:00. `x` is not created.
+    /// Example: an order's list of 10:05 lacks `x`.
+    /// Then a plain upsert of `x` arrives, dated 10:00. `x` is not created.
     pub(super) fn list_that_deletes_unknown_row(
         &mut self,
         id: &RowId,
@@ -112,7 +121,8 @@ impl EffectDecider<'_, '_> {
         Ok(None)
     }
 
-    /// Returns whether the row's parent has a list with `delete_unknown` that is newer than this event.
+    /// Returns whether the row's parent has a list with `delete_unknown` that is newer than this
+    /// event.
     ///
     /// That list would have deleted the row as unknown. So if the row is absent, it will not come.
     pub(super) fn newer_list_deletes_unknown(

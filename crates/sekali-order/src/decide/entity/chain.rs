@@ -1,11 +1,13 @@
-//! Orders tied events by their payloads. Events are tied if they have the same entity, version, time and rank.
+//! Orders tied events by their payloads.
+//! Events are tied if they have the same entity, version, time and rank.
 //!
-//! Some senders report the values that an event replaces, as Stripe does in `previous_attributes`. An event follows another if
-//! its previous values are the other's current values. That links tied events into a chain. A preset may also name states that an
-//! entity passes in one direction only, such as an invoice that is open before it is paid.
+//! Some senders report the values that an event replaces, as Stripe does in `previous_attributes`.
+//! An event follows another if its previous values are the other's current values. That links tied
+//! events into a chain. A preset may also name states that an entity passes in one direction only,
+//! such as an invoice that is open before it is paid.
 //!
-//! Example: within one second, `x` renames a customer from Ada to Bea, and `y` from Bea to Cy. The chain is `x, y`, whichever
-//! arrived first.
+//! Example: within one second, `x` renames a customer from Ada to Bea, and `y` from Bea to Cy.
+//! The chain is `x, y`, whichever arrived first.
 //!
 //! This module collects the events and reads their payloads. [`link`] finds the best order.
 
@@ -49,7 +51,8 @@ pub(crate) fn linked_events<'f>(
     }
 }
 
-/// Orders the events in `recent` that are tied with `position`. Only the first [`MAX_CHAIN`] of them are returned.
+/// Orders the events in `recent` that are tied with `position`.
+/// Only the first [`MAX_CHAIN`] of them are returned.
 ///
 /// Imported objects are left out, because they report no previous values.
 pub(crate) fn order_tied<'f>(
@@ -65,7 +68,8 @@ pub(crate) fn order_tied<'f>(
         .partition(|event| moment(&event.position) == moment(position));
     tied.truncate(MAX_CHAIN);
 
-    // This order is the result if the payloads show none. It also decides among orders that fit the payloads equally well.
+    // This order is the result if the payloads show none.
+    // It also decides among orders that fit the payloads equally well.
     match source.tie {
         Tie::Arrival => tied.sort_by_key(|event| event.seq),
         Tie::Id => tied.sort_by_key(|event| &event.position.event_id),
@@ -84,8 +88,9 @@ pub(crate) fn order_tied<'f>(
 
     // The base is the event just before the tied ones. It shows where the chain starts.
     //
-    // Example: within one second, `x` changes a status from active to paused, and `y` from paused to active. Each could follow the
-    // other. If the base left the status active, the chain is `x, y`.
+    // Example: within one second, `x` changes a status from active to paused, and `y` from paused
+    // to active. Each could follow the other. If the base left the status active, the chain is
+    // `x, y`.
     let base = last_event_before(source, key, position, untied, facts)?;
 
     // An event whose body is erased or pruned has no document, and so links to nothing.

@@ -1,10 +1,13 @@
-//! Carries the state of an entity over when a new preset revision renames the entity, or splits it off from another.
+//! Carries the state of an entity over when a new preset revision renames the entity, or splits it
+//! off from another.
 //!
-//! Without this, the entity would start empty under its new key, and any late event would count as newer.
+//! Without this, the entity would start empty under its new key, and any late event would count as
+//! newer.
 //!
-//! After a split, it is not enough to copy the former entity's position. For example, comments once belonged to the entity of their
-//! issue, and now are entities themselves. The issue still gets updates, and each of those would make a late comment stale. So only
-//! the events that would belong to the new entity today are inherited.
+//! After a split, it is not enough to copy the former entity's position. For example, comments once
+//! belonged to the entity of their issue, and now are entities themselves. The issue still gets
+//! updates, and each of those would make a late comment stale. So only the events that would belong
+//! to the new entity today are inherited.
 
 use std::borrow::Cow;
 
@@ -19,7 +22,8 @@ use crate::snapshot::missing::Result;
 use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::entity::EntityState;
 
-/// Which entity a stored event would have under the present revision, compared with the event that is being decided.
+/// Which entity a stored event would have under the present revision, compared with the event that
+/// is being decided.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EntityToday {
     Same,
@@ -47,8 +51,8 @@ pub(super) fn inherit(
     state: &mut Cow<'_, EntityState>,
     snapshot: &Snapshot<'_>,
 ) -> Result<()> {
-    // An entity that was reset has no position either, but must not get its old one back. Of several former entities, the one
-    // with the newest position is inherited.
+    // An entity that was reset has no position either, but must not get its old one back.
+    // Of several former entities, the one with the newest position is inherited.
     let is_new_entity = state.position.is_none() && state.reset_at_ms.is_none();
     if is_new_entity {
         for former_key in &event.remapped.former_entities {
@@ -65,8 +69,8 @@ pub(super) fn inherit(
         }
     }
 
-    // An event with a version is newer than any without one. So if the revision no longer reads versions, a stored version would
-    // make every new event stale.
+    // An event with a version is newer than any without one. So if the revision no longer reads
+    // versions, a stored version would make every new event stale.
     if event.remapped.drops_version
         && let Some(position) = &mut state.to_mut().position
     {
@@ -75,9 +79,11 @@ pub(super) fn inherit(
     Ok(())
 }
 
-/// Returns the state that the event's entity inherits from the events that were applied under `former_key`.
+/// Returns the state that the event's entity inherits from the events that were applied under
+/// `former_key`.
 ///
-/// A position that is older than `event` could not make it stale, so such a position may be left out.
+/// A position that is older than `event` could not make it stale, so such a position may be left
+/// out.
 fn state_to_inherit(
     former_key: &EntityKey,
     event: &OrderEvent<'_>,
@@ -90,28 +96,31 @@ fn state_to_inherit(
     };
     let entity_of_last = EntityToday::of(facts.payload_of(former_key, &last.event_id)?, event);
 
-    // If the former entity's last event is about this entity, or may be, the whole state is inherited.
+    // If the former entity's last event is about this entity, or may be, the whole state is
+    // inherited.
     if entity_of_last != EntityToday::Other {
-        // An event without a body may have been about something else. Inheriting its position is harmless. But the state of its
-        // state machine could be a final one, which would close this entity for good.
+        // An event without a body may have been about something else. Inheriting its position is
+        // harmless. But the state of its state machine could be a final one, which would close this
+        // entity for good.
         let has_other_id = former_key.entity_id != event.entity.entity_id;
         if entity_of_last == EntityToday::Unknown && has_other_id {
             former_state.machine_state = None;
         }
 
-        // The origins are decoded here only so that an error names the entity under which they are stored.
+        // The origins are decoded here only so that an error names the entity under which they are
+        // stored.
         origins_of(former_key, &former_state)?;
         return Ok(Some(former_state));
     }
 
-    // The last event is about something else, such as the issue and not this comment. If this event is newer than even that one,
-    // it is newer than all, and the history need not be read.
+    // The last event is about something else, such as the issue and not this comment. If this event
+    // is newer than even that one, it is newer than all, and the history need not be read.
     if is_newer(event, &event.position, Some(last)) {
         return Ok(None);
     }
 
-    // Otherwise the entity inherits only a position: that of the newest applied event which is newer than this event, and which is
-    // or may be about this entity.
+    // Otherwise the entity inherits only a position: that of the newest applied event which is
+    // newer than this event, and which is or may be about this entity.
     let mut newest = None;
     for other in facts.history(former_key)?.iter().rev() {
         let position_to_beat = newest.unwrap_or(&event.position);

@@ -1,7 +1,8 @@
 //! Compares an event with another event of its entity, even if the two are tied.
 //!
-//! Two events are tied if they have the same version, time and rank. Most senders' timestamps are in whole seconds, so that is
-//! common. The first of these rules that applies breaks a tie, and the attempt row records which one did:
+//! Two events are tied if they have the same version, time and rank. Most senders' timestamps are
+//! in whole seconds, so that is common. The first of these rules that applies breaks a tie, and the
+//! attempt row records which one did:
 //!
 //! | rule                  | applies if                                                             | the newer event has   |
 //! | --------------------- | ---------------------------------------------------------------------- | --------------------- |
@@ -9,13 +10,16 @@
 //! | [`TieRule::Id`]       | the source has `tie = "id"`, no import is involved, the event is timed | the higher event id   |
 //! | [`TieRule::Arrival`]  | always                                                                 | the later arrival     |
 //!
-//! The sender's own information is a rising event id, a rising value in the payload, or the previous values that an event reports.
+//! The sender's own information is a rising event id, a rising value in the payload, or the
+//! previous values that an event reports.
 //!
-//! An import is an event that Sekali has made from an object in the provider's API. It is tied with any event of the same version,
-//! and of the sender's own information only a rising value applies to it.
+//! An import is an event that Sekali has made from an object in the provider's API. It is tied with
+//! any event of the same version, and of the sender's own information only a rising value applies
+//! to it.
 //!
-//! Example: `evt_b` and then `evt_a` arrive with the same time. If their payloads have the sequence numbers 9 and 10, `evt_a` is
-//! newer. Without such numbers, `evt_a` is stale with `tie = "id"`, and newer with `tie = "arrival"`.
+//! Example: `evt_b` and then `evt_a` arrive with the same time. If their payloads have the sequence
+//! numbers 9 and 10, `evt_a` is newer. Without such numbers, `evt_a` is stale with `tie = "id"`,
+//! and newer with `tie = "arrival"`.
 
 use std::cmp::Ordering;
 
@@ -39,7 +43,8 @@ pub(crate) struct PositionedEvent<'a> {
     seq: i64,
     position: &'a Position,
     is_accepted_variant: bool,
-    /// Whether the sender gave the event neither a version nor a time. Such an event is tied with every other event.
+    /// Whether the sender gave the event neither a version nor a time.
+    /// Such an event is tied with every other event.
     is_untimed: bool,
 }
 
@@ -74,8 +79,8 @@ impl<'a> PositionedEvent<'a> {
 
     /// Returns the position that the entity has after this event. `last` is its position before.
     ///
-    /// That is usually the event's own position. An untimed event takes the version and time of `last`, so that it directly
-    /// follows that event.
+    /// That is usually the event's own position. An untimed event takes the version and time of
+    /// `last`, so that it directly follows that event.
     pub(crate) fn position_after(&self, last: Option<&Position>) -> Position {
         match last {
             Some(last) if self.is_untimed && last.is_placed() => self.position.behind(last),
@@ -89,7 +94,8 @@ impl<'a> PositionedEvent<'a> {
         Ok(freshness == Freshness::Newer)
     }
 
-    /// Compares the event with the one at `last`. If the two are tied, also returns the rule that broke the tie.
+    /// Compares the event with the one at `last`.
+    /// If the two are tied, also returns the rule that broke the tie.
     pub(crate) fn compare(
         &self,
         last: Option<&Position>,
@@ -99,15 +105,17 @@ impl<'a> PositionedEvent<'a> {
             return Ok((Freshness::Newer, None));
         };
 
-        // With `EqualVersion::Ignore`, an event whose version its entity already has is stale, and is not tied. But an operator who
-        // accepts a variant wants it to be considered, so its time, its rank and the tie-breakers decide.
+        // With `EqualVersion::Ignore`, an event whose version its entity already has is stale, and
+        // is not tied. But an operator who accepts a variant wants it to be considered, so its
+        // time, its rank and the tie-breakers decide.
         let equal_version = if self.is_accepted_variant {
             EqualVersion::TieBreak
         } else {
             self.source.equal_version
         };
 
-        // An import and another event count as tied as soon as they have the same version, whatever their times are.
+        // An import and another event count as tied as soon as they have the same version, whatever
+        // their times are.
         let rules = self.source.rules;
         let are_tied = self.is_untimed
             || is_tied_import(self.position, last)
@@ -135,12 +143,13 @@ impl<'a> PositionedEvent<'a> {
         Ok((freshness, Some(rule)))
     }
 
-    /// Orders the event and a tied one, and returns the rule that decided. `Greater` means that this event is newer.
+    /// Orders the event and a tied one, and returns the rule that decided.
+    /// `Greater` means that this event is newer.
     fn break_tie(&self, other: &Position, facts: &Facts<'_>) -> Result<(Ordering, TieRule)> {
         let other_id = other.event_id.as_str();
 
-        // An imported object reports no previous values, and its event id is not the sender's. Only a rising value in its payload
-        // can be compared.
+        // An imported object reports no previous values, and its event id is not the sender's.
+        // Only a rising value in its payload can be compared.
         let involves_import = self.position.is_import() || other.is_import();
         let has_rising_value = matches!(self.source.sequence, Some(SenderSequence::RisingValue));
         if (!involves_import || has_rising_value)
@@ -149,8 +158,8 @@ impl<'a> PositionedEvent<'a> {
             return Ok((ordering, TieRule::Sequence));
         }
 
-        // The id is arbitrary, but gives the same result in every order of arrival. An untimed event is tied with all events,
-        // however old they are, so only its arrival can place it.
+        // The id is arbitrary, but gives the same result in every order of arrival. An untimed
+        // event is tied with all events, however old they are, so only its arrival can place it.
         if self.source.tie == Tie::Id && !involves_import && !self.is_untimed {
             let ordering = self.position.event_id.as_str().cmp(other_id);
             return Ok((ordering, TieRule::Id));
@@ -163,7 +172,8 @@ impl<'a> PositionedEvent<'a> {
 
     /// Orders the event and a tied one by the sender's own information.
     ///
-    /// Returns `None` if that shows no order: the source has no such information, or a value is missing, unreadable or equal.
+    /// Returns `None` if that shows no order: the source has no such information, or a value is
+    /// missing, unreadable or equal.
     fn compare_by_sequence(&self, other_id: &str, facts: &Facts<'_>) -> Result<Option<Ordering>> {
         match self.source.sequence {
             None => Ok(None),
@@ -185,7 +195,8 @@ impl<'a> PositionedEvent<'a> {
 
     /// Orders the event and a tied one by the previous values that the entity's tied events report.
     ///
-    /// Example: `x` renames a customer from Ada to Bea, and `y` from Bea to Cy. `x` is older, even if it arrives after `y`.
+    /// Example: `x` renames a customer from Ada to Bea, and `y` from Bea to Cy.
+    /// `x` is older, even if it arrives after `y`.
     fn compare_by_chain(&self, other_id: &str, facts: &Facts<'_>) -> Result<Option<Ordering>> {
         let chain = linked_events(self.source, self.key, self.position, facts)?;
         let index_of = |id: &str| chain.iter().position(|event| event.position.event_id == id);
@@ -195,17 +206,20 @@ impl<'a> PositionedEvent<'a> {
             return Ok(Some(index.cmp(&other_index)));
         }
 
-        // The chain needs the payloads. An event that has lost by it must not win later, only because a payload is gone.
+        // The chain needs the payloads. An event that has lost by it must not win later, only
+        // because a payload is gone.
         //
-        // Example: `x` above arrives after `y`, and is stale. Then the body of `y` is erased, and an operator replays `x`. If
-        // nothing links the two any more, `tie = "arrival"` would let `x` win. This rule keeps it stale.
+        // Example: `x` above arrives after `y`, and is stale. Then the body of `y` is erased, and
+        // an operator replays `x`. If nothing links the two any more, `tie = "arrival"` would let
+        // `x` win. This rule keeps it stale.
         if self.has_lost_to_erased(other_id, facts)? {
             return Ok(Some(Ordering::Less));
         }
         Ok(None)
     }
 
-    /// Returns whether an earlier attempt found the event stale by the sender's sequence, and the other event's body is gone.
+    /// Returns whether an earlier attempt found the event stale by the sender's sequence, and the
+    /// other event's body is gone.
     fn has_lost_to_erased(&self, other_id: &str, facts: &Facts<'_>) -> Result<bool> {
         let has_lost_before = facts
             .attempts(self.seq)?
@@ -220,7 +234,8 @@ impl<'a> PositionedEvent<'a> {
     }
 }
 
-/// Compares two places in a sender's sequence. Returns `None` if one is missing, or if they are equal or of different kinds.
+/// Compares two places in a sender's sequence.
+/// Returns `None` if one is missing, or if they are equal or of different kinds.
 fn compare_values(value: Option<SequenceValue>, other: Option<SequenceValue>) -> Option<Ordering> {
     value?.compare(other?)
 }

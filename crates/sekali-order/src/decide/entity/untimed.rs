@@ -1,7 +1,9 @@
-//! Orders events around an untimed event: one that has neither a version nor a time, such as a deletion at WooCommerce.
+//! Orders events around an untimed event: one that has neither a version nor a time, such as a
+//! deletion at WooCommerce.
 //!
-//! Such an event is placed directly after the events that its entity already has. That position is only a guess, so a comparison
-//! of positions can be wrong. This module corrects it with the one thing that is known: when the untimed event arrived.
+//! Such an event is placed directly after the events that its entity already has. That position is
+//! only a guess, so a comparison of positions can be wrong. This module corrects it with the one
+//! thing that is known: when the untimed event arrived.
 //!
 //! | arrival | event                 | result                                       |
 //! | ------- | --------------------- | -------------------------------------------- |
@@ -18,10 +20,12 @@ use crate::snapshot::facts::{AdmissionTime, EventSummary, Facts, RECENT_EVENTS};
 use crate::snapshot::missing::Result;
 use crate::stored::entity::EntityState;
 
-/// Converts between the time of an event, which is in nanoseconds, and its arrival, which is in milliseconds.
+/// Converts between the time of an event, which is in nanoseconds, and its arrival, which is in
+/// milliseconds.
 pub(in crate::decide) const NS_PER_MS: i64 = 1_000_000;
 
-/// Corrects the result of comparing positions, if the event or the last event of its entity is untimed.
+/// Corrects the result of comparing positions, if the event or the last event of its entity is
+/// untimed.
 pub(super) fn correct_freshness(
     by_position: Freshness,
     event: &OrderEvent<'_>,
@@ -42,13 +46,14 @@ pub(super) fn correct_freshness(
         return Ok(by_position);
     };
 
-    // An event that is dated after the deletion's arrival is taken to have happened after the deletion, and needs no correction.
+    // An event that is dated after the deletion's arrival is taken to have happened after the
+    // deletion, and needs no correction.
     if occurred_at_ns / NS_PER_MS > deletion.received_at_ms {
         return Ok(by_position);
     }
 
-    // Any other event may be a delayed update, which must not bring the row back. Only a restore that arrived after the deletion
-    // undoes it.
+    // Any other event may be a delayed update, which must not bring the row back.
+    // Only a restore that arrived after the deletion undoes it.
     let undoes_deletion = event.remapped.restores && event.seq > deletion.seq;
     if undoes_deletion {
         Ok(Freshness::Newer)
@@ -59,15 +64,16 @@ pub(super) fn correct_freshness(
 
 /// Returns when the entity's last event arrived, if that event is untimed and counts as a deletion.
 ///
-/// It counts as one if it left a tombstone, or if `event` is a restore. It also counts if the preset says that it deletes, because
-/// the user's effect may only mark the row as deleted.
+/// It counts as one if it left a tombstone, or if `event` is a restore. It also counts if the
+/// preset says that it deletes, because the user's effect may only mark the row as deleted.
 fn arrival_of_untimed_deletion(
     last: &Position,
     event: &OrderEvent<'_>,
     state: &EntityState,
     facts: &Facts<'_>,
 ) -> Result<Option<AdmissionTime>> {
-    // Reading the last event costs queries. Its rank is usually too low for a deletion, which saves them.
+    // Reading the last event costs queries.
+    // Its rank is usually too low for a deletion, which saves them.
     let deletion_is_evident = state.is_deleted || event.remapped.restores;
     let has_rank_of_deletion = last.is_placed()
         && event
@@ -96,9 +102,11 @@ fn arrival_of_untimed_deletion(
     }))
 }
 
-/// Returns the freshness of an untimed event, so that the entity ends as if all events had been applied in the order of arrival.
+/// Returns the freshness of an untimed event, so that the entity ends as if all events had been
+/// applied in the order of arrival.
 ///
-/// This matters if events that arrived later were applied first, for example because the untimed event had to be retried.
+/// This matters if events that arrived later were applied first, for example because the untimed
+/// event had to be retried.
 fn freshness_of_untimed(
     by_position: Freshness,
     event: &OrderEvent<'_>,
@@ -114,21 +122,24 @@ fn freshness_of_untimed(
     let mut applied_first = later_arrivals(event, facts)?;
     applied_first.retain(|other| other.status.is_some_and(Status::is_applied));
 
-    // Example: a deletion arrives at 12:00 and fails. A restore arrives at 12:01 and is applied. The retried deletion is stale.
+    // Example: a deletion arrives at 12:00 and fails. A restore arrives at 12:01 and is applied.
+    // The retried deletion is stale.
     if has_restore_after(event.seq, &applied_first, facts)? {
         return Ok(ARRIVED_EARLIER);
     }
 
-    // A deletion is newer if only delayed updates were applied first, since those would have been stale after it.
+    // A deletion is newer if only delayed updates were applied first, since those would have been
+    // stale after it.
     //
-    // Example: a deletion arrives at 12:00 and fails. An update that is dated 11:58 arrives at 12:01 and is applied. The retried
-    // deletion still removes the row.
+    // Example: a deletion arrives at 12:00 and fails. An update that is dated 11:58 arrives at
+    // 12:01 and is applied. The retried deletion still removes the row.
     let are_all_delayed = applied_first.iter().all(|other| {
         let occurred_at_ns = other.position.occurred_at;
         occurred_at_ns.is_some_and(|time_ns| time_ns / NS_PER_MS <= event.received_at_ms)
     });
 
-    // The list lacks the events that this transaction has applied. So it is only trusted if it has the entity's last event.
+    // The list lacks the events that this transaction has applied.
+    // So it is only trusted if it has the entity's last event.
     let last_event_id = state.position.as_ref().map(|last| &last.event_id);
     let includes_last_event = applied_first
         .iter()

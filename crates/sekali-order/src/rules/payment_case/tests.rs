@@ -16,9 +16,11 @@ enum Status {
 
 use Status::{AsWritten, PaidByShop};
 
-/// Each case has the events in their order of arrival, the row's status, and what the last event does.
+/// Each case has the events in their order of arrival, the row's status, and what the last event
+/// does.
 ///
-/// An event is an attempt, a state and a time. Every event gives `status` a value. One with `+` also gives `reason` one.
+/// An event is an attempt, a state and a time. Every event gives `status` a value.
+/// One with `+` also gives `reason` one.
 #[rustfmt::skip]
 const CASES: &[(&str, Status, &str)] = &[
     // One attempt.
@@ -111,7 +113,8 @@ impl<'s> StateColumns<'s> for UserRow {
     }
 }
 
-/// Applies all events but the last to a row that only Sekali writes, and describes what the last one does.
+/// Applies all events but the last to a row that only Sekali writes, and describes what the last
+/// one does.
 fn last_outcome(events: &str, row: &UserRow) -> String {
     let columns = ["reason", "status"].map(str::to_owned);
     let mut events: Vec<PaymentUpdate> = events.split(", ").map(parse).collect();

@@ -1,15 +1,18 @@
 //! Decides what an object records about a row that is right, and has no origin.
 //!
-//! Such a row was written by an earlier handler, so any webhook would count as newer than it. The object is therefore stored, and
-//! becomes the row's origin without writing it.
+//! Such a row was written by an earlier handler, so any webhook would count as newer than it.
+//! The object is therefore stored, and becomes the row's origin without writing it.
 //!
-//! Example: the old handler failed on an update of a subscription, and then handled its cancellation. After the switch, the provider
-//! retries the update. If the import has recorded the row, the update is late, and the subscription stays cancelled.
+//! Example: the old handler failed on an update of a subscription, and then handled its
+//! cancellation. After the switch, the provider retries the update. If the import has recorded the
+//! row, the update is late, and the subscription stays cancelled.
 //!
-//! An origin shuts out every older webhook. So an object records only the values that it would have written if they had differed.
+//! An origin shuts out every older webhook.
+//! So an object records only the values that it would have written if they had differed.
 //!
-//! Example: an order is "paid", as its payment says. A refund's SQL effect also writes that column, and the refund's webhook is
-//! still being retried. The payment does not record the column, or the refund would be skipped as late.
+//! Example: an order is "paid", as its payment says. A refund's SQL effect also writes that column,
+//! and the refund's webhook is still being retried. The payment does not record the column, or the
+//! refund would be skipped as late.
 
 use sekali_engine::apply::side_paths::import::{ComparedRow, Comparison};
 use sekali_order::{RowChange, UnrecordedPart};
@@ -20,7 +23,8 @@ use crate::import::narrowed::{Narrowed, TableUse};
 use crate::import::outcome::{RowFinding, RowOutcome};
 
 impl Narrower<'_> {
-    /// Notes what the event may record about a row. `is_claimed` says whether an object with a later state names the row too.
+    /// Notes what the event may record about a row.
+    /// `is_claimed` says whether an object with a later state names the row too.
     pub(super) fn note_right_row(
         &self,
         row: &ComparedRow,
@@ -60,9 +64,11 @@ impl Narrower<'_> {
         }
     }
 
-    /// Keeps an event that has no difference to write from writing the tables in which it names no row, as with an empty list.
+    /// Keeps an event that has no difference to write from writing the tables in which it names no
+    /// row, as with an empty list.
     ///
-    /// An empty list is thus recorded along with its parent. If the parent has no table, an older list can still add rows.
+    /// An empty list is thus recorded along with its parent.
+    /// If the parent has no table, an older list can still add rows.
     pub(super) fn forbid_other_writes(&self, narrowed: &mut Narrowed) {
         if !narrowed.records_right_row || !narrowed.changes.is_empty() {
             return;
@@ -84,17 +90,20 @@ impl Narrower<'_> {
         let facts = &row.facts;
         let is_as_described = facts.exists != (effect.change() == RowChange::Delete);
 
-        // With `--yes`, such an object is admitted as the webhook that it stands for, and that becomes the origin.
+        // With `--yes`, such an object is admitted as the webhook that it stands for, and that
+        // becomes the origin.
         if self.object.is_own_event || !is_as_described || facts.absent_parent.is_some() {
             return false;
         }
 
-        // `states` takes the only recorded attempt for the one that the row shows. A better one wins, however old it is.
+        // `states` takes the only recorded attempt for the one that the row shows.
+        // A better one wins, however old it is.
         if effect.states.is_some() {
             return !is_claimed && facts.differences.is_empty();
         }
 
-        // Another object of this kind may name the row and have a later state. Only a run that lists them all can rule that out.
+        // Another object of this kind may name the row and have a later state.
+        // Only a run that lists them all can rule that out.
         let lists_all = self.reads_lists && self.object.read.kind.object.has_whole_list();
         row.is_own || lists_all
     }
@@ -108,7 +117,8 @@ impl Narrower<'_> {
         !is_narrowed && !is_contested
     }
 
-    /// Returns whether a column was found right, and nothing that the run cannot see may have a later value for it.
+    /// Returns whether a column was found right, and nothing that the run cannot see may have a
+    /// later value for it.
     fn may_record_column(&self, row: &ComparedRow, effect: &RowEffect, column: &str) -> bool {
         let differing = row.facts.differences.iter().map(|one| &one.column);
         let dangling = row.dangling.iter().map(|(name, _)| name);

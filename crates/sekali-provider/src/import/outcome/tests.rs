@@ -2,7 +2,8 @@ use sekali_engine::apply::side_paths::import::AttemptFacts;
 
 use super::*;
 
-/// Builds the facts from words. A column is written as `name`, or as `!name` if a worker would leave it.
+/// Builds the facts from words. A column is written as `name`, or as `!name` if a worker would
+/// leave it.
 fn facts(row_words: &str, run_words: &str) -> (RowFacts, RunFacts) {
     let mut row = RowFacts::default();
     for word in row_words.split_whitespace() {

@@ -50,7 +50,8 @@ impl Transaction for FindStatuses {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let erasure = ErasureKey::read(conn).await?;
 
-        // Besides its plain id, an event may be stored under its `webhook_id`, or under its mask if it was erased.
+        // Besides its plain id, an event may be stored under its `webhook_id`, or under its mask if
+        // it was erased.
         let mut sought = Vec::new();
         for (event, keys) in self.events.iter().enumerate() {
             for KeyInSource { scope, event_id } in keys {
@@ -117,8 +118,9 @@ impl Transaction for FindFirstOfType {
     }
 }
 
-/// Finds when a source received its first webhook, in milliseconds UTC. If it received any before `since_ms`, that one's time is
-/// returned instead. That is enough for the caller, and saves reading all events of an old source.
+/// Finds when a source received its first webhook, in milliseconds UTC. If it received any before
+/// `since_ms`, that one's time is returned instead. That is enough for the caller, and saves
+/// reading all events of an old source.
 pub(crate) struct FindOldest {
     pub(crate) source: Arc<str>,
     pub(crate) since_ms: i64,
@@ -163,7 +165,8 @@ impl Transaction for SourceHasTenants {
     }
 }
 
-/// Lists the tenants of a source's events. The empty one counts only if a usable webhook or an object had it.
+/// Lists the tenants of a source's events.
+/// The empty one counts only if a usable webhook or an object had it.
 pub(crate) struct ListTenants(pub(crate) Arc<str>);
 
 impl Transaction for ListTenants {
@@ -216,7 +219,8 @@ impl Transaction for IsChangedSince {
     }
 }
 
-/// Admits listed events like deliveries. It needs no running engine, so a command can do it beside the server.
+/// Admits listed events like deliveries.
+/// It needs no running engine, so a command can do it beside the server.
 pub(crate) struct AdmitListed(pub(crate) Arc<[Delivery]>);
 
 impl Transaction for AdmitListed {

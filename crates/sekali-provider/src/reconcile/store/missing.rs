@@ -21,7 +21,8 @@ pub(crate) struct SaveMissing {
     pub(crate) log_start_ms: i64,
     /// The time of the oldest event that is still a problem.
     pub(crate) oldest_open_ms: Option<i64>,
-    /// Whether the source has a schedule. If not, any problem that an earlier schedule left is cleared.
+    /// Whether the source has a schedule.
+    /// If not, any problem that an earlier schedule left is cleared.
     pub(crate) has_schedule: bool,
     /// Each event with the time under which it is listed, and its type.
     pub(crate) events: Vec<(KeyInSource, i64, Option<MissingType>)>,

@@ -12,7 +12,8 @@ use crate::rebuild::values::RebuiltRow;
 impl BuildTransaction<'_> {
     /// Returns whether a row has left its list, because a newer list of its parent lacks it.
     ///
-    /// Example: an order arrives with the items `a` and `b`, and a newer event has only `a`. The row of `b` has left.
+    /// Example: an order arrives with the items `a` and `b`, and a newer event has only `a`.
+    /// The row of `b` has left.
     ///
     /// A row that was never in a list is compared only with the lists that have `delete_unknown`.
     pub(super) async fn has_left(
@@ -27,7 +28,8 @@ impl BuildTransaction<'_> {
             return self.has_newer_list(conn, &list, folded).await;
         }
 
-        // The row may belong to another parent by now, so the lists of the parent that we know say nothing about it.
+        // The row may belong to another parent by now, so the lists of the parent that we know say
+        // nothing about it.
         if folded.may_have_moved() && !stored.has_left {
             return Ok(false);
         }
@@ -79,14 +81,15 @@ impl BuildTransaction<'_> {
             }
         }
 
-        // The stored origin counts in any case. A list is also emptied if its parent leaves another list, which no stored event
-        // says by itself.
+        // The stored origin counts in any case. A list is also emptied if its parent leaves another
+        // list, which no stored event says by itself.
         list_events.extend(stored);
         list_events.retain(|origin| self.build.job.includes(origin));
         Ok(folded.has_left(&list_events, &self.history.ranks))
     }
 
-    /// Stores the newest event of each of an entity's lists, so that a late event does not bring older rows back.
+    /// Stores the newest event of each of an entity's lists, so that a late event does not bring
+    /// older rows back.
     pub(super) async fn record_lists(
         &mut self,
         conn: &mut Conn<'_>,

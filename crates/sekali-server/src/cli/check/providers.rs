@@ -1,5 +1,5 @@
-//! Checks a source's use of its provider's API (fetch, import and reconcile) against the database, and estimates the number of
-//! requests a month. The provider is not called.
+//! Checks a source's use of its provider's API (fetch, import and reconcile) against the database,
+//! and estimates the number of requests a month. The provider is not called.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ const MONTH: Duration = Duration::from_hours(30 * 24);
 
 /// Checks one source, and adds the results to the report.
 ///
-/// Most database errors are ignored, because a database that still needs migrating cannot answer every query.
+/// Most database errors are ignored, because a database that still needs migrating cannot answer
+/// every query.
 pub(super) async fn check(
     provider: &ProviderSource<'_>,
     store: &Store,
@@ -110,8 +111,9 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Fails if a handler that runs for each event handles a type whose objects are fetched, but the effect that feeds the handler
-/// does not accept fetched objects. Warns of a handler's type that no thin event has.
+/// Fails if a handler that runs for each event handles a type whose objects are fetched, but the
+/// effect that feeds the handler does not accept fetched objects. Warns of a handler's type that no
+/// thin event has.
 async fn check_handlers(
     provider: &ProviderSource<'_>,
     store: &Store,

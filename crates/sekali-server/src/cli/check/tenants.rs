@@ -10,7 +10,8 @@ use sekali_sources::{FindListsWithoutTenant, Source};
 
 use super::CheckReport;
 
-/// Checks one source, and adds the results to the report. `awaits_setup` says that `store.setup` may not have run yet.
+/// Checks one source, and adds the results to the report.
+/// `awaits_setup` says that `store.setup` may not have run yet.
 pub(super) async fn check(
     config: &Config,
     store: &Store,
@@ -36,7 +37,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Describes a query's result. It names no tenant, because a query with swapped columns would give secrets for names.
+/// Describes a query's result. It names no tenant, because a query with swapped columns would give
+/// secrets for names.
 pub(crate) fn describe(secrets: &TenantSecrets) -> String {
     let mut text = format!(
         "secrets_query returns {}",

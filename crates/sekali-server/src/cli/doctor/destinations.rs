@@ -1,7 +1,8 @@
-//! Tests each destination and application. Each gets one finding, which does not contradict the verdict of `sekali status`.
+//! Tests each destination and application.
+//! Each gets one finding, which does not contradict the verdict of `sekali status`.
 //!
-//! An application gets the signed request of `destinations test`, for a source without handlers. Any other destination
-//! would act on a message, so the test only opens a connection to it.
+//! An application gets the signed request of `destinations test`, for a source without handlers.
+//! Any other destination would act on a message, so the test only opens a connection to it.
 
 use std::net::ToSocketAddrs as _;
 
@@ -22,7 +23,8 @@ pub(super) struct TestResults(Vec<DestinationTest>);
 /// The test of one destination or forward.
 struct DestinationTest {
     id: ApplicationId,
-    /// The address that was reached, or why the connection failed. `None` if the destination has no address.
+    /// The address that was reached, or why the connection failed.
+    /// `None` if the destination has no address.
     connection: Option<Result<String, DoctorFinding>>,
     /// The reply of an application that could be reached.
     reply: Option<anyhow::Result<AppReply>>,
@@ -66,7 +68,8 @@ impl TestResults {
         findings
     }
 
-    /// Attaches the verdict's problems to the tests of their destinations. A test that passes does not disprove such a problem.
+    /// Attaches the verdict's problems to the tests of their destinations.
+    /// A test that passes does not disprove such a problem.
     pub(super) fn compare_with(&mut self, health: &Health) {
         for test in &mut self.0 {
             let mut problems = health.problems.iter();
@@ -74,7 +77,8 @@ impl TestResults {
         }
     }
 
-    /// Rewrites a problem if a test shows that its cause is gone. The advice would otherwise be to fix something that works.
+    /// Rewrites a problem if a test shows that its cause is gone.
+    /// The advice would otherwise be to fix something that works.
     pub(super) fn update(&self, problem: HealthProblem) -> HealthProblem {
         let test = self.0.iter().find(|test| test.is_about(&problem));
         let Some((test, cause)) = test.zip(problem.cause.as_ref()) else {
@@ -165,7 +169,8 @@ impl DestinationTest {
         }
     }
 
-    /// Returns what the destination has just accepted ("a test" or "a connection"), if `cause` would have prevented that.
+    /// Returns what the destination has just accepted ("a test" or "a connection"), if `cause`
+    /// would have prevented that.
     fn accepted_despite(&self, cause: &FailureCause) -> Option<&'static str> {
         if self.has_passed() {
             return cause.fails_tests().then_some("a test");
@@ -185,7 +190,8 @@ impl DestinationTest {
 
     /// Turns the test into a finding, unless the verdict has already said all that is known.
     ///
-    /// Only a failed connection is an error, because people run `doctor` before they deploy the application's handlers.
+    /// Only a failed connection is an error, because people run `doctor` before they deploy the
+    /// application's handlers.
     fn finding(self) -> Option<DoctorFinding> {
         let is_failing = self.problem.is_some();
         let cause = self
@@ -193,7 +199,8 @@ impl DestinationTest {
             .as_ref()
             .and_then(|problem| problem.cause.as_ref());
         if self.has_passed() && cause.is_some_and(FailureCause::fails_tests) {
-            // The verdict's problem, as rewritten by `TestResults::update`, already says that the test passed.
+            // The verdict's problem, as rewritten by `TestResults::update`, already says that the
+            // test passed.
             return None;
         }
 

@@ -1,4 +1,5 @@
-//! Asks each provider how its webhook endpoint is set up. No finding is an error, because the server can start regardless.
+//! Asks each provider how its webhook endpoint is set up.
+//! No finding is an error, because the server can start regardless.
 
 use sekali_db::Store;
 use sekali_node::config::ProviderSource;
@@ -36,7 +37,8 @@ async fn ask(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<Vec
         )));
     }
 
-    // Ignore a failure to record the result, so that a read-only database role still gets its findings.
+    // Ignore a failure to record the result, so that a read-only database role still gets its
+    // findings.
     let _ = check.record(store, found).await;
     Ok(findings)
 }

@@ -1,4 +1,5 @@
-//! Lists the handlers of each application. No finding is an error, because `doctor` may run before the application does.
+//! Lists the handlers of each application.
+//! No finding is an error, because `doctor` may run before the application does.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +41,8 @@ pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<Do
         });
     }
 
-    // A type without a handler is a warning only if a handler names a similar type. The other types share one line for each source.
+    // A type without a handler is a warning only if a handler names a similar type.
+    // The other types share one line for each source.
     let mut by_source = BTreeMap::<&str, Vec<&str>>::new();
     for unmatched in &overview.unmatched {
         let (source, event_type) = (&unmatched.source, &unmatched.event_type);

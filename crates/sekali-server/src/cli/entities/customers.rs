@@ -16,8 +16,8 @@ use super::shell_quote;
 
 /// Returns the sources, which are needed to read customers from bodies.
 ///
-/// If a source is invalid, prints a note and returns none. A mistake in the config file must not keep a person from being found
-/// or erased.
+/// If a source is invalid, prints a note and returns none.
+/// A mistake in the config file must not keep a person from being found or erased.
 pub(in crate::cli) fn sources_if_valid(config: &Config) -> anyhow::Result<Sources> {
     config.sources_without_secrets().or_else(|error| {
         output::note(&format!(
@@ -70,7 +70,8 @@ impl CustomerEvents {
     }
 }
 
-/// Events that name no customer but refer to the erased ids, grouped by the command that erases them.
+/// Events that name no customer but refer to the erased ids, grouped by the command that erases
+/// them.
 #[derive(Default)]
 pub(super) struct LinkedEvents(BTreeMap<String, Vec<i64>>);
 
@@ -123,7 +124,8 @@ pub(super) fn erase_entity_command(entity: &EntityKey) -> String {
     words.join(" ")
 }
 
-/// Formats a command-line option. Without `=`, a value that starts with a dash would be parsed as another option.
+/// Formats a command-line option.
+/// Without `=`, a value that starts with a dash would be parsed as another option.
 fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!("--{name}{separator}{}", shell_quote(value))

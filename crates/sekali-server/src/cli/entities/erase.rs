@@ -27,7 +27,8 @@ use super::search::{
 use super::{quoted_list, shell_quote};
 use crate::cli::audit;
 
-/// An erasure keeps out only the events that happened before it. The deletion events are newer, and may have the whole object.
+/// An erasure keeps out only the events that happened before it.
+/// The deletion events are newer, and may have the whole object.
 const DELETE_AT_PROVIDER_FIRST: &str = "note: if you also delete this data at the provider, do \
                                         that first. The provider's deletion events may contain the \
                                         same data, and Sekali would store them. If they arrive \
@@ -57,7 +58,8 @@ pub(crate) struct EraseEntityArgs {
     /// The tenant of the entities or the customer, if the source has tenants
     #[arg(long, conflicts_with_all = ["tenant", "matching"])]
     scope: Option<String>,
-    /// Erase all events and entities of this tenant. With --customer, erase only that customer of it
+    /// Erase all events and entities of this tenant.
+    /// With --customer, erase only that customer of it
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), conflicts_with = "matching")]
     tenant: Option<String>,
     /// Erase everything that contains this whole address, id or text. `@example.com` matches a
@@ -85,7 +87,8 @@ impl EraseEntityArgs {
         let config = self.config.load_for_source(None)?;
         let store = run::open_store(&config).await?;
 
-        // Select what to erase. Events with damaged bodies cannot be searched, so they are reported unless the plan includes them.
+        // Select what to erase. Events with damaged bodies cannot be searched, so they are reported
+        // unless the plan includes them.
         let found = match &self.matching {
             Some(text) => search(&config, &store, text).await?,
             None => TextMatches::default(),
@@ -153,7 +156,8 @@ impl EraseEntityArgs {
             output::json(&json)
         };
 
-        // Show the plan. With --json there is only one document, so the plan is printed only if no result will follow.
+        // Show the plan. With --json there is only one document, so the plan is printed only if no
+        // result will follow.
         if !self.json {
             self.print_plan(&plan);
             print_matches("matched", &planned);
@@ -201,7 +205,8 @@ impl EraseEntityArgs {
         Ok(())
     }
 
-    /// Returns the customer to erase, if one is named. The same id in another tenant is another person.
+    /// Returns the customer to erase, if one is named.
+    /// The same id in another tenant is another person.
     async fn customer(&self, store: &Store) -> anyhow::Result<Option<CustomerKey>> {
         let (Some(source), Some(id)) = (self.source.clone(), self.customer.clone()) else {
             return Ok(None);
@@ -234,8 +239,8 @@ impl EraseEntityArgs {
         Ok(erased?)
     }
 
-    /// Writes the erasure mark of a customer who has no events, because they were pruned or erased in another way.
-    /// The customer's late events must still be erased on arrival.
+    /// Writes the erasure mark of a customer who has no events, because they were pruned or erased
+    /// in another way. The customer's late events must still be erased on arrival.
     async fn mark_only(
         &self,
         store: &Store,
@@ -370,8 +375,9 @@ impl EraseEntityArgs {
 
         note_customer_ids_left(&erased.customer_ids_left);
         if erased.skipped.is_empty() {
-            // A database role with the grants of an earlier release cannot remove customer ids. That fails only `--customer`:
-            // the other forms of the command work with those grants, and scripts rely on their exit code.
+            // A database role with the grants of an earlier release cannot remove customer ids.
+            // That fails only `--customer`: the other forms of the command work with those grants,
+            // and scripts rely on their exit code.
             let keeps_customer = self.customer.is_some() && !erased.customer_ids_left.is_empty();
             return if keeps_customer { FAILED } else { DONE };
         }

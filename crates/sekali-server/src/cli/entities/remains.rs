@@ -14,7 +14,8 @@ use serde_json::Value;
 use super::customers::{CustomerEvents, LinkedEvents, erase_entity_command, print_customers};
 use super::lists::{MAX_LISTED, listed};
 
-/// The data that an erasure plan leaves of the customers of its events. It must be read before the plan is executed.
+/// The data that an erasure plan leaves of the customers of its events.
+/// It must be read before the plan is executed.
 #[derive(Default)]
 pub(super) struct RemainingData {
     /// The customers that have other events.
@@ -74,7 +75,8 @@ impl RemainingData {
     }
 }
 
-/// Prints the entities, events and kept requests that stay because they also belong to another person.
+/// Prints the entities, events and kept requests that stay because they also belong to another
+/// person.
 pub(super) fn print_shared(selection: &ErasureSelection, plan: &ErasurePlan) {
     for entity in selection.shared.iter().take(MAX_LISTED) {
         output::line(&format!(
@@ -98,7 +100,8 @@ pub(super) fn print_shared(selection: &ErasureSelection, plan: &ErasurePlan) {
     }
 }
 
-/// Prints notes about data that may be the customer's, although no stored event links it to the customer.
+/// Prints notes about data that may be the customer's, although no stored event links it to the
+/// customer.
 pub(super) async fn note_what_is_left(store: &Store, customer: &CustomerKey) -> anyhow::Result<()> {
     let CustomerKey { source, scope, id } = customer.clone();
     for entity in store

@@ -34,8 +34,9 @@ use crate::cli::audit;
 pub(crate) struct RedriveArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Event ids, or #NUMBER from `events list`. If omitted, the filter options select the events, by default among the
-    /// dead letters. Use `--result failed` to include those whose handlers or messages failed
+    /// Event ids, or #NUMBER from `events list`. If omitted, the filter options select the events,
+    /// by default among the dead letters. Use `--result failed` to include those whose handlers or
+    /// messages failed
     #[arg(conflicts_with = "kinds")]
     ids: Vec<String>,
     #[command(flatten)]
@@ -77,7 +78,8 @@ impl RedriveArgs {
             return self.redrive_many(&config, &store).await;
         }
 
-        // An event that was unusable on arrival has to be read again under the current configuration. The others are just retried.
+        // An event that was unusable on arrival has to be read again under the current
+        // configuration. The others are just retried.
         let mut seqs = Vec::new();
         let mut unusable = Vec::new();
         for id in &self.ids {
@@ -113,7 +115,8 @@ impl RedriveArgs {
         }
     }
 
-    /// Reads events again and queues them. Returns how many are queued, and fails if all are still unusable.
+    /// Reads events again and queues them.
+    /// Returns how many are queued, and fails if all are still unusable.
     async fn readmit(
         &self,
         config: &Config,
@@ -234,7 +237,8 @@ impl RedriveArgs {
     }
 }
 
-/// If any messages are dead letters, prints a note that `--result failed` also retries failed handlers and messages.
+/// If any messages are dead letters, prints a note that `--result failed` also retries failed
+/// handlers and messages.
 async fn note_dead_messages(store: &Store) -> anyhow::Result<()> {
     let destinations = store.read(ReadDepth).await?.destinations;
     let count: i64 = destinations.values().map(|depth| depth.dead_letters).sum();

@@ -1,4 +1,5 @@
-//! `sekali events replay`: requeues one event, or starts a rate-limited background replay of all matching events.
+//! `sekali events replay`: requeues one event, or starts a rate-limited background replay of all
+//! matching events.
 //!
 //! With `--handler`, the command calls the application itself.
 
@@ -28,8 +29,8 @@ mod handler;
 pub(crate) struct ReplayArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Event id, or #NUMBER. If omitted, the running server replays all events that match the filter options in the
-    /// background
+    /// Event id, or #NUMBER. If omitted, the running server replays all events that match the
+    /// filter options in the background
     #[arg(value_name = "ID", conflicts_with_all = ["to", "payload", "per_second", "dry_run"])]
     event: Option<String>,
     #[command(flatten)]
@@ -64,7 +65,8 @@ pub(crate) struct ReplayArgs {
     /// Only count the matching events
     #[arg(long)]
     dry_run: bool,
-    /// Show progress until the end, then the outcome. Exits with 1 if an event failed or the replay was cancelled
+    /// Show progress until the end, then the outcome.
+    /// Exits with 1 if an event failed or the replay was cancelled
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
 }
@@ -178,7 +180,8 @@ fn note_skipped_upserts(config: &Config, chosen: Option<&str>) {
     }
 }
 
-/// Returns the ignored events that a replay applies without `--force`, and prints how many others there are.
+/// Returns the ignored events that a replay applies without `--force`, and prints how many others
+/// there are.
 async fn ignored_live_events(
     store: &Store,
     filter: &EventFilter,
@@ -200,7 +203,8 @@ async fn ignored_live_events(
     Ok(live)
 }
 
-/// Warns if the replay's source would ignore its live events again. That is no error, because the server may have other variables.
+/// Warns if the replay's source would ignore its live events again.
+/// That is no error, because the server may have other variables.
 fn warn_if_still_test(config: &Config, filter: &EventFilter) {
     let (Ok(sources), Some(id)) = (config.sources_without_secrets(), &filter.source) else {
         return;
@@ -225,7 +229,8 @@ async fn note_overtaken(store: &Store, seqs: &[i64]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails unless the destination exists and an effect delivers to it. Otherwise the replay would send nothing.
+/// Fails unless the destination exists and an effect delivers to it.
+/// Otherwise the replay would send nothing.
 fn check_destination(config: &Config, to: &str) -> anyhow::Result<()> {
     if !config
         .destination

@@ -105,7 +105,8 @@ impl EventScan<'_> {
 
     /// Calls `visit` with each matching event, including its body.
     ///
-    /// Skips an event with a damaged body and prints a note about it. Returns the number of those events.
+    /// Skips an event with a damaged body and prints a note about it.
+    /// Returns the number of those events.
     pub(super) async fn for_each(
         mut self,
         mut visit: impl FnMut(EventWithBody) -> anyhow::Result<()>,

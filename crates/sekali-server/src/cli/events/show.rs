@@ -1,4 +1,5 @@
-//! `sekali events show`: prints an event with its deliveries, attempts, messages, variants and entity.
+//! `sekali events show`: prints an event with its deliveries, attempts, messages, variants and
+//! entity.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! `sekali events tail`: prints each event when it arrives, and again when its status or its result changes.
+//! `sekali events tail`: prints each event when it arrives, and again when its status or its result
+//! changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +43,8 @@ impl TailArgs {
             .load_for_source(self.filter.common.source.as_deref())?;
         let store = run::open_store(&config).await?;
 
-        // The events before the last `--lines` count as already shown, so they are printed only if they change.
+        // The events before the last `--lines` count as already shown, so they are printed only if
+        // they change.
         let mut seen = BTreeMap::new();
         let mut first = self.newest(&store, &config).await?;
         let old = first.len().saturating_sub(usize::from(self.lines));
@@ -71,7 +73,8 @@ impl TailArgs {
             }
             events = self.newest(&store, &config).await?;
 
-            // A full page of unseen events means that others have probably passed between two polls.
+            // A full page of unseen events means that others have probably passed between two
+            // polls.
             let is_flood = events.len() as i64 == POLL_LIMIT
                 && !seen.is_empty()
                 && events.iter().all(|event| !seen.contains_key(&event.seq));

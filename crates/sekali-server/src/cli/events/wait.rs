@@ -1,4 +1,5 @@
-//! `sekali events replay --wait`: shows progress on standard error, then the outcome on standard output.
+//! `sekali events replay --wait`: shows progress on standard error, then the outcome on standard
+//! output.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,8 @@ use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long to wait without progress before printing a note. Without a terminal, also the time between progress lines.
+/// How long to wait without progress before printing a note.
+/// Without a terminal, also the time between progress lines.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How many of the newest replays are searched for the one that was just started.
 const RECENT_REPLAYS: i64 = 200;
@@ -36,8 +38,9 @@ pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow:
             }
             Some(ReplayStatus::Done) | None if outcome.is_finished() => {
                 progress.finish(&outcome.to_string());
-                // A replay of ignored live events also passes over other events, which are not in the total. If it replays
-                // 25 of 25 and passes over 3 test events, it has skipped none.
+                // A replay of ignored live events also passes over other events, which are not in
+                // the total. If it replays 25 of 25 and passes over 3 test events, it has skipped
+                // none.
                 let skipped = |row: &ReplayRow| row.passed_over.min(total as i64 - row.replayed);
                 if let Some(skipped @ 1..) = replay.map(skipped) {
                     output::note(&format!("{skipped} of the {total} events were skipped"));

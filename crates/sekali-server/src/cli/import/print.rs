@@ -171,7 +171,8 @@ fn describe(difference: &Difference) -> String {
     .join("; ")
 }
 
-/// Names the members in which two JSON objects differ, if either is too long to be shown. Their beginnings would look the same.
+/// Names the members in which two JSON objects differ, if either is too long to be shown.
+/// Their beginnings would look the same.
 fn differing_members(stored: Option<&str>, provider: Option<&str>) -> Option<String> {
     let both = [stored?, provider?];
     if both
@@ -375,7 +376,8 @@ fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
     })
 }
 
-/// Says that right rows were recorded, or should be. They are no differences, so the verdict leaves them out.
+/// Says that right rows were recorded, or should be.
+/// They are no differences, so the verdict leaves them out.
 fn about_right_rows(args: &ImportArgs, report: &Report) -> Option<String> {
     /// A smaller size would be shown as 0.0 MB.
     const MIN_BYTES: u64 = 100_000;

@@ -1,7 +1,8 @@
 //! Reads one row of an earlier handler's table.
 //!
-//! If a key is imported by mistake, its event is lost, because the retry counts as a duplicate. If a key is skipped by mistake,
-//! its event is applied twice. An unknown status is therefore reported, and never guessed.
+//! If a key is imported by mistake, its event is lost, because the retry counts as a duplicate. If
+//! a key is skipped by mistake, its event is applied twice. An unknown status is therefore
+//! reported, and never guessed.
 
 use anyhow::{bail, ensure};
 use sekali_db::TextRow;
@@ -56,8 +57,8 @@ pub(super) enum Completion {
 /// A row that has an id column.
 pub(super) struct HandlerRow {
     values: TextRow,
-    /// Whether `status` is the status of a payment, not of the handler's work. Such a row commits together with that work, so
-    /// a payment that FAILED is a completed event.
+    /// Whether `status` is the status of a payment, not of the handler's work.
+    /// Such a row commits together with that work, so a payment that FAILED is a completed event.
     has_payment_status: bool,
 }
 
@@ -119,7 +120,8 @@ impl HandlerRow {
         self.column(TENANT).is_some()
     }
 
-    /// Reads the row's key, if the handler completed its event. `completed` replaces the usual statuses if it is not empty.
+    /// Reads the row's key, if the handler completed its event.
+    /// `completed` replaces the usual statuses if it is not empty.
     pub(super) fn read(
         &self,
         completed: &[String],
@@ -132,7 +134,8 @@ impl HandlerRow {
 
         let mut key = ImportedKey::default();
         key.answer = self.answer()?;
-        // With these statuses, the handler refused the request or asked for a retry, so it has not completed the event.
+        // With these statuses, the handler refused the request or asked for a retry, so it has not
+        // completed the event.
         if key
             .answer
             .as_ref()

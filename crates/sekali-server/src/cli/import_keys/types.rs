@@ -1,7 +1,7 @@
 //! Translates other spellings of event types, such as `ORDERS_PAID` for `orders/paid`.
 //!
-//! Some presets append a suffix to the ids of certain events. An imported key is then found only for an event of the same type,
-//! so a type in another spelling would make every retry a new event.
+//! Some presets append a suffix to the ids of certain events. An imported key is then found only
+//! for an event of the same type, so a type in another spelling would make every retry a new event.
 
 use sekali_sources::SourceDefinition;
 use sekali_verify::{Preset, Revision};
@@ -36,7 +36,8 @@ impl KnownTypes {
             known.extend(
                 rules
                     .iter()
-                    // Shopify's Events has types such as `Product`. If those counted as known, a misspelled `Paid` would look right.
+                    // Shopify's Events has types such as `Product`.
+                    // If those counted as known, a misspelled `Paid` would look right.
                     .filter(|rule| rule.revision < Revision::Fourth)
                     .flat_map(|rule| &rule.types)
                     .chain(&preset.rank)
@@ -53,7 +54,8 @@ impl KnownTypes {
         }
     }
 
-    /// Returns a type as the provider spells it. Fails if the type is needed to recognise a retry, and its spelling is unknown.
+    /// Returns a type as the provider spells it.
+    /// Fails if the type is needed to recognise a retry, and its spelling is unknown.
     pub(super) fn translate(&self, name: &str) -> Result<String, String> {
         if self.known.iter().any(|known| known == name) {
             return Ok(name.to_owned());
@@ -65,7 +67,8 @@ impl KnownTypes {
             return Ok(known.clone());
         }
 
-        // Keep the name if its spelling does not matter, or if it is written in the style of a known type.
+        // Keep the name if its spelling does not matter, or if it is written in the style of a
+        // known type.
         if !self.is_part_of_key || self.known.iter().any(|known| shape(known) == shape(name)) {
             return Ok(name.to_owned());
         }
@@ -90,7 +93,8 @@ fn letters(name: &str) -> String {
         .collect()
 }
 
-/// Returns which cases and separators a type has. Underscores are ignored, because they occur in every spelling.
+/// Returns which cases and separators a type has.
+/// Underscores are ignored, because they occur in every spelling.
 fn shape(name: &str) -> [bool; 5] {
     [
         name.contains(char::is_uppercase),
@@ -101,7 +105,8 @@ fn shape(name: &str) -> [bool; 5] {
     ]
 }
 
-/// Spells `THEMES_CREATE` as `themes/create` for the pattern `*/create`, and likewise for one that ends with `*`.
+/// Spells `THEMES_CREATE` as `themes/create` for the pattern `*/create`, and likewise for one that
+/// ends with `*`.
 fn by_pattern(pattern: &str, name: &str) -> Option<String> {
     let snake = |text: &str| {
         text.to_lowercase()

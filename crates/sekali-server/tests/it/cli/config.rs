@@ -1,4 +1,5 @@
-//! `init`, `check`, `serve` without a config file, `migrate`, `prune`, `completions`, and wrong use.
+//! `init`, `check`, `serve` without a config file, `migrate`, `prune`, `completions`, and wrong
+//! use.
 
 use std::process::Command;
 

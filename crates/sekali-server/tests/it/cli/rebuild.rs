@@ -1,4 +1,5 @@
-//! `rebuild` swaps in a table with a new column while the server runs, and names what a swap leaves behind.
+//! `rebuild` swaps in a table with a new column while the server runs, and names what a swap leaves
+//! behind.
 
 use super::beside;
 use crate::support::{Kind, ORDERS, Server, TestStore, assert_has, hook, on_each_store, order};

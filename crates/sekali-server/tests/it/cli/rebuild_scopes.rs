@@ -1,4 +1,5 @@
-//! What `rebuild` writes with `--columns` and `--ask`, what it prints, and the rows that no list knows.
+//! What `rebuild` writes with `--columns` and `--ask`, what it prints, and the rows that no list
+//! knows.
 
 use serde_json::{Value, json};
 
@@ -52,7 +53,8 @@ table = "sales"
 key.id = "/id"
 "#;
 
-/// Returns a shop that maps the new column `fee`. Its application has shipped `a`, deleted `b`, and put the deleted `c` back.
+/// Returns a shop that maps the new column `fee`.
+/// Its application has shipped `a`, deleted `b`, and put the deleted `c` back.
 fn with_new_column(store: &TestStore) -> Shop<'_> {
     let shop = Shop::with_effects(
         store,

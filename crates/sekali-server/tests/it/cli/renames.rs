@@ -1,4 +1,5 @@
-//! A rename loses the stored order. `check`, `reload` and `status` say so, and `rebuild --order-only` restores it.
+//! A rename loses the stored order.
+//! `check`, `reload` and `status` say so, and `rebuild --order-only` restores it.
 
 use serde_json::{Value, json};
 

@@ -20,7 +20,8 @@ fn get(console: &Console, token: &str, path: &str) -> Value {
     reply.json()
 }
 
-/// Returns whether a value fits a schema. Unlike JSON Schema, it refuses fields that are not described.
+/// Returns whether a value fits a schema.
+/// Unlike JSON Schema, it refuses fields that are not described.
 fn fits(api: &Value, schema: &Value, value: &Value) -> bool {
     let kind = match value {
         Value::Null => "null",

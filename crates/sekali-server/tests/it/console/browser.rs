@@ -28,7 +28,8 @@ fn run_script(name: &str, address: &str, arguments: &[&str]) {
     assert!(ran.status.success(), "{said}");
 }
 
-/// Declares tests that each run the function of their name in `browser_demo.py`, in a demo of its own.
+/// Declares tests that each run the function of their name in `browser_demo.py`, in a demo of its
+/// own.
 macro_rules! in_the_demo {
     ($($name:ident;)*) => {$(
         #[test]

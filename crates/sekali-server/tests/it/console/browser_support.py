@@ -19,7 +19,8 @@ AXE = (pathlib.Path(axe_core_python.__file__).parent / "axe.min.js").read_text()
 PATIENCE_SECONDS = 120
 QUIET = ["--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"]
 
-# Lists what does not fit: the page, its tabs or the panel are too wide, or a type or an id is on two lines.
+# Lists what does not fit: the page, its tabs or the panel are too wide, or a type or an id is on
+# two lines.
 MISFITS = """
 const wide = [...document.querySelectorAll("html, header nav, #panel")].filter((e) => e.scrollWidth > e.clientWidth);
 const hasTwoLines = (one) => one.offsetHeight > 2.5 * parseFloat(getComputedStyle(one).fontSize);

@@ -85,7 +85,8 @@ impl<'s> People<'s> {
         }
     }
 
-    /// Sends an event whose id is `e-{person}{version}`, and waits until it is applied or has failed.
+    /// Sends an event whose id is `e-{person}{version}`, and waits until it is applied or has
+    /// failed.
     fn send(&self, kind: &str, person: &str, version: i64, name: Value) {
         let id = format!("e-{}{version}", person.replace(['<', '>'], ""));
         let body = json!({

@@ -1,4 +1,5 @@
-//! A mapped field that a sender stops sending, or sends in another shape, is a problem until it returns or is dismissed.
+//! A mapped field that a sender stops sending, or sends in another shape, is a problem until it
+//! returns or is dismissed.
 
 use serde_json::{Value, json};
 

@@ -213,7 +213,8 @@ async fn assert_exact_sums(database: &TestStore) {
     first.record(&store).await.unwrap();
     second.record(&store).await.unwrap();
     send_twice(&["d", "e"]);
-    // Like a restarted node, it knows nothing of the others. It starts now so that the test waits only once.
+    // Like a restarted node, it knows nothing of the others.
+    // It starts now so that the test waits only once.
     restarted.record(&store).await.unwrap();
     send_twice(&["f"]);
     assert_counts(0).await;

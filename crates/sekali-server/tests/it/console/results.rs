@@ -1,4 +1,5 @@
-//! One result for each event, in commands, the API and the console, and retries of whichever part failed.
+//! One result for each event, in commands, the API and the console, and retries of whichever part
+//! failed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! The inbox and the outbox fill their pages on PostgreSQL, also in a database that an earlier release has created.
+//! The inbox and the outbox fill their pages on PostgreSQL, also in a database that an earlier
+//! release has created.
 
 use std::io::Write as _;
 use std::process::{Child, Stdio};

@@ -1,4 +1,5 @@
-//! Despite faults, an entity's messages first arrive in outbox order. A dead letter does not block later ones.
+//! Despite faults, an entity's messages first arrive in outbox order.
+//! A dead letter does not block later ones.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;

@@ -25,7 +25,8 @@ const HARMLESS: [&str; 4] = [
     "unused_concurrency",
     // A log is meant to have a row for each event.
     "event_id_as_key:log",
-    // No setting removes these, since Sekali cannot read an application's code. The pages show how that code checks the tenant.
+    // No setting removes these, since Sekali cannot read an application's code.
+    // The pages show how that code checks the tenant.
     "unchecked_tenant:message app",
     "unchecked_tenant:forward",
 ];

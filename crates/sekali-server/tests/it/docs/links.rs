@@ -1,5 +1,5 @@
-//! Follows every link of every page, and every path into the manual that a message, template or comment names.
-//! It does not follow URLs.
+//! Follows every link of every page, and every path into the manual that a message, template or
+//! comment names. It does not follow URLs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use super::manual;
 use crate::support::ROOT;
 
-/// The former pages that a released binary or library names. Each stays in `docs/guide`, as one line.
+/// The former pages that a released binary or library names.
+/// Each stays in `docs/guide`, as one line.
 const MOVED: [&str; 8] = [
     "app-protocol",
     "backup",
@@ -108,7 +109,8 @@ fn is_page(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "md")
 }
 
-/// Returns the paths such as `docs/run/backup.md#sqlite`. Presets cite other projects as `owner/name:docs/…`, which is skipped.
+/// Returns the paths such as `docs/run/backup.md#sqlite`.
+/// Presets cite other projects as `owner/name:docs/…`, which is skipped.
 fn manual_paths(text: &str) -> impl Iterator<Item = &str> {
     text.lines()
         .filter(|line| line.contains("docs/"))

@@ -11,7 +11,8 @@ fn an_answer_that_the_store_is_down_is_not_remembered() {
     assert_eq!(reply.says(), "503 unavailable store_unavailable");
     assert!(reply.header("retry-after").is_some());
     drop(lock);
-    // The first delivery may have been stored after all. Either way, the retry succeeds and is applied once.
+    // The first delivery may have been stored after all.
+    // Either way, the retry succeeds and is applied once.
     eventually("the retry is taken", || {
         let says = hook.send(&server).says();
         let is_taken = ["202 accepted", "200 duplicate"].contains(&says.as_str());

@@ -1,4 +1,5 @@
-//! A bulk redrive skips a dead letter of 0.1.1 that a later event overtook while it waited for a row.
+//! A bulk redrive skips a dead letter of 0.1.1 that a later event overtook while it waited for a
+//! row.
 
 use sekali_model::limits::NEVER_MS;
 use serde_json::{Value, json};
@@ -40,7 +41,8 @@ fn send(server: &Server, id: &str, entity: &str, parent: &str) {
     );
 }
 
-/// Makes two dead letters with the reason `constraint`: `first` is overtaken, and `refused` violates a check.
+/// Makes two dead letters with the reason `constraint`: `first` is overtaken, and `refused`
+/// violates a check.
 pub(crate) fn overtake(server: &Server, query: impl Fn(&str) -> String) {
     let count = |condition| {
         query(&format!(

@@ -21,7 +21,8 @@ fn stripe_endpoint() -> Value {
     json!({ "id": "we_1", "url": URL, "status": "enabled", "enabled_events": ["*"], "livemode": true, "api_version": "2025-01-27" })
 }
 
-/// Checks what `doctor` says about a sound answer, about each change of one value in it, and about a refusal.
+/// Checks what `doctor` says about a sound answer, about each change of one value in it, and about
+/// a refusal.
 #[track_caller]
 fn assert_findings(shop: &ApiShop<'_>, path: &str, sound: &Value, changes: &[(&str, Value, &str)]) {
     shop.store.wait_applied();

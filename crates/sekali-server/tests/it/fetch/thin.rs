@@ -10,7 +10,8 @@ on_each_store! {
     a_thin_event_writes_what_a_full_one_would;
 }
 
-/// Returns the settings of a source that keeps customers, and records each `customer.updated` in the ledger.
+/// Returns the settings of a source that keeps customers, and records each `customer.updated` in
+/// the ledger.
 pub(super) fn customers() -> String {
     let upsert = upsert(
         "['customer.created', 'customer.updated']",

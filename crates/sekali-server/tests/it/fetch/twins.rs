@@ -12,7 +12,8 @@ on_each_store! {
     twins_that_come_together_run_once;
 }
 
-/// Returns the thin event `thin_N` and the full one `full_N`. Only the retrieved event names its twin.
+/// Returns the thin event `thin_N` and the full one `full_N`.
+/// Only the retrieved event names its twin.
 fn twins(shop: &ApiShop<'_>, number: usize) -> [Value; 2] {
     let (thin_id, full_id) = (format!("thin_{number}"), format!("full_{number}"));
     set_name(shop, "Ada");

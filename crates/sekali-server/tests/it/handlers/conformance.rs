@@ -1,4 +1,5 @@
-//! One list of cases for every library, database layer and database. `libraries/conformance` has the application.
+//! One list of cases for every library, database layer and database.
+//! `libraries/conformance` has the application.
 
 use std::collections::HashSet;
 
@@ -36,7 +37,8 @@ macro_rules! stacks {
     };
 }
 
-// A driver sends the same statements to MariaDB and to MySQL, so one stack of each language is enough there.
+// A driver sends the same statements to MariaDB and to MySQL, so one stack of each language is
+// enough there.
 stacks! {
     django: Python "django" on_sqlite on_postgres on_mariadb on_mysql;
     sqlalchemy_in_flask: Python "sqlalchemy" on_sqlite on_postgres on_mariadb on_mysql_in_the_whole_matrix;
@@ -77,7 +79,8 @@ fn on_mysql_in_the_whole_matrix() -> TestStore {
 fn conforms(stack: Stack, database: &TestStore) {
     let nests = matches!(stack.1, "prisma" | "drizzle" | "mysql2");
     if database.kind.is_none() && matches!(stack.1, "prisma" | "drizzle") {
-        // Otherwise libsql's commit fails while this test reads the file, and the driver then keeps its lock.
+        // Otherwise libsql's commit fails while this test reads the file, and the driver then keeps
+        // its lock.
         assert_eq!(database.query("pragma journal_mode = wal"), "wal");
     }
     database.run(SCHEMA);
@@ -556,7 +559,8 @@ impl Setup<'_> {
                 // first event. Its `prepare` shows at once that the successor has arrived.
                 drop(self.app.hold("prepare", "inside-2", send_successor));
             } else {
-                // SQLite does not show who waits. The relay has begun to send the successor, though.
+                // SQLite does not show who waits.
+                // The relay has begun to send the successor, though.
                 send_successor();
                 message(&self.sekali, &format!("{point}-2"), "processing");
             }
@@ -636,7 +640,8 @@ impl Setup<'_> {
         let backup = self.sekali.folder().join("copy.db");
         self.sekali
             .edit(&format!("vacuum into '{}'", backup.display()));
-        // The events of one second are ordered by arrival, but the restored inbox counts from a lower number.
+        // The events of one second are ordered by arrival, but the restored inbox counts from a
+        // lower number.
         let by_arrival =
             config(self.app.port).replace("unsigned = true", "unsigned = true\ntie = 'arrival'");
         let restore = || {

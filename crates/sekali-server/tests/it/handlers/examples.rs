@@ -1,4 +1,5 @@
-//! Plays the READMEs of the examples with handlers. Each installs its library outside of the checkout.
+//! Plays the READMEs of the examples with handlers.
+//! Each installs its library outside of the checkout.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! An application that follows `docs/reference/app-protocol.md` in memory, with one `each` and one `latest` handler.
+//! An application that follows `docs/reference/app-protocol.md` in memory, with one `each` and one
+//! `latest` handler.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -99,7 +100,8 @@ impl Model {
         self.server.port()
     }
 
-    /// Returns a config file with one source that has these keys and tables. A message's destination comes last.
+    /// Returns a config file with one source that has these keys and tables.
+    /// A message's destination comes last.
     pub(crate) fn config(&self, route: Route, source: &str) -> String {
         config_at(self.port(), route, source)
     }

@@ -119,7 +119,8 @@ pub(crate) fn send_as_stripe(sekali: &Server, event: &Value) {
     assert!(reply.status < 300, "{}", reply.text());
 }
 
-/// Returns the events of one entity for each order of arrival. The right last one has the id `last`.
+/// Returns the events of one entity for each order of arrival.
+/// The right last one has the id `last`.
 pub(super) fn tied_stories() -> Vec<Vec<Value>> {
     let chain = [
         ("z", ("0", "1"), AT),
@@ -236,7 +237,8 @@ fn a_replay_to_new_handlers_follows_ties(store: &TestStore) {
     }
 }
 
-/// Sends five events for each of many entities, on both routes, and compares handlers and table after each step.
+/// Sends five events for each of many entities, on both routes, and compares handlers and table
+/// after each step.
 fn agrees_with_a_table(
     store: &TestStore,
     source: &str,
@@ -411,7 +413,8 @@ fn a_restore_wins_while_its_deletion_is_still_being_forwarded() {
     assert_has(&model.latest()["a"], "a-1");
 }
 
-/// The restore is placed before Sekali has recorded the deletion, as if both had arrived within a millisecond.
+/// The restore is placed before Sekali has recorded the deletion, as if both had arrived within a
+/// millisecond.
 fn a_restore_wins_if_it_is_forwarded_before_its_deletion(store: &TestStore) {
     for (entity, is_in_flight, late_updates) in [("a", true, 0), ("b", false, 0), ("c", false, 40)]
     {
@@ -460,7 +463,8 @@ fn a_restore_wins_if_it_is_forwarded_before_its_deletion(store: &TestStore) {
     }
 }
 
-/// The row only marks the deletion, so it has no tombstone. Pruning leaves the types and times that decide.
+/// The row only marks the deletion, so it has no tombstone.
+/// Pruning leaves the types and times that decide.
 #[test]
 fn a_delayed_update_does_not_undo_a_deletion() {
     for (story, last) in [
@@ -504,7 +508,8 @@ fn a_delayed_update_does_not_undo_a_deletion() {
     }
 }
 
-/// The handlers have committed `c`, but Sekali has not heard of it. Its next attempt is only a duplicate.
+/// The handlers have committed `c`, but Sekali has not heard of it.
+/// Its next attempt is only a duplicate.
 #[test]
 fn a_forward_whose_answer_was_lost_follows_a_revised_tie() {
     let (store, model) = (TestStore::sqlite(), Model::start());
@@ -595,7 +600,8 @@ fn a_replay_to_new_handlers_follows_untimed_deletions() {
     );
 }
 
-/// Plays steps on one subscription: a change as `ID BEFORE AFTER SECOND`, or else a command. Returns where `latest` ends.
+/// Plays steps on one subscription: a change as `ID BEFORE AFTER SECOND`, or else a command.
+/// Returns where `latest` ends.
 fn after_steps(model: &Model, route: Route, effects: &str, steps: &[&str]) -> String {
     let store = TestStore::sqlite();
     let sekali = store
@@ -689,7 +695,8 @@ fn ties_survive_resets_erasing_and_dead_letters() {
     );
 }
 
-/// The entity's last event is of a type that writes no row. The row's own tie is revised all the same.
+/// The entity's last event is of a type that writes no row.
+/// The row's own tie is revised all the same.
 #[test]
 fn a_row_follows_a_revised_tie_behind_an_event_that_it_does_not_take() {
     let (store, model) = (TestStore::sqlite(), Model::start());

@@ -1,4 +1,5 @@
-//! Today's libraries work on the tables of the released ones, and honour their receipts and positions.
+//! Today's libraries work on the tables of the released ones, and honour their receipts and
+//! positions.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! The round trips that a library adds to a `latest` handler. The applications are those of `bench/run counts`, whose handler is empty.
+//! The round trips that a library adds to a `latest` handler.
+//! The applications are those of `bench/run counts`, whose handler is empty.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -130,7 +131,8 @@ fn typescript_takes_six_on_mariadb() {
     takes(6, Language::Node, Kind::MARIADB);
 }
 
-/// The position shares its statement with the receipt. If it is locked, the tables are not out of reach.
+/// The position shares its statement with the receipt.
+/// If it is locked, the tables are not out of reach.
 fn a_busy_entity_fails_only_its_event(language: Language) {
     let database = TestStore::on(Kind::Postgres);
     let name = database.query("select current_database()");

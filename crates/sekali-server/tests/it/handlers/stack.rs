@@ -42,7 +42,8 @@ secret = "env:SEKALI_APP_SECRET"
 retry = { base = "100ms", cap = "300ms", max_attempts = 200 }
 "#;
 
-/// Returns Sekali's configuration for an application at a port. It ends within the destination's table.
+/// Returns Sekali's configuration for an application at a port.
+/// It ends within the destination's table.
 pub(super) fn config(port: u16) -> String {
     CONFIG.replace("http://APP/", &format!("http://127.0.0.1:{port}/"))
 }

@@ -1,5 +1,5 @@
-//! What `sekali init --app` writes works in the real framework. Each application is set up by the printed steps, which run its
-//! own test, and is then stormed behind Sekali.
+//! What `sekali init --app` writes works in the real framework. Each application is set up by the
+//! printed steps, which run its own test, and is then stormed behind Sekali.
 
 use std::fs::File;
 use std::process::Command;
@@ -19,15 +19,16 @@ const PROJECTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/handlers/p
 /// Valid for every preset that is tested here.
 const PROVIDER_SECRET: &str = "whsec_ZmFrZS1mb3ItdGVzdHM=";
 
-/// Keeps Next.js and Prisma from downloading or reporting anything. Generating a client needs no engine.
+/// Keeps Next.js and Prisma from downloading or reporting anything.
+/// Generating a client needs no engine.
 const OFFLINE: [(&str, &str); 3] = [
     ("NEXT_TELEMETRY_DISABLED", "1"),
     ("CHECKPOINT_DISABLE", "1"),
     ("PRISMA_SCHEMA_ENGINE_BINARY", "/bin/true"),
 ];
 
-/// How the tools of the steps are called here, where nothing is installed into the project. Prisma's migrations would
-/// download an engine.
+/// How the tools of the steps are called here, where nothing is installed into the project.
+/// Prisma's migrations would download an engine.
 const TOOLS: [(&str, &str); 4] = [
     ("npx prisma migrate dev", "true"),
     ("npx ", "node_modules/.bin/"),
@@ -47,14 +48,16 @@ const DJANGO_TABLES: [(&str, &str); 5] = [
     ("payments", "shop_payment"),
 ];
 
-/// A provider's scenarios, each with the row that `check` must return after it. The first one is the fullest.
+/// A provider's scenarios, each with the row that `check` must return after it.
+/// The first one is the fullest.
 struct Provider {
     name: &'static str,
     schema: &'static str,
     reset: &'static str,
     check: &'static str,
     scenarios: &'static [(&'static str, &'static str)],
-    /// Scenarios that must change nothing. A storm needs a change, so they run together with the first of the others.
+    /// Scenarios that must change nothing.
+    /// A storm needs a change, so they run together with the first of the others.
     unrelated: &'static [&'static str],
 }
 
@@ -159,7 +162,8 @@ impl Framework {
         }
     }
 
-    /// Creates the tables that the steps cannot create here. Returns the database's URL as the framework spells it.
+    /// Creates the tables that the steps cannot create here.
+    /// Returns the database's URL as the framework spells it.
     fn prepare(self, database: &TestStore, schema: &str) -> String {
         match self {
             Self::Fastapi => return database.url.replace("postgres:", "postgresql+psycopg:"),
@@ -378,8 +382,8 @@ impl Setup {
     }
 }
 
-/// Returns the commands among the steps that follow the secret, up to the application's start. Only the
-/// libraries for Go and Rails are installed, which needs no download.
+/// Returns the commands among the steps that follow the secret, up to the application's start.
+/// Only the libraries for Go and Rails are installed, which needs no download.
 fn commands_of(steps: &str) -> String {
     let (steps, _) = steps.split_once("# start your application").unwrap();
     let commands = steps

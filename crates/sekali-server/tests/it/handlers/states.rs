@@ -1,4 +1,5 @@
-//! With `follow_states`, a `latest` handler of the library for Python ends at the best payment attempt of an order.
+//! With `follow_states`, a `latest` handler of the library for Python ends at the best payment
+//! attempt of an order.
 
 use ring::digest::{SHA512, digest};
 use serde_json::json;
@@ -51,7 +52,8 @@ impl Provider {
         PythonShop::with_config(store, HANDLERS, |port| self.config(port, keys))
     }
 
-    /// Sends a step such as `a paid 3`: the attempt, its state and its second. The event's id starts with `ORDER-a:`.
+    /// Sends a step such as `a paid 3`: the attempt, its state and its second.
+    /// The event's id starts with `ORDER-a:`.
     fn send(self, sekali: &Server, order: &str, step: &str) {
         let [attempt, state, second] = step.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{step}")

@@ -168,7 +168,8 @@ fn no_handler_runs_into_the_next_reset() {
     assert!(counts.lines().all(|count| count == "0"), "{counts}");
 }
 
-/// Once a message has failed, mends the handler and adds 10,000 delivered messages to Sekali's store.
+/// Once a message has failed, mends the handler and adds 10,000 delivered messages to Sekali's
+/// store.
 const BURY_THE_FAILURE: &str = r#"
 import os, sqlite3, sys, time
 store, flag = sqlite3.connect(sys.argv[1], timeout=30), sys.argv[2]

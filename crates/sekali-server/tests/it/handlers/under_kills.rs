@@ -1,4 +1,5 @@
-//! Shuffled events with duplicates, while the application, Sekali and the database are killed in turn.
+//! Shuffled events with duplicates, while the application, Sekali and the database are killed in
+//! turn.
 //!
 //! `SEKALI_HANDLER_EVENTS` sets the number of events.
 

@@ -1,4 +1,5 @@
-//! `import.handlers`: imports reach the `latest` handlers, and those wait for the first import after the first webhook.
+//! `import.handlers`: imports reach the `latest` handlers, and those wait for the first import
+//! after the first webhook.
 
 use std::ops::Deref;
 
@@ -70,7 +71,8 @@ impl<'s> Mirrored<'s> {
         }
     }
 
-    /// Lists the entities that the application was called for, sorted. That of an imported object ends with `!`.
+    /// Lists the entities that the application was called for, sorted.
+    /// That of an imported object ends with `!`.
     fn calls(&self) -> String {
         let call = |head: Value| {
             let mark = if head["action"] == "import" { "!" } else { "" };

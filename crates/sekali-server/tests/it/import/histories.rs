@@ -142,7 +142,8 @@ impl<'s> History<'s> {
         self.paid_elsewhere += 1;
     }
 
-    /// Returns the entries that the ledger lacks. Fails if it has one twice, or if the handlers have run for others.
+    /// Returns the entries that the ledger lacks.
+    /// Fails if it has one twice, or if the handlers have run for others.
     fn missing(&self, types: &[&str]) -> BTreeSet<String> {
         settle(&self.shop);
         let ledger = self.shop.store.query("select kind, id from ledger");

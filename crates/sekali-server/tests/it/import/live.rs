@@ -1,4 +1,5 @@
-//! An import beside a real application, while the account changes, webhooks get lost, the API fails, and Sekali is killed.
+//! An import beside a real application, while the account changes, webhooks get lost, the API
+//! fails, and Sekali is killed.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::channel;

@@ -17,7 +17,8 @@ on_each_store! {
     the_whole_object_is_compared_without_its_volatile_fields;
 }
 
-/// Runs `init`, and returns the config file without its schedules, and the statements that create the tables.
+/// Runs `init`, and returns the config file without its schedules, and the statements that create
+/// the tables.
 fn init(store: &TestStore, flags: &str) -> (String, String) {
     let project = Start::new("");
     run(
@@ -39,7 +40,8 @@ fn init(store: &TestStore, flags: &str) -> (String, String) {
     )
 }
 
-/// Prepares a receiver with a mirror of Stripe. `flags` follow `--mirror`, and `more` continues the config file.
+/// Prepares a receiver with a mirror of Stripe.
+/// `flags` follow `--mirror`, and `more` continues the config file.
 pub(super) fn prepare(store: &TestStore, stripe: &Stripe, flags: &str, more: &str) -> Start {
     let (config, schema) = init(store, &format!("--preset stripe --mirror {flags}"));
     let config = stripe
@@ -139,7 +141,8 @@ fn init_and_an_import_give_a_full_mirror_that_webhooks_keep_current(store: &Test
     shop.deliver(&of_connected);
     assert_eq!(shop.count("stripe_products"), 1);
 
-    // A deleted object loses its row, also if its webhook is lost. An older event does not bring it back.
+    // A deleted object loses its row, also if its webhook is lost.
+    // An older event does not bring it back.
     let older = shop
         .stripe
         .change("customer.updated", "cus_2", &json!({}), 600);

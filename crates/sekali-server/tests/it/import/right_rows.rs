@@ -33,7 +33,8 @@ fn fill(store: &TestStore) {
     );
 }
 
-/// Adds a row to `touched` for each row that a statement writes in these tables, even if no value changes.
+/// Adds a row to `touched` for each row that a statement writes in these tables, even if no value
+/// changes.
 fn watch(store: &TestStore, tables: &[&str]) {
     const TOUCH: &str = "insert into touched values (1)";
     store.run("create table touched (one integer)");
@@ -68,7 +69,8 @@ fn deliver_old(shop: &StripeShop<'_>, event_type: &str, id: &str, fields: &Value
     shop.deliver(&old_event(shop, event_type, id, fields));
 }
 
-/// Imports with `--yes` and some flags. Expects no difference, this many recorded objects, and that a second run has nothing to do.
+/// Imports with `--yes` and some flags.
+/// Expects no difference, this many recorded objects, and that a second run has nothing to do.
 #[track_caller]
 fn record(shop: &StripeShop<'_>, flags: &str, objects: usize) {
     let counts = |yes: &str| {

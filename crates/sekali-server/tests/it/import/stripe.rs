@@ -108,7 +108,8 @@ impl Stripe {
         )
     }
 
-    /// Makes a config file that `init` has written call this stand-in, and receive at the path to which [`send`] posts.
+    /// Makes a config file that `init` has written call this stand-in, and receive at the path to
+    /// which [`send`] posts.
     pub(crate) fn redirect(&self, config: &str) -> String {
         let api = format!(
             "[source.api]\n url = '{}'\nca_file = 'ca.pem'\n\

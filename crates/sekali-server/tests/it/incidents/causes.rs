@@ -1,4 +1,5 @@
-//! Each way in which an application can fail is staged. `status`, an alert, `destinations test` and `doctor` name it.
+//! Each way in which an application can fail is staged.
+//! `status`, an alert, `destinations test` and `doctor` name it.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -136,7 +137,8 @@ fn application() -> impl Fn(&str) -> String {
     }
 }
 
-/// Runs a command that calls the route `hang` with an event that does not hang, and so gets more time.
+/// Runs a command that calls the route `hang` with an event that does not hang, and so gets more
+/// time.
 fn succeeds_patiently(server: &Server, arguments: &[&str]) -> String {
     let config = patient(&server.start.read("sekali.toml"));
     std::fs::write(server.folder().join("patient.toml"), config).unwrap();

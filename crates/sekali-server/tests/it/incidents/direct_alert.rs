@@ -42,7 +42,8 @@ fn accepted(chat: &Application) -> Vec<String> {
     accepted.map(|request| kind(&request["body"])).collect()
 }
 
-/// Waits for something while the inbox refuses writes. The node's own probe does not notice this fault, so a sender has to keep trying.
+/// Waits for something while the inbox refuses writes.
+/// The node's own probe does not notice this fault, so a sender has to keep trying.
 fn while_refused(server: &Server, what: &str, is_true: impl Fn() -> bool) {
     eventually(what, || {
         let reply = hook("e-1", order("o-1", 1, "paid")).send(server);
@@ -103,7 +104,8 @@ fn a_chat_that_fails_is_tried_again_and_each_outage_is_reported() {
         accepted(&chat) == [RAISED, RESOLVED]
     });
 
-    // The pause between two stored alerts of one condition must not hold back the end of this outage.
+    // The pause between two stored alerts of one condition must not hold back the end of this
+    // outage.
     store.run(&break_writes(store.kind, "webhook_inbox"));
     while_refused(&server, "the next outage is reported", || {
         accepted(&chat).len() == 3

@@ -1,4 +1,5 @@
-//! All faults at once: idle connections, unfinished heads, slow filters, a full disk and a broker that is down.
+//! All faults at once: idle connections, unfinished heads, slow filters, a full disk and a broker
+//! that is down.
 
 use std::time::{Duration, Instant};
 

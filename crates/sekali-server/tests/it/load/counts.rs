@@ -1,5 +1,5 @@
-//! The statements of an event, by the name of their transaction. Polls, heartbeats and other background
-//! work have other names, and are not counted.
+//! The statements of an event, by the name of their transaction.
+//! Polls, heartbeats and other background work have other names, and are not counted.
 //!
 //! If a change has to raise a number, update bench/RESULTS.md with `bench/run counts` too.
 
@@ -256,7 +256,8 @@ impl Counted {
         })
     }
 
-    /// Returns the transactions that began during `work`. None may have run for each event of a batch.
+    /// Returns the transactions that began during `work`.
+    /// None may have run for each event of a batch.
     fn record(&self, work: impl Fn()) -> Vec<NamedTransaction> {
         self.proxy.take_transcript();
         work();

@@ -1,4 +1,5 @@
-//! A busy source, a slow source, a failing source and an old snapshot run together. None slows the others much.
+//! A busy source, a slow source, a failing source and an old snapshot run together.
+//! None slows the others much.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! An idle node skips its checks and its history, and still notices whatever begins or ends a problem.
+//! An idle node skips its checks and its history, and still notices whatever begins or ends a
+//! problem.
 
 use std::thread::sleep;
 
@@ -100,7 +101,8 @@ fn a_problem_that_comes_with_time_alone_is_not_slept_through_on_postgres() {
     });
 }
 
-/// What other processes write, each with the table that it is deleted from again. `NOW` is the present time.
+/// What other processes write, each with the table that it is deleted from again.
+/// `NOW` is the present time.
 const WRITES: [(&str, &str); 8] = [
     (
         "webhook_nodes",

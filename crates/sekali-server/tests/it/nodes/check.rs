@@ -31,13 +31,15 @@ const POSITIONS: &str = "select o.entity_id from orders o \
 const CLOCKS: &str =
     "select max(received_at) - min(received_at) from webhook_inbox where event_id like ";
 
-/// The writes that one fault may roll back. This is a full transaction, which is over 5 % of a test's few events.
+/// The writes that one fault may roll back.
+/// This is a full transaction, which is over 5 % of a test's few events.
 ///
-/// Under this load a transaction is far from full. That leaves room for those of other workers, and for the up to 32 numbers
-/// that PostgreSQL passes over when it crashes.
+/// Under this load a transaction is far from full. That leaves room for those of other workers, and
+/// for the up to 32 numbers that PostgreSQL passes over when it crashes.
 const A_FAULT: usize = 64;
 
-/// Checks that every event of a round was applied exactly once, and that little work was rolled back so far.
+/// Checks that every event of a round was applied exactly once, and that little work was rolled
+/// back so far.
 pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
     let database = &fleet.database;
     let lines = |sql: &str| database.lines(sql);

@@ -146,7 +146,8 @@ impl Fleet {
     }
 }
 
-/// Returns the `[lock]` section. Its keys are indented, or `Start` would replace them as the store's.
+/// Returns the `[lock]` section. Its keys are indented, or `Start` would replace them as the
+/// store's.
 fn lock(url: &str) -> String {
     format!("\n[lock]\n  url = \"{url}\"\n")
 }

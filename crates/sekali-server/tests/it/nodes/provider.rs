@@ -1,4 +1,5 @@
-//! A simulated provider. It sends signed events to any node, duplicates some, and retries until each succeeds.
+//! A simulated provider. It sends signed events to any node, duplicates some, and retries until
+//! each succeeds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -58,7 +59,8 @@ impl Provider {
         }
     }
 
-    /// Sends everything from several connections, and returns once all of it was answered with success.
+    /// Sends everything from several connections, and returns once all of it was answered with
+    /// success.
     pub(super) fn send_all(&self, addresses: &Addresses) {
         std::thread::scope(|scope| {
             for _ in 0..SENDERS {

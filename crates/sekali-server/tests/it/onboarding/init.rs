@@ -1,4 +1,5 @@
-//! `init` for tables that exist: the provider's columns follow its events, and the shop's own keep their values.
+//! `init` for tables that exist: the provider's columns follow its events, and the shop's own keep
+//! their values.
 
 use serde_json::{Value, json};
 

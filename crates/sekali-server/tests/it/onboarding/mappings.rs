@@ -6,7 +6,8 @@ use super::init::init;
 use super::send;
 use crate::support::{Start, TestStore, assert_has};
 
-/// Runs `init` on a table `TABLE (…)`, sends events, and returns its rows and what `init` printed. The first event is the sample.
+/// Runs `init` on a table `TABLE (…)`, sends events, and returns its rows and what `init` printed.
+/// The first event is the sample.
 fn rows(source: &str, arguments: &str, table: &str, events: &[&str]) -> (String, String) {
     let store = TestStore::sqlite();
     let name = table.split(' ').next().unwrap();

@@ -12,7 +12,8 @@ on_each_store! {
     a_variant_beyond_shopifys_first_hundred_keeps_its_row;
 }
 
-/// Runs statements in which `ID` is a generated key, names are in double quotes, and text is compared exactly.
+/// Runs statements in which `ID` is a generated key, names are in double quotes, and text is
+/// compared exactly.
 fn create(store: &TestStore, sql: &str) {
     let (id, quote, text) = match store.kind {
         None => ("integer primary key", "\"", "text"),
@@ -30,7 +31,8 @@ fn create(store: &TestStore, sql: &str) {
     );
 }
 
-/// Runs `init` for the first table, and `init --add` for the others. Returns the file and what they printed.
+/// Runs `init` for the first table, and `init --add` for the others.
+/// Returns the file and what they printed.
 fn init(store: &TestStore, preset: &str, tables: &[&str]) -> (String, String) {
     let start = Start::new("");
     let mut printed = start.succeeds(&[

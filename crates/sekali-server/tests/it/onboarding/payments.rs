@@ -97,7 +97,8 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             printed.contains("a refunded payment stays paid"),
             !has_refunds
         );
-        // PayMongo's released scenarios have only the refund's own event, which does not report the payment.
+        // PayMongo's released scenarios have only the refund's own event, which does not report the
+        // payment.
         let has_refunds = has_refunds && preset.name != "paymongo";
         let after_refund = if has_refunds {
             &states.refunded

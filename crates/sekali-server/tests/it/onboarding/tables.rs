@@ -1,4 +1,5 @@
-//! `check` finds tables that cannot take an effect, and the statement that it prints removes the cause.
+//! `check` finds tables that cannot take an effect, and the statement that it prints removes the
+//! cause.
 
 use super::with_preset;
 use crate::support::{

@@ -40,7 +40,8 @@ columns = {{ state = '/state', attempt = '/attempt', receipt = {{ from = '/recei
     )
 }
 
-/// Sends the event of a step such as `a paid 3`: the attempt, its state and its second. Only a payment has a receipt.
+/// Sends the event of a step such as `a paid 3`: the attempt, its state and its second.
+/// Only a payment has a receipt.
 fn send(server: &Server, source: &str, order: &str, step: &str) {
     let [attempt, state, second] = step.split(' ').collect::<Vec<_>>()[..] else {
         panic!("{step}")

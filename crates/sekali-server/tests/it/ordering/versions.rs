@@ -14,7 +14,8 @@ fn send(server: &Server, id: &str, body: String) -> String {
     said
 }
 
-/// Sends two literal versions of one entity. Returns the second event's status and the order's state.
+/// Sends two literal versions of one entity.
+/// Returns the second event's status and the order's state.
 fn pair(first: &str, second: &str) -> (String, String) {
     let server = Server::start(ORDERS);
     for (id, version) in [("first", first), ("second", second)] {

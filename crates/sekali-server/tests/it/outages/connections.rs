@@ -52,7 +52,8 @@ fn take_one(harness: &Harness, kind: Kind) -> Option<TcpStream> {
             stream.write_all(&start).unwrap();
             becomes_ready(&mut stream)
         }
-        // The server sends a greeting and waits for a login. An error has 255 in place of the protocol version.
+        // The server sends a greeting and waits for a login.
+        // An error has 255 in place of the protocol version.
         Kind::MySql(_) => {
             let mut greeting = [0; 5];
             stream.read_exact(&mut greeting).is_ok() && greeting[4] != 0xff

@@ -1,7 +1,7 @@
 //! A small disk that holds only one database's data, so that a test can fill it.
 //!
-//! The disk is a tmpfs. If mounting is not allowed, a trigger raises the disk-full error instead. The database server's
-//! own reaction is then not tested.
+//! The disk is a tmpfs. If mounting is not allowed, a trigger raises the disk-full error instead.
+//! The database server's own reaction is then not tested.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -13,8 +13,8 @@ use crate::support::{Connection, Database, Kind, Server, Start, counted, eventua
 pub(super) const USER: &str = "receiver";
 /// How many deliveries are sent at once.
 const AT_ONCE: usize = 6;
-/// The body size for filling a disk, close to the most that MariaDB stores inline. A longer body that does not fit
-/// crashes MariaDB.
+/// The body size for filling a disk, close to the most that MariaDB stores inline.
+/// A longer body that does not fit crashes MariaDB.
 pub(super) const LARGE: usize = 6400;
 /// An outage must not turn events into dead letters.
 const NO_DEAD_LETTER: &str =
@@ -125,7 +125,8 @@ impl Harness {
         self.take_some();
     }
 
-    /// Resends the unacknowledged events, as a sender does, until all are applied and the node is ready.
+    /// Resends the unacknowledged events, as a sender does, until all are applied and the node is
+    /// ready.
     fn resend_open(&self) {
         eventually("everything is acknowledged", || {
             let sent = self.sent.lock().unwrap().clone();
@@ -221,7 +222,8 @@ impl Harness {
         })
     }
 
-    /// Sends an event. A fault lasts until the answer has come, so a node that waited for it would hang.
+    /// Sends an event. A fault lasts until the answer has come, so a node that waited for it would
+    /// hang.
     fn send(&self, id: &str) -> u16 {
         let body = order(id, 1, &self.status_of(id));
         let reply = hook(id, body).send(&self.server);

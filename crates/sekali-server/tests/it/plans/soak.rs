@@ -38,7 +38,8 @@ fn mariadb_reads_no_more_rows_in_a_full_inbox() {
             .collect();
         println!("{mode}: rows an event, by round: {rounds:?}");
         let (early, late) = (rounds[1], rounds[7]);
-        // The size of a claim depends on the machine. Reading finished rows would add a thousand each round.
+        // The size of a claim depends on the machine.
+        // Reading finished rows would add a thousand each round.
         assert!(late < 2 * early + 20, "{mode}: {rounds:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Plays each preset's cases from `fixtures/providers`, on a new database and on one that 0.1.0 wrote.
+//! Plays each preset's cases from `fixtures/providers`, on a new database and on one that 0.1.0
+//! wrote.
 
 use std::fs;
 
@@ -128,7 +129,8 @@ const KEEP_ALL: &str = "[retention]\npayloads = 'forever'\naudit = 'forever'\nke
 #[test]
 fn every_preset_with_rules_has_a_recording() {
     record();
-    // The release has no `paystack` or `mercado-pago`, and its files have no revision 3. Pipedrive's only rule has a test above.
+    // The release has no `paystack` or `mercado-pago`, and its files have no revision 3.
+    // Pipedrive's only rule has a test above.
     let lacks = |fixture: &Fixture| {
         let rules = &fixture.preset().rules().rules;
         !["paystack", "mercado-pago", "pipedrive"].contains(&fixture.name)

@@ -1,4 +1,5 @@
-//! Reads the files in `fixtures/providers`, and plays their events. Their README describes the format.
+//! Reads the files in `fixtures/providers`, and plays their events.
+//! Their README describes the format.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,11 +1,13 @@
-//! What `init` writes passes a strict check, for every preset. The files are joined, since each check creates a database.
+//! What `init` writes passes a strict check, for every preset.
+//! The files are joined, since each check creates a database.
 
 use sekali_verify::Preset;
 
 use super::secret;
 use crate::support::{MIRROR_TABLE, Start};
 
-/// Runs `init` for each preset. Returns the folder, in which the secrets are set, and each file from its source on.
+/// Runs `init` for each preset. Returns the folder, in which the secrets are set, and each file
+/// from its source on.
 fn written(options: impl Fn(&Preset) -> String) -> (Start, Vec<String>) {
     let mut start = Start::new("").env("SEKALI_APP_SECRET", "fake-secret-of-the-application");
     let mut sources = Vec::new();

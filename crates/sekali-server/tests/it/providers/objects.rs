@@ -1,4 +1,5 @@
-//! Each main object of the most used providers, sent into a table with all its fields, by the effects that `init` writes.
+//! Each main object of the most used providers, sent into a table with all its fields, by the
+//! effects that `init` writes.
 
 use rusqlite::Connection;
 use sekali_verify::{FieldKind, PayloadObject, Payloads};

@@ -1,4 +1,5 @@
-//! Distinct events that look alike are both stored, and a signed event that does not fit the mapping is not refused.
+//! Distinct events that look alike are both stored, and a signed event that does not fit the
+//! mapping is not refused.
 
 use sekali_verify::CannotSign;
 

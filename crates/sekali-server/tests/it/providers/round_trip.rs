@@ -1,4 +1,5 @@
-//! `send --preset` against `serve` with the same preset, for every provider that a receiver's secret can sign for.
+//! `send --preset` against `serve` with the same preset, for every provider that a receiver's
+//! secret can sign for.
 
 use sekali_verify::Preset;
 

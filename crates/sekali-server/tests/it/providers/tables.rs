@@ -70,7 +70,8 @@ const TABLES: &[(&str, &str)] = &[
     ("zoom", "meetings"),
 ];
 
-/// Bodies for providers whose vector is a ping, has no time, or is signed with a key that the tests lack.
+/// Bodies for providers whose vector is a ping, has no time, or is signed with a key that the tests
+/// lack.
 const BODIES: &[(&str, &str)] = &[
     (
         "braintree",
@@ -112,7 +113,8 @@ const WITHOUT_JSON: [&str; 9] = [
     "twilio",
 ];
 
-/// Providers whose vector cannot become a row: a push without a project, a session without a target, an XML feed.
+/// Providers whose vector cannot become a row: a push without a project, a session without a
+/// target, an XML feed.
 const WITHOUT_ROW: [&str; 3] = ["gitlab", "okta", "websub"];
 
 fn table_of(name: &str) -> String {
@@ -220,8 +222,8 @@ fn a_table_of_every_provider_is_kept_current_by_what_init_writes() {
 #[test]
 fn the_types_of_a_provider_fit_its_entities() {
     let named = |preset: &&Preset| !preset.things.changed.is_empty();
-    // Square's vectors are only test notifications, and Braintree's are about another entity. Vectors have the types of
-    // revision 1, which lack the action for Linear and Sentry.
+    // Square's vectors are only test notifications, and Braintree's are about another entity.
+    // Vectors have the types of revision 1, which lack the action for Linear and Sentry.
     for preset in Preset::all()
         .filter(named)
         .filter(|preset| !["square", "braintree", "linear", "sentry"].contains(&preset.name))

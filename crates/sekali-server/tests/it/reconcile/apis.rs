@@ -1,6 +1,8 @@
-//! Each provider's API, after its documentation and libraries. Do not adapt these to a preset: they are its check.
+//! Each provider's API, after its documentation and libraries.
+//! Do not adapt these to a preset: they are its check.
 //!
-//! They are stricter than the providers in one way. A time filter is required, so that a misspelled one fails.
+//! They are stricter than the providers in one way.
+//! A time filter is required, so that a misspelled one fails.
 
 use std::ops::RangeInclusive;
 

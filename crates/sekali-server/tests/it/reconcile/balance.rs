@@ -1,4 +1,5 @@
-//! A balance ends right although Stripe loses, doubles and lags, a node is killed during a run, and the key expires.
+//! A balance ends right although Stripe loses, doubles and lags, a node is killed during a run, and
+//! the key expires.
 
 use std::sync::mpsc::channel;
 

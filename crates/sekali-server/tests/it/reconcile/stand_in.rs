@@ -108,7 +108,8 @@ impl Account {
         list
     }
 
-    /// Returns the length of a page. Refuses a request for more than the provider's documented maximum.
+    /// Returns the length of a page. Refuses a request for more than the provider's documented
+    /// maximum.
     pub(super) fn page_len(&self, asked: Option<&str>, max: usize) -> ApiResult<usize> {
         match asked.unwrap_or("10").parse::<usize>() {
             Ok(len) if (1..=max).contains(&len) => Ok(len.min(self.max_page_len)),
@@ -329,7 +330,8 @@ impl StandIn {
         self.account().fault = Box::new(fault);
     }
 
-    /// Returns the table of the source `shop`. Its keys are dotted, because `Start` removes lines that start with `url`.
+    /// Returns the table of the source `shop`.
+    /// Its keys are dotted, because `Start` removes lines that start with `url`.
     pub(crate) fn source(&self, more: &str) -> String {
         let settings = self.provider.settings.join("\n");
         let url = self.url();

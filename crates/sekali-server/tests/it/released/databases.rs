@@ -120,7 +120,8 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
         .replace(":8001", &format!(":{}", mailer.port()))
         .replace(":8002", &format!(":{}", handlers.port()));
 
-    // It starts although `notes` lacks a column, because the effect once fitted. Workers would postpone the events.
+    // It starts although `notes` lacks a column, because the effect once fitted.
+    // Workers would postpone the events.
     let mut idle = receiver(store, &format!("{config}\n[worker]\ncount = 0")).serve();
     assert_eq!(state(&idle, "held"), ["received", "effect_failed"]);
     assert_eq!(state(&idle, "waiting"), ["received", "waiting_for_row"]);
@@ -180,7 +181,8 @@ fn a_restore_warns_of_the_next_migration_and_a_new_database_has_none() {
     assert_has(&start.refusal(), "from schema 19 to ");
 }
 
-/// Returns a release's configuration with other forms of keys, so that only the stored events know theirs.
+/// Returns a release's configuration with other forms of keys, so that only the stored events know
+/// theirs.
 fn config(release: &str, application: &Application) -> String {
     released(release, "databases/sekali.toml")
         .replace("key = \"scoped\"", "key = \"event_id\"")
@@ -214,7 +216,8 @@ pub(crate) fn load(release: &str, store: &TestStore) {
     store.run(&released(release, &format!("databases/{name}.sql")));
 }
 
-/// Checks that the release's ids and positions still count, and that each of its four orders is applied once.
+/// Checks that the release's ids and positions still count, and that each of its four orders is
+/// applied once.
 fn assert_orders_continue(store: &TestStore, server: &Server) {
     assert_eq!(
         hook("e1", order("o-1", 2, "paid")).send(server).says(),

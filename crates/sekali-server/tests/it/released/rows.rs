@@ -1,4 +1,5 @@
-//! New events find their place among those that a release applied for the source `shop`, at the seconds 1 and 5.
+//! New events find their place among those that a release applied for the source `shop`, at the
+//! seconds 1 and 5.
 
 use serde_json::{Value, json};
 

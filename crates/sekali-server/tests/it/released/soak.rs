@@ -1,4 +1,5 @@
-//! A released node beside a new one, on one database. `./soak released` runs these tests with each release since 0.1.1.
+//! A released node beside a new one, on one database.
+//! `./soak released` runs these tests with each release since 0.1.1.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -264,7 +265,8 @@ fn an_old_node_sends_the_exact_bytes_that_a_node_with_compression_received() {
     }
 }
 
-/// The old node's file does not name the handlers. It leaves their messages alone, and a replay sends what it applied.
+/// The old node's file does not name the handlers.
+/// It leaves their messages alone, and a replay sends what it applied.
 #[test]
 #[ignore = "needs a released binary: ./soak runs it"]
 fn handlers_catch_up_on_what_an_old_node_applied() {

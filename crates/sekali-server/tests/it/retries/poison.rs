@@ -22,7 +22,8 @@ fn without_workers() -> String {
     format!("{}\n[worker]\ncount = 0\n", orders_with(RETRY))
 }
 
-/// Starts the workers. Checks that `poison` becomes a dead letter and the others succeed at their first attempt.
+/// Starts the workers. Checks that `poison` becomes a dead letter and the others succeed at their
+/// first attempt.
 fn assert_only_poison_fails(server: &mut Server, further_effect: &str) {
     server.reconfigure(&format!("{}\n{further_effect}", orders_with(RETRY)));
     server.restart();

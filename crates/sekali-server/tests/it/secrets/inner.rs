@@ -1,4 +1,5 @@
-//! `admin.private` reaches into the document that `map.inner` reads, and into the elements of a batch.
+//! `admin.private` reaches into the document that `map.inner` reads, and into the elements of a
+//! batch.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

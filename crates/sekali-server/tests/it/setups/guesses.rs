@@ -1,4 +1,5 @@
-//! `init` marks what it guesses, asks at a terminal, and tries its file without touching the database.
+//! `init` marks what it guesses, asks at a terminal, and tries its file without touching the
+//! database.
 
 use super::Setup;
 use crate::support::{self, TestStore, assert_has, on_each_store};

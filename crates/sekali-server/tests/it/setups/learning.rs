@@ -40,7 +40,8 @@ fn event(number: usize, is_renewed: bool) -> String {
     format!("{event}\n")
 }
 
-/// Fills the tables and the sample. The old handler has missed the renewals of the first two subscriptions.
+/// Fills the tables and the sample.
+/// The old handler has missed the renewals of the first two subscriptions.
 fn with_rows(store: &TestStore, rows: usize) -> Setup<'_> {
     let setup = Setup::new(store, TABLES);
     let row = |number: usize| {
@@ -154,7 +155,8 @@ fn with_few_rows_every_learned_column_is_a_question() {
     assert!(!marks(&setup).contains("chairs"));
 }
 
-/// Runs `init` on subscriptions whose rows are these SQL expressions of `n`. Returns what it prints, and then the config file.
+/// Runs `init` on subscriptions whose rows are these SQL expressions of `n`.
+/// Returns what it prints, and then the config file.
 fn init_with(tables: &str, user: &str, row: &str) -> String {
     let store = TestStore::sqlite();
     let setup = Setup::new(&store, tables);
@@ -199,7 +201,8 @@ fn a_lookup_is_learned_without_an_index_and_never_against_the_rows() {
         "create unique index users_billing_sekali on users (billing);",
     );
 
-    // The first has the right name, but other values. The second agrees, but cannot tell two users apart.
+    // The first has the right name, but other values.
+    // The second agrees, but cannot tell two users apart.
     for (column, value) in [
         ("stripe_customer_id text unique", "'cus_other' || n"),
         ("price text", "'price_' || (n % 2)"),

@@ -1,4 +1,5 @@
-//! Right configurations pass, and each ordinary mistake in one is named by `check --strict=all` or by `test`.
+//! Right configurations pass, and each ordinary mistake in one is named by `check --strict=all` or
+//! by `test`.
 
 use super::{Setup, for_each};
 use crate::support::TestStore;
@@ -68,7 +69,8 @@ pub(super) const STATES: &str = "
     states.keep_after_payment = true
     states.failed = ['expire']";
 
-/// A part of a right configuration, what a user writes in its place, and what Sekali must then print.
+/// A part of a right configuration, what a user writes in its place, and what Sekali must then
+/// print.
 type Mistake = [&'static str; 3];
 
 const SUBSCRIPTIONS: &str = "table = 'subscriptions'";

@@ -1,4 +1,5 @@
-//! Without rows, each column is written, or clearly the application's, or a question with likely answers.
+//! Without rows, each column is written, or clearly the application's, or a question with likely
+//! answers.
 
 use super::guesses::at_terminal;
 use super::{Setup, for_each};

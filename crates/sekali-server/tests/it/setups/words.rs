@@ -18,7 +18,8 @@ const CHECKOUTS: &str = "--preset stripe --environment any --table teams --objec
 /// Some rows: the provider's state, the column's value in SQL, and the number of such rows.
 type Rows<'r> = &'r [(&'r str, &'r str, usize)];
 
-/// Builds an event for a subscription, or for a checkout if the state is written as `status:payment_status`.
+/// Builds an event for a subscription, or for a checkout if the state is written as
+/// `status:payment_status`.
 fn event(number: usize, state: &str) -> String {
     let id = format!("id_{number}");
     let (event_type, object) = match state.split_once(':') {
@@ -63,7 +64,8 @@ fn row_after(setup: &Setup<'_>, state: &str) -> Value {
     setup.test("--json 1.json").expect(0, &[]).json()["rows"]["teams"][0].clone()
 }
 
-/// Checks that a column has a mark, that these lines follow it, and that no event writes the column.
+/// Checks that a column has a mark, that these lines follow it, and that no event writes the
+/// column.
 #[track_caller]
 fn assert_left_to_the_user(setup: &Setup<'_>, column: &str, lines: &[&str]) {
     let file = setup.folder.read("sekali.toml");
@@ -77,7 +79,8 @@ fn assert_left_to_the_user(setup: &Setup<'_>, column: &str, lines: &[&str]) {
 
 #[test]
 fn a_column_with_the_providers_words_is_a_copy_although_rows_disagree() {
-    // The old handler has ignored `past_due`, and has missed every cancellation that the sample shows.
+    // The old handler has ignored `past_due`, and has missed every cancellation that the sample
+    // shows.
     for (active, trialing, canceled) in [
         ("'active'", "'trialing'", "canceled"),
         ("'ACTIVE'", "'TRIALING'", "CANCELED"),

@@ -10,7 +10,8 @@ fn answer(server: &Server, id: &str, timestamp: impl ToString) -> String {
     hook.send(server).says()
 }
 
-/// Time passes while a request travels, so two of these keep a distance. `sekali-verify` tests the exact edges.
+/// Time passes while a request travels, so two of these keep a distance.
+/// `sekali-verify` tests the exact edges.
 #[test]
 fn the_tolerance_applies_to_past_and_future() {
     let server = Server::start(ORDERS);

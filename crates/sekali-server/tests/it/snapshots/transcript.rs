@@ -9,7 +9,8 @@ pub(super) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/s
 /// "fake-secret-for-these-checks", in a form that every preset takes.
 const SECRET: &str = "whsec_ZmFrZS1zZWNyZXQtZm9yLXRoZXNlLWNoZWNrcw==";
 
-/// What differs between runs, and what a snapshot has in its place. The cases have their own times in January 2026, which stay.
+/// What differs between runs, and what a snapshot has in its place.
+/// The cases have their own times in January 2026, which stay.
 const MASKS: &[(&str, &str)] = &[
     (r"20\d\d-\d\d-\d\dT[\d:.]+Z", "[time]"),
     (r"\b\d{13}\b", "[time in ms]"),
@@ -42,7 +43,8 @@ pub(super) struct Transcript<'s> {
 }
 
 impl<'s> Transcript<'s> {
-    /// Copies the files of a case into a new folder. In its `sekali.toml`, `CLOSED_PORT` becomes a port without a listener.
+    /// Copies the files of a case into a new folder.
+    /// In its `sekali.toml`, `CLOSED_PORT` becomes a port without a listener.
     pub(super) fn of(case: &'static str, store: &'s TestStore) -> Self {
         let read = |name: &str| std::fs::read_to_string(format!("{FOLDER}/cases/{case}/{name}"));
         let config = read("sekali.toml")
@@ -126,7 +128,8 @@ impl<'s> Transcript<'s> {
         self.text += "\n";
     }
 
-    /// Starts a server, records the warnings of its start, and stops it after `act`, whose result is recorded too.
+    /// Starts a server, records the warnings of its start, and stops it after `act`, whose result
+    /// is recorded too.
     pub(super) fn serve(&mut self, act: impl FnOnce(&Server) -> String) {
         let mut server = self.start.take().unwrap().serve();
         self.text += "$ sekali serve\n";

@@ -42,7 +42,8 @@ pub(crate) const RESEARCH: &str = include_str!(concat!(
     "/../../examples/research-sync/sekali.toml"
 ));
 
-/// The tables of both sources; `order_writes` has a row for each time that an order was really written.
+/// The tables of both sources; `order_writes` has a row for each time that an order was really
+/// written.
 pub(crate) const SCHEMA: &str = concat!(
     include_str!(concat!(
         env!("CARGO_MANIFEST_DIR"),

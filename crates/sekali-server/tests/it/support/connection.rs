@@ -150,7 +150,8 @@ impl Reply {
             .to_owned()
     }
 
-    /// Returns the status, the outcome and the reason in one line, which is what most tests are about.
+    /// Returns the status, the outcome and the reason in one line, which is what most tests are
+    /// about.
     pub(crate) fn says(&self) -> String {
         let json = self.json();
         let mut line = self.status.to_string();

@@ -1,7 +1,7 @@
 //! A source of orders on a networked database, whose effects would show a second run of an event.
 //!
-//! `order_writes` has a row for each write of an order, in sequence. `runs` records how often each event was applied
-//! and by which database user, even if the event was out of order.
+//! `order_writes` has a row for each write of an order, in sequence. `runs` records how often each
+//! event was applied and by which database user, even if the event was out of order.
 
 use super::{Database, Kind};
 
@@ -126,13 +126,14 @@ pub(crate) fn with_short_claims(config: &str) -> String {
 
 /// Counts the rolled-back writes of orders by the gaps in their sequence numbers.
 ///
-/// Each write uses one number, because a trigger inserts the rows one by one. A cluster counts in larger steps.
+/// Each write uses one number, because a trigger inserts the rows one by one.
+/// A cluster counts in larger steps.
 pub(crate) fn rolled_back_writes(database: &Database) -> i64 {
     database.count("select coalesce(max(id), 0) - count(*) from order_writes")
 }
 
-/// Returns the statements that make the user's tables; the write of an event `held…` can be held up, and that of
-/// `slow700-…` takes 700 ms.
+/// Returns the statements that make the user's tables; the write of an event `held…` can be held
+/// up, and that of `slow700-…` takes 700 ms.
 pub(crate) fn tables(kind: Kind) -> String {
     let tables = match kind {
         Kind::Postgres => POSTGRES,

@@ -1,7 +1,7 @@
 //! A database server that one test has to itself, and may stop, fill and lock.
 //!
-//! The server is durable, because tests kill it. A test's own statements run as the administrator, so limits on the
-//! nodes' users do not affect them.
+//! The server is durable, because tests kill it. A test's own statements run as the administrator,
+//! so limits on the nodes' users do not affect them.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -84,8 +84,8 @@ impl Database {
         database
     }
 
-    /// Like [`Self::start`], but takes over the server of a finished test if there is one. The test may crash the
-    /// server, but must leave its settings as they were.
+    /// Like [`Self::start`], but takes over the server of a finished test if there is one.
+    /// The test may crash the server, but must leave its settings as they were.
     pub(crate) fn borrow(kind: Kind, users: &[&str]) -> Self {
         let spare = SPARE
             .lock()
@@ -317,7 +317,8 @@ impl Database {
     /// Crashes the server, so that its next start has to recover.
     pub(crate) fn crash(&mut self) {
         let (folder, _) = match std::mem::replace(&mut self.server, Running::Between) {
-            // Immediate shutdown. A kill would leave backend processes behind, which block the next start.
+            // Immediate shutdown. A kill would leave backend processes behind, which block the next
+            // start.
             Running::Postgres(server) => server.stop("QUIT"),
             Running::MySql(server) => server.kill(),
             Running::Cluster(_) | Running::Down(_) | Running::Between => {
@@ -410,7 +411,8 @@ impl Database {
                  perform pg_advisory_lock_shared({LOCK}); \
                  perform pg_advisory_unlock_shared({LOCK});"
             ),
-            // A second lock identifies the waiting user, since the process list shows a trigger's definer instead.
+            // A second lock identifies the waiting user, since the process list shows a trigger's
+            // definer instead.
             Kind::MySql(_) => format!(
                 "do get_lock(substring_index(user(), '@', 1), 0); do get_lock('{LOCK}', 600); \
                  do release_lock('{LOCK}'); do release_lock(substring_index(user(), '@', 1));"

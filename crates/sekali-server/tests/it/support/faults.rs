@@ -1,4 +1,5 @@
-//! Makes the writes to a table fail in a way that is retried. The table still fits its effects, so no event is held.
+//! Makes the writes to a table fail in a way that is retried.
+//! The table still fits its effects, so no event is held.
 
 use super::Kind;
 

@@ -1,5 +1,5 @@
-//! Runs programs with the project's libraries. Node and Python get the frameworks of `scripts/lint`,
-//! and Go, PHP and Ruby those of Debian.
+//! Runs programs with the project's libraries.
+//! Node and Python get the frameworks of `scripts/lint`, and Go, PHP and Ruby those of Debian.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -49,8 +49,8 @@ impl Language {
             .env("RUBYLIB", format!("{ROOT}/libraries/ruby/lib"))
             .env("DATABASE_URL", database_url)
             .env("DATABASE_DSN", pdo_dsn(database_url))
-            // Nothing here verifies a certificate. PyMySQL would still parse those of the system for each connection,
-            // and Node at each start.
+            // Nothing here verifies a certificate. PyMySQL would still parse those of the system
+            // for each connection, and Node at each start.
             .env("SSL_CERT_FILE", "/dev/null")
             .env_remove("NODE_EXTRA_CA_CERTS");
         command
@@ -103,7 +103,8 @@ pub(crate) fn link_go_drivers(folder: &Path) {
     }
 }
 
-/// Fails with the name of a package unless Rails, its server and its database drivers are installed.
+/// Fails with the name of a package unless Rails, its server and its database drivers are
+/// installed.
 pub(crate) fn require_rails() {
     static CHECKED: Once = Once::new();
     const PACKAGES: [&str; 6] = [

@@ -31,7 +31,8 @@ impl Server {
         })
     }
 
-    /// Starts a server with a config file; its ports, its database and its tables need not be mentioned.
+    /// Starts a server with a config file; its ports, its database and its tables need not be
+    /// mentioned.
     pub(crate) fn start(config: &str) -> Self {
         Start::new(config).serve()
     }
@@ -90,7 +91,8 @@ impl Server {
         eventually(&format!("{line}is {value}"), || self.metric(line) == value);
     }
 
-    /// Waits until the log has a text, and returns all of it. The server writes it in the background.
+    /// Waits until the log has a text, and returns all of it.
+    /// The server writes it in the background.
     pub(crate) fn wait_for_log(&self, text: &str) -> String {
         eventually(&format!("the log has {text}"), || self.log().contains(text));
         self.log()
@@ -117,8 +119,8 @@ impl Server {
 
     /// Waits until `holds` accepts the rows of a query that yields one column of text.
     ///
-    /// All tries share a connection, because a new one parses the whole schema. It is closed afterwards, since tests also check
-    /// what happens to a database that nothing has open.
+    /// All tries share a connection, because a new one parses the whole schema. It is closed
+    /// afterwards, since tests also check what happens to a database that nothing has open.
     pub(crate) fn wait_for_column(
         &self,
         what: &str,

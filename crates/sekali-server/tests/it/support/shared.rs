@@ -1,4 +1,5 @@
-//! A database on a server that all tests share. It is quick to make, but a test may not stop its server.
+//! A database on a server that all tests share.
+//! It is quick to make, but a test may not stop its server.
 
 use std::process::Command;
 
@@ -37,7 +38,8 @@ impl TestStore {
         }
     }
 
-    /// Returns a file that has Sekali's tables already, for a test that starts hundreds of commands.
+    /// Returns a file that has Sekali's tables already, for a test that starts hundreds of
+    /// commands.
     pub(crate) fn migrated_sqlite() -> Self {
         let store = Self::sqlite();
         copy_migrated_sqlite(store.url.trim_start_matches("sqlite:").as_ref());
@@ -70,7 +72,8 @@ impl TestStore {
         start.file("schema.sql", schema)
     }
 
-    /// Starts a proxy in front of the shared server that records statements, and returns it with this database's URL behind it.
+    /// Starts a proxy in front of the shared server that records statements, and returns it with
+    /// this database's URL behind it.
     pub(crate) fn recorded(&self) -> (Proxy, String) {
         let (port, protocol) = match self.kind.unwrap() {
             Kind::Postgres => (postgres::server().port(), Protocol::Postgres),
@@ -127,8 +130,8 @@ impl TestStore {
         kind.wait_until_blocked(|sql| self.query(sql) != "0");
     }
 
-    /// Reads and single changes of rows share a connection. Any other statement ends it, since it may change what a
-    /// new session starts with.
+    /// Reads and single changes of rows share a connection.
+    /// Any other statement ends it, since it may change what a new session starts with.
     fn query_server(&self, client_of: fn(&str) -> Command, sql: &str) -> String {
         let is_read = sql.starts_with("select ") || sql.starts_with(READ_ONLY);
         let verb = sql.split(' ').next().unwrap_or_default();

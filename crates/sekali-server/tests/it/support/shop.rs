@@ -1,10 +1,12 @@
-//! A running receiver together with its database. Fixtures for one subject add their provider or application to it.
+//! A running receiver together with its database.
+//! Fixtures for one subject add their provider or application to it.
 
 use serde_json::Value;
 
 use super::{Server, Start, TestStore, assert_has, eventually};
 
-/// A running receiver. Its commands are given as one line, and run beside it on the same config file.
+/// A running receiver. Its commands are given as one line, and run beside it on the same config
+/// file.
 pub(crate) struct Shop<'s> {
     pub(crate) store: &'s TestStore,
     pub(crate) server: Server,
@@ -69,7 +71,8 @@ impl<'s> Shop<'s> {
         eventually(part, || self.prints("status").contains(part));
     }
 
-    /// Replaces a text in the config file. The next command reads the change, and the server does after a reload.
+    /// Replaces a text in the config file.
+    /// The next command reads the change, and the server does after a reload.
     #[track_caller]
     pub(crate) fn edit_config(&self, old: &str, new: &str) {
         let config = self.server.start.read("sekali.toml");

@@ -24,7 +24,8 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// Creates a folder with the setup statements and a config file, to which it adds free ports and a database.
+    /// Creates a folder with the setup statements and a config file, to which it adds free ports
+    /// and a database.
     pub(crate) fn new(config: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let cache = folder.path().display().to_string();
@@ -85,7 +86,8 @@ impl Start {
         self
     }
 
-    /// Makes the binary report problems four times as soon. On a busy machine, it may then also report false ones.
+    /// Makes the binary report problems four times as soon.
+    /// On a busy machine, it may then also report false ones.
     pub(crate) fn with_short_timings(self) -> Self {
         self.env("SEKALI_TEST_SPEED", "4")
     }
@@ -119,7 +121,8 @@ impl Start {
         self
     }
 
-    /// Deletes the marks that `init` has written into a file, as a user does who agrees with its guesses.
+    /// Deletes the marks that `init` has written into a file, as a user does who agrees with its
+    /// guesses.
     pub(crate) fn confirm_guesses(&self, name: &str) {
         let text = self.read(name);
         let kept = text
@@ -193,7 +196,8 @@ const PATIENT_LIMITS: [(&str, &str, &str); 5] = [
     ("worker", "filter_timeout", "2m"),
 ];
 
-/// Puts ports, database and [`PATIENT_LIMITS`] into the tables of a config file, or appends the tables.
+/// Puts ports, database and [`PATIENT_LIMITS`] into the tables of a config file, or appends the
+/// tables.
 pub(super) fn complete(config: &str) -> String {
     let is_replaced = |line: &str| {
         ["listen = ", "url = ", "setup = "]
@@ -218,7 +222,8 @@ pub(super) fn complete(config: &str) -> String {
     with_patient_limits(config)
 }
 
-/// Adds those of [`PATIENT_LIMITS`] that a config file does not set. An inline table stays as it is.
+/// Adds those of [`PATIENT_LIMITS`] that a config file does not set.
+/// An inline table stays as it is.
 pub(crate) fn with_patient_limits(mut config: String) -> String {
     let written: toml::Table = config.parse().unwrap_or_default();
     let has = |table: &str, key: &str| {

@@ -8,7 +8,8 @@
 //! | `rule` | code that is the same on every database | MariaDB and MySQL |
 //! | `as_on_mariadb` | statements that are the same on MariaDB and MySQL | MySQL |
 
-/// Generates a test for each function on each store. The function gets a [`TestStore`](super::TestStore).
+/// Generates a test for each function on each store.
+/// The function gets a [`TestStore`](super::TestStore).
 ///
 /// An attribute before a name is for the test on SQLite, such as `#[ignore = "needs Python"]`.
 macro_rules! on_each_store {
@@ -31,7 +32,8 @@ macro_rules! on_each_store {
 }
 pub(crate) use on_each_store;
 
-/// Generates a test for each function on each database server. The function gets a [`Kind`](super::Kind).
+/// Generates a test for each function on each database server.
+/// The function gets a [`Kind`](super::Kind).
 macro_rules! on_each_server {
     ($($name:ident $(: $about:ident)?;)*) => {
         $(mod $name {

@@ -1,6 +1,8 @@
-//! Plays the guides that take a running Django application live. Payments arrive before, during and after the switch.
+//! Plays the guides that take a running Django application live.
+//! Payments arrive before, during and after the switch.
 //!
-//! The test is the provider and the reverse proxy. It also does what a guide asks for in prose, such as a deploy.
+//! The test is the provider and the reverse proxy.
+//! It also does what a guide asks for in prose, such as a deploy.
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -104,7 +106,8 @@ impl Business {
         fs::write(self.page.folder.path().join("sekali.toml"), config).unwrap();
     }
 
-    /// Deletes the questions of `init`, and so accepts its proposals. The guide must have named each of them.
+    /// Deletes the questions of `init`, and so accepts its proposals.
+    /// The guide must have named each of them.
     fn accept_proposals(&self, expected: &[&str]) {
         self.edit_config(|config| {
             let (questions, rest): (Vec<_>, Vec<_>) = config
@@ -164,8 +167,9 @@ pub(crate) fn redirect_to(url: &str) -> String {
     format!("sed -i \"/^.source.api.$/a url = '{url}'\\nca_file = 'ca.pem'\" sekali.toml")
 }
 
-/// 300 accounts, of which every third has cancelled, and one without a subscription. The old view has missed the end of `sub_3`, and let the end of
-/// an older subscription cancel the plan of `cus_7`.
+/// 300 accounts, of which every third has cancelled, and one without a subscription. The old view
+/// has missed the end of `sub_3`, and let the end of an older subscription cancel the plan of
+/// `cus_7`.
 const STRIPE_ROWS: &str = "
 insert into billing_account (id, email, stripe_customer_id, plan, subscription_id, credits)
 select n, n || '@example.com', 'cus_' || n, case when pays then 'pro' else 'free' end, case when pays then 'sub_' || n end, 0
@@ -237,7 +241,8 @@ fn the_guide_takes_a_stripe_business_live() {
                 0,
             ));
 
-            // Stripe retries an update on which the old view failed, before it handled the cancellation.
+            // Stripe retries an update on which the old view failed, before it handled the
+            // cancellation.
             let mut outdated =
                 stripe.change("customer.subscription.updated", "sub_6", &json!({}), 7200);
             outdated["data"]["object"]["status"] = json!("active");
@@ -256,7 +261,8 @@ fn the_guide_takes_a_stripe_business_live() {
     assert_eq!(emails.matches("You got 100 credits.").count(), 2);
 }
 
-/// The old view has missed the payment of `order-3`. The others that wait are paid around the switch.
+/// The old view has missed the payment of `order-3`.
+/// The others that wait are paid around the switch.
 const MIDTRANS_ROWS: &str = "
 insert into shop_product values (1, 100);
 insert into shop_order (product_id, total, order_id, transaction_status, paid_at, created_at) values
@@ -300,7 +306,8 @@ fn the_guide_takes_a_midtrans_shop_live() {
         ("MIDTRANS_SERVER_KEY", ORDERS_SECRET),
         ("MIDTRANS_WEBHOOK_SECRET", ORDERS_SECRET),
     ]);
-    // Only a file can name the stand-in, so the first command gets no key, and maps the columns by their names.
+    // Only a file can name the stand-in, so the first command gets no key, and maps the columns by
+    // their names.
     let redirect = redirect_to(&format!("https://localhost:{}", api.port));
     business.page.places.extend([
         (INIT, format!("env -u MIDTRANS_SERVER_KEY {INIT}")),

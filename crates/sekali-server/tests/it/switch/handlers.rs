@@ -1,4 +1,5 @@
-//! Moves each example handler by the guide's steps, behind nginx, while a provider sends and retries.
+//! Moves each example handler by the guide's steps, behind nginx, while a provider sends and
+//! retries.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! Synchronous sources on two nodes: concurrent duplicates, shared answers, and a node that dies during a request.
+//! Synchronous sources on two nodes: concurrent duplicates, shared answers, and a node that dies
+//! during a request.
 
 use sekali_testkit::redis::Redis;
 

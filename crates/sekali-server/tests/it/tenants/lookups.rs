@@ -40,7 +40,8 @@ fn with_query(start: Start, query: &str) -> Start {
 }
 
 fn a_failing_query_asks_for_a_retry_and_shows_only_its_code(store: &TestStore) {
-    // While a shop has `active = 2`, the query fails. The messages of SQLite and PostgreSQL quote its secret.
+    // While a shop has `active = 2`, the query fails.
+    // The messages of SQLite and PostgreSQL quote its secret.
     let quoting = pick(
         store,
         [
@@ -245,7 +246,8 @@ fn requests_that_wait_for_the_query_leave_memory_for_the_others() {
     };
     assert_eq!(pay(&shop.server, "a", "o0"), ACCEPTED);
 
-    // The forged requests come one after another, and none is read. Together they are more than the whole budget.
+    // The forged requests come one after another, and none is read.
+    // Together they are more than the whole budget.
     let mut waiting = Vec::new();
     for number in 1..=20 {
         let forged = large("nobody", "o1");

@@ -101,7 +101,8 @@ fn several_refused_tenants_are_a_problem_until_one_succeeds_on_any_node_on_postg
     let other_node = store.receiver(&config(""), "").serve();
     assert_eq!(pay(&shop.server, "d", "o1"), ACCEPTED);
 
-    // The application begins to encrypt its column. A tenant that succeeded before that proves nothing.
+    // The application begins to encrypt its column.
+    // A tenant that succeeded before that proves nothing.
     store.run("update shops set secret = md5(secret)");
     for node in [&shop.server, &other_node] {
         assert_eq!(pay(node, "refresh", "o1"), WRONG);

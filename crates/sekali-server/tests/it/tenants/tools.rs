@@ -130,7 +130,8 @@ fn a_kept_request_is_verified_and_admitted_with_its_tenant_s_secrets() {
             assert_has(&shop.fails(command), "returns no row for this tenant");
         }
 
-        // The shop's row is committed after its first event. The other request has the signature of another shop.
+        // The shop's row is committed after its first event.
+        // The other request has the signature of another shop.
         store.run(&sign_up(&["late"]));
         assert_has(&shop.fails("verify --rejected 1"), "signature_wrong");
         assert_has(&shop.fails("refusals admit 1"), "signature_wrong");

@@ -10,7 +10,8 @@ on_each_store! {
     floats_are_compared_with_all_their_digits;
 }
 
-/// Returns a configuration whose statements run in the order of arrival, with the parameters `:id` and `:p`.
+/// Returns a configuration whose statements run in the order of arrival, with the parameters `:id`
+/// and `:p`.
 fn unordered(statement: &str, kind: &str) -> String {
     format!(
         "{SOURCE}[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = [\"{statement}\"]\n\

@@ -1,4 +1,5 @@
-//! The files and options of `test`, its reports, and the scenarios and variables that other commands share.
+//! The files and options of `test`, its reports, and the scenarios and variables that other
+//! commands share.
 
 use super::{Bench, Ended, SOURCE, events};
 use crate::support::{ORDERS, Start, TestStore, assert_has};

@@ -1,4 +1,5 @@
-//! Configurations that are right: the examples, what `init` writes, and those whose keys and times are generated.
+//! Configurations that are right: the examples, what `init` writes, and those whose keys and times
+//! are generated.
 
 use super::{Bench, Ended, SOURCE, events};
 use crate::support::{Kind, Start, TestStore, assert_has, on_each_store};

@@ -72,7 +72,8 @@ fn the_printed_replay_pays_the_ignored_live_events_and_no_others(store: &TestSto
     let stored = "select event_id from webhook_inbox where status_detail = 'live_ignored'";
     assert_eq!(shop.settled(stored), "b c");
 
-    // A replay before the correction changes nothing, and the correction alone does not end the problem.
+    // A replay before the correction changes nothing, and the correction alone does not end the
+    // problem.
     assert_has(&replay(&shop), "ignores these events again");
     change(&shop, "'test'", "'any'");
     change(&shop, "'charge.succeeded'", "'charge.*'");

@@ -34,7 +34,8 @@ const SCHEMA: &str =
     create table if not exists parcels (id varchar(20) primary key, status varchar(20));
     create table if not exists ledger (id varchar(64) not null)";
 
-/// The three ways in which a source can name its entities, which decide how the events of a row are found.
+/// The three ways in which a source can name its entities, which decide how the events of a row are
+/// found.
 const ENTITIES: [&str; 3] = [", entity_id = '/order'", ", entity_id = '/attempt'", ""];
 
 on_each_store! {
@@ -47,7 +48,8 @@ fn start<'s>(store: &'s TestStore, config: &str) -> Shop<'s> {
     shop
 }
 
-/// Sends an event whose id is its order, the number of the payment attempt and its status, as in `A1-capture`.
+/// Sends an event whose id is its order, the number of the payment attempt and its status, as in
+/// `A1-capture`.
 fn notify(shop: &Shop<'_>, id: &str) {
     let (attempt, status) = id.split_once('-').unwrap();
     let event = json!({ "id": id, "status": status, "order": attempt[..1], "attempt": attempt });
@@ -109,7 +111,8 @@ fn only_a_transition_that_the_shops_own_write_has_closed_is_reported() {
         let restock = "on.EXPIRED = [\"insert into ledger values ('restocked')\"]";
         let shop = start(&store, &(SOURCE.replace(ENTITIES[0], entity) + restock));
 
-        // A capture settles, an abandoned attempt expires, and a failure comes late, before and after the shop has shipped.
+        // A capture settles, an abandoned attempt expires, and a failure comes late, before and
+        // after the shop has shipped.
         send(&shop, "A2-capture");
         send(&shop, "A2-settlement A1-expire");
         set(&shop, "A", "SHIPPED");

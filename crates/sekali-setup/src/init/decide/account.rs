@@ -1,4 +1,5 @@
-//! Accounts for every column of a table: it is written, or clearly the application's, or a question.
+//! Accounts for every column of a table: it is written, or clearly the application's, or a
+//! question.
 
 use sekali_db::{ColumnType, TableColumn};
 
@@ -25,7 +26,8 @@ impl Matcher<'_> {
             ..RowMap::default()
         };
 
-        // Names and rows come first, so that a field which they explain is not offered for another column.
+        // Names and rows come first, so that a field which they explain is not offered for another
+        // column.
         let mut unnamed = Vec::new();
         for column in others {
             match self.check_against_rows(column, self.map_by_name(column)) {
@@ -81,7 +83,8 @@ impl Matcher<'_> {
         Ok(map)
     }
 
-    /// Returns the sign that the application creates the rows, if there is one. `unwritten` has the columns that no event fills.
+    /// Returns the sign that the application creates the rows, if there is one.
+    /// `unwritten` has the columns that no event fills.
     fn why_application_creates_rows(
         &self,
         map: &RowMap,
@@ -94,8 +97,9 @@ impl Matcher<'_> {
         let may_lack_key = key.is_nullable && !key.is_primary;
         let full_name = |column: &TableColumn| format!("{}.{}", self.name, column.name);
 
-        // A required column may just have its default in the ORM, as Django's `is_active` does. That is unlikely in a payment, whose
-        // order comes first, and in a row that can exist without the provider's id.
+        // A required column may just have its default in the ORM, as Django's `is_active` does.
+        // That is unlikely in a payment, whose order comes first, and in a row that can exist
+        // without the provider's id.
         let needs_value = |column: &&&TableColumn| {
             column.is_required_in(self.database)
                 && self
@@ -143,7 +147,8 @@ impl Matcher<'_> {
         ))
     }
 
-    /// Returns whether a column's value originates at the provider, so that the application cannot have set it first.
+    /// Returns whether a column's value originates at the provider, so that the application cannot
+    /// have set it first.
     fn is_providers(&self, mapped: &MappedColumn) -> bool {
         let object = self.object;
         let attempt = object
@@ -157,17 +162,20 @@ impl Matcher<'_> {
             || (attempt.is_none() && mapped.from == object.id_path())
     }
 
-    /// Takes the columns out of the effect whose values the application may have sent to the provider in the first place.
+    /// Takes the columns out of the effect whose values the application may have sent to the
+    /// provider in the first place.
     ///
-    /// Example: a user's `email` equals that of her customer at Stripe, because the application has created that customer. Her
-    /// login must not change when she edits her billing address. Neither may an order's total change with what was paid.
+    /// Example: a user's `email` equals that of her customer at Stripe, because the application has
+    /// created that customer. Her login must not change when she edits her billing address. Neither
+    /// may an order's total change with what was paid.
     fn leave_out_own_values(&self, map: &mut RowMap) {
         for mapped in std::mem::take(&mut map.columns) {
             let Some(column) = self.column(&mapped.column) else {
                 continue;
             };
 
-            // If the rows show that it has the provider's time, it is not the time at which the application has created the row.
+            // If the rows show that it has the provider's time, it is not the time at which the
+            // application has created the row.
             if is_time_of_creation(column) {
                 if mapped.evidence.is_some() {
                     map.columns.push(mapped);

@@ -1,5 +1,5 @@
-//! Decides for each column whether its rows identify its field, or leave a question. [`super::learn`] has counted the rows in
-//! which each field agrees.
+//! Decides for each column whether its rows identify its field, or leave a question.
+//! [`super::learn`] has counted the rows in which each field agrees.
 //!
 //! | the rows | result |
 //! | --- | --- |
@@ -77,7 +77,8 @@ impl Matcher<'_> {
         };
         let named = by_name.as_ref().ok().filter(is_checkable);
 
-        // An enum that may lack the provider's values is not written, but its question has the field of its name.
+        // An enum that may lack the provider's values is not written, but its question has the
+        // field of its name.
         let namesake = match &by_name {
             Err(Unwritten::Asked(question)) => question.answers.first(),
             _ => named,
@@ -104,7 +105,8 @@ impl Matcher<'_> {
             return copy.with_likeliest();
         }
 
-        // No field agrees. If the column is named like a time of the row itself, it has the old handler's own clock.
+        // No field agrees. If the column is named like a time of the row itself, it has the old
+        // handler's own clock.
         if is_time_of_creation(column) || is_time_of_change(column) {
             return match by_name {
                 Ok(mapped) if found.filled == 0 || mapped.from == RECEIVED_AT => Ok(mapped),
@@ -140,8 +142,8 @@ impl Matcher<'_> {
         };
         let mut ranked: Vec<&Candidate> = found.candidates.iter().filter(is_telling).collect();
 
-        // Fewer errors come first. Equals are told apart by a similar name, no conversion, a field that the preset knows, a field of
-        // the object itself, and a short path.
+        // Fewer errors come first. Equals are told apart by a similar name, no conversion, a field
+        // that the preset knows, a field of the object itself, and a short path.
         ranked.sort_by_key(|candidate| {
             let likeness = self.likeness(column, &candidate.path);
             (
@@ -165,7 +167,8 @@ impl Matcher<'_> {
         })
     }
 
-    /// Returns whether a field on the object itself has the column's name. A subscription's `plan/active` is not its `active`.
+    /// Returns whether a field on the object itself has the column's name.
+    /// A subscription's `plan/active` is not its `active`.
     fn has_exact_name(&self, column: &TableColumn, candidate: &Candidate) -> bool {
         let is_own_member = candidate
             .path
@@ -259,7 +262,8 @@ impl ColumnCheck<'_> {
         &self.ranked[..count]
     }
 
-    /// Returns `None` if the mapping gives less than half of the column's values, or no event has its field.
+    /// Returns `None` if the mapping gives less than half of the column's values, or no event has
+    /// its field.
     fn errors_of(&self, mapped: &MappedColumn) -> Option<usize> {
         let gives_mapping = |candidate: &&Candidate| {
             candidate.conversion != Conversion::UnixNumber
@@ -271,7 +275,8 @@ impl ColumnCheck<'_> {
         Some(self.found.candidates.iter().find(gives_mapping)?.errors)
     }
 
-    /// Removes the lookups that the names suggest, and that more than a tenth of the rows contradict.
+    /// Removes the lookups that the names suggest, and that more than a tenth of the rows
+    /// contradict.
     fn without_refuted_lookups(
         &self,
         by_name: Result<MappedColumn, Unwritten>,
@@ -321,14 +326,16 @@ impl ColumnCheck<'_> {
             mapped.question = None;
         }
 
-        // A constant column proves nothing. Example: the application's own `locked` is false in every row, and so is GitHub's.
+        // A constant column proves nothing.
+        // Example: the application's own `locked` is false in every row, and so is GitHub's.
         if is_constant && !matcher.is_named_after_provider(named) {
             let doubt = "has one value or none in all rows that were compared, so init cannot \
                 tell whether the provider or your application sets it";
             mapped.question.get_or_insert(Question::shared(doubt));
         }
 
-        // Example: Paddle's `details/adjusted_totals/total` equals `details/totals/total` until there is a refund.
+        // Example: Paddle's `details/adjusted_totals/total` equals `details/totals/total` until
+        // there is a refund.
         let at = &matcher.object.at;
         let is_nested = |path: &str| path.strip_prefix(at).is_some_and(|name| name.contains('/'));
         let is_twin = |candidate: &&&Candidate| {
@@ -351,7 +358,8 @@ impl ColumnCheck<'_> {
             .with_likeliest()
     }
 
-    /// Takes the best candidate, with a question unless the rows settle it. Returns `None` if it is not good enough to be written.
+    /// Takes the best candidate, with a question unless the rows settle it.
+    /// Returns `None` if it is not good enough to be written.
     fn learn(&self, named: Option<&MappedColumn>) -> Option<Result<MappedColumn, Unwritten>> {
         let best = *self.ranked.first()?;
         let rows = self.findings.usable;
@@ -442,7 +450,8 @@ fn evidence(findings: &Findings, errors: usize) -> String {
     }
 }
 
-/// Writes the jq filter that joins two members of one object. An event without the first leaves the column as it is.
+/// Writes the jq filter that joins two members of one object.
+/// An event without the first leaves the column as it is.
 fn join_filter(first: &str, second: &str) -> Option<String> {
     let (parent, first) = first.rsplit_once('/')?;
     let (_, second) = second.rsplit_once('/')?;

@@ -1,4 +1,5 @@
-//! Asks the open questions at a terminal. An answer takes the place of the mark, and an empty one keeps it.
+//! Asks the open questions at a terminal.
+//! An answer takes the place of the mark, and an empty one keeps it.
 
 use std::fmt::Write as _;
 
@@ -86,7 +87,8 @@ impl RowMap {
         Ok(())
     }
 
-    /// Asks the questions that several columns share, and returns the columns that the user decides later.
+    /// Asks the questions that several columns share, and returns the columns that the user decides
+    /// later.
     ///
     /// After a "no", each column keeps its own question.
     fn ask_shared_questions(&mut self, table: &str, ask: Ask<'_>) -> anyhow::Result<Vec<String>> {
@@ -141,7 +143,8 @@ impl RowMap {
         text + "What fills it? [decide later]"
     }
 
-    /// Returns the answers to pick from. A question without any asks whether the present mapping is right.
+    /// Returns the answers to pick from.
+    /// A question without any asks whether the present mapping is right.
     fn choices(&self, column: &str, question: &Question) -> Vec<MappedColumn> {
         if !question.answers.is_empty() {
             return question.answers.clone();

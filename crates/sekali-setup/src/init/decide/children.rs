@@ -16,7 +16,8 @@ pub(crate) struct ListMap {
     pub(crate) map: RowMap,
 }
 
-/// Maps a table to one of the object's lists. `matcher` has that table, and the object that the table `parent` holds.
+/// Maps a table to one of the object's lists.
+/// `matcher` has that table, and the object that the table `parent` holds.
 pub(crate) fn map_list(matcher: Matcher<'_>, parent: &str) -> Option<ListMap> {
     let name = matcher.name;
     let (column, reference) = matcher.table.columns.iter().find_map(|column| {
@@ -98,7 +99,8 @@ fn is_named_for(table: &str, element: &Object) -> bool {
         .any(|word| table.ends_with(&normalize(word)))
 }
 
-/// Takes the column that is unique together with the parent as the key, such as a SKU or a position.
+/// Takes the column that is unique together with the parent as the key, such as a SKU or a
+/// position.
 fn other_key(matcher: Matcher<'_>, parent: &TableColumn, map: &mut RowMap) -> Option<MappedColumn> {
     let is_unique = |column: &str| {
         matcher

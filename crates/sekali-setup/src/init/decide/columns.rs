@@ -1,7 +1,7 @@
 //! Matches a table's columns to an object's fields by their names.
 //!
-//! A column is mapped here only if the object has a field with that name and a compatible type. [`super::account`] decides what
-//! becomes of the others.
+//! A column is mapped here only if the object has a field with that name and a compatible type.
+//! [`super::account`] decides what becomes of the others.
 
 use sekali_db::{ColumnType, Database, Table, TableColumn};
 use sekali_sources::{ValuePath, check_name};
@@ -39,7 +39,8 @@ pub(crate) struct MappedColumn {
     pub(crate) lookup: Option<Lookup>,
     /// The value source of its currency, if minor units go into a column with decimals.
     pub(crate) minor_units: Option<String>,
-    /// What a required column gets in place of null. For text that is empty, as with Django's `blank=True`.
+    /// What a required column gets in place of null.
+    /// For text that is empty, as with Django's `blank=True`.
     pub(crate) if_null: Option<&'static str>,
     /// Whether a missing field means null, and not that the value is unchanged.
     pub(crate) is_occasional: bool,
@@ -101,7 +102,8 @@ pub(crate) struct RowMap {
     pub(crate) is_update: bool,
     /// What is guessed about the table as a whole.
     pub(crate) guesses: Vec<String>,
-    /// Whether the rows mirror the provider's objects, rather than being application rows that refer to them.
+    /// Whether the rows mirror the provider's objects, rather than being application rows that
+    /// refer to them.
     pub(crate) is_mirror: bool,
     pub(crate) columns: Vec<MappedColumn>,
     /// The required columns that no event fills, each with the value that a new row starts with.
@@ -200,12 +202,14 @@ pub(crate) enum MatchStrength {
 pub(crate) struct Matcher<'a> {
     pub(crate) catalogue: &'a Catalogue,
     pub(crate) database: &'a Database,
-    /// Returns whether the rows of a table may be looked up. They may not if they wait for this table's rows.
+    /// Returns whether the rows of a table may be looked up.
+    /// They may not if they wait for this table's rows.
     pub(crate) may_look_up: &'a dyn Fn(&str) -> bool,
     pub(crate) provider: &'a str,
     /// Whether the effects go into an existing file that lacks `edition = 2`.
     pub(crate) is_first_edition: bool,
-    /// Whether the table's name says that its rows are the shop's orders, and not the provider's own.
+    /// Whether the table's name says that its rows are the shop's orders, and not the provider's
+    /// own.
     pub(crate) holds_orders: bool,
     pub(crate) sample: Option<&'a SamplePayload>,
     pub(crate) object: &'a Object,
@@ -232,7 +236,8 @@ impl Matcher<'_> {
             })
     }
 
-    /// Decides about a column that no field fills. It stays unwritten for the reason `why`, unless it is for a time of the row itself.
+    /// Decides about a column that no field fills.
+    /// It stays unwritten for the reason `why`, unless it is for a time of the row itself.
     pub(crate) fn without_field(
         &self,
         column: &TableColumn,
@@ -242,7 +247,8 @@ impl Matcher<'_> {
         time_of_change(column).ok_or(if is_own_time { OWN_TIME } else { why })
     }
 
-    /// Maps a column to a field, with all that the preset knows about that field. Returns `None` if its currency is needed and unknown.
+    /// Maps a column to a field, with all that the preset knows about that field.
+    /// Returns `None` if its currency is needed and unknown.
     pub(crate) fn fill(&self, column: &TableColumn, field: &Field) -> Option<MappedColumn> {
         let mut mapped = self.plain(column, field);
         if mapped.is_minor && column.has_decimals() {
@@ -331,7 +337,8 @@ impl Matcher<'_> {
         })
     }
 
-    /// Lists a lookup for each other column of the table that a column refers to, if that is unique or holds text.
+    /// Lists a lookup for each other column of the table that a column refers to, if that is unique
+    /// or holds text.
     pub(crate) fn possible_lookups(&self, column: &TableColumn) -> Vec<Lookup> {
         let Some(reference) = self.catalogue.reference(self.table, column) else {
             return Vec::new();
@@ -349,7 +356,8 @@ impl Matcher<'_> {
         others.map(|by| Lookup::new(&reference, by)).collect()
     }
 
-    /// Maps a column that refers to another table. Returns `None` if it holds the provider's id as it is.
+    /// Maps a column that refers to another table.
+    /// Returns `None` if it holds the provider's id as it is.
     fn map_reference(&self, column: &TableColumn) -> Option<Result<MappedColumn, Unwritten>> {
         let reference = self.catalogue.reference(self.table, column)?;
 
@@ -423,7 +431,8 @@ impl Matcher<'_> {
         find(&name)
     }
 
-    /// Maps a JSON column `data` to the whole object, unless the object has a field of that name or the rows hold something else.
+    /// Maps a JSON column `data` to the whole object, unless the object has a field of that name or
+    /// the rows hold something else.
     pub(crate) fn whole_object(&self, column: &TableColumn) -> Option<MappedColumn> {
         let object = self.object;
         let members = object
@@ -472,7 +481,8 @@ impl Matcher<'_> {
             ));
         }
 
-        // Other times are often the provider's despite `default now()`, as a subscription's `current_period_end` is.
+        // Other times are often the provider's despite `default now()`, as a subscription's
+        // `current_period_end` is.
         let is_set_by_database = !column.default.as_deref().is_none_or(is_constant);
         let is_own_time = ["createdat", "updatedat"].contains(&&*normalize(&column.name));
         if is_set_by_database && is_own_time {
@@ -497,7 +507,8 @@ impl Matcher<'_> {
             )));
         }
 
-        // If the table has `stripe_status` or `payment_status`, a plain `status` belongs to the application.
+        // If the table has `stripe_status` or `payment_status`, a plain `status` belongs to the
+        // application.
         let has_better_column = self.table.columns.iter().any(|other| {
             self.field(other).is_some_and(|(other_strength, same)| {
                 same.path == field.path
@@ -519,8 +530,8 @@ impl Matcher<'_> {
     }
 }
 
-/// Returns whether a column's type suits a field. An integer `customer_id` cannot hold `cus_1`, so it must refer to the
-/// application's own rows.
+/// Returns whether a column's type suits a field.
+/// An integer `customer_id` cannot hold `cus_1`, so it must refer to the application's own rows.
 pub(crate) fn fits(field: &Field, column: &TableColumn) -> bool {
     match (field.kind, &column.column_type) {
         (kind, ColumnType::Enum(_)) => matches!(kind, Some(FieldKind::Text) | None),

@@ -38,7 +38,8 @@ impl Matcher<'_> {
         })
     }
 
-    /// Asks about a name that applications use for another field, as they use `url` for GitHub's `html_url`.
+    /// Asks about a name that applications use for another field, as they use `url` for GitHub's
+    /// `html_url`.
     fn other_meaning(
         &self,
         column: &TableColumn,
@@ -73,7 +74,8 @@ impl Matcher<'_> {
         Some(Question::new(doubt).offering(answers))
     }
 
-    /// Asks about a provider's id that goes into a column for the key of one of the application's rows.
+    /// Asks about a provider's id that goes into a column for the key of one of the application's
+    /// rows.
     fn own_reference(&self, column: &TableColumn, mapped: &MappedColumn) -> Option<Question> {
         let reference = self.catalogue.reference(self.table, column)?;
         let is_numbered = reference

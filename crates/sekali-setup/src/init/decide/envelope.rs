@@ -1,4 +1,5 @@
-//! Maps the columns that describe an event and not its object: the tenant, and the time of the last change.
+//! Maps the columns that describe an event and not its object: the tenant, and the time of the last
+//! change.
 
 use sekali_db::{ColumnType, TableColumn};
 use sekali_sources::check_name;
@@ -10,14 +11,16 @@ use crate::init::read::names::{normalize, words};
 pub(crate) const RECEIVED_AT: &str = "event:received_at";
 pub(crate) const TENANT: &str = "event:scope";
 
-/// Returns whether a column's name has only one of these words. `lastModified` has only `modified`, but `modified_by` has more.
+/// Returns whether a column's name has only one of these words.
+/// `lastModified` has only `modified`, but `modified_by` has more.
 fn is_named_after(column: &TableColumn, names: &[&str]) -> bool {
     let mut own = words(&column.name);
     own.retain(|word| word != "last");
     !is_flag(column) && matches!(&own[..], [only] if names.contains(&only.as_str()))
 }
 
-/// Returns whether a column is for the time at which its row was created. `order_created_at` is not.
+/// Returns whether a column is for the time at which its row was created.
+/// `order_created_at` is not.
 pub(crate) fn is_time_of_creation(column: &TableColumn) -> bool {
     is_named_after(column, &["created", "creation", "inserted", "received"])
 }
@@ -26,7 +29,8 @@ pub(crate) fn is_time_of_change(column: &TableColumn) -> bool {
     is_named_after(column, &["update", "updated", "modified", "modification"])
 }
 
-/// Maps a column such as `updated_at`. An ORM sets it whenever it saves a row, and the database does not.
+/// Maps a column such as `updated_at`.
+/// An ORM sets it whenever it saves a row, and the database does not.
 pub(crate) fn time_of_change(column: &TableColumn) -> Option<MappedColumn> {
     let holds_times = matches!(
         column.column_type,
@@ -44,7 +48,8 @@ pub(crate) fn is_writable(column: &TableColumn) -> bool {
 }
 
 impl Matcher<'_> {
-    /// Maps a column that is named after the provider's tenant, as `shop` and `shop_domain` are after `X-Shopify-Shop-Domain`.
+    /// Maps a column that is named after the provider's tenant, as `shop` and `shop_domain` are
+    /// after `X-Shopify-Shop-Domain`.
     pub(crate) fn tenant(&self, column: &TableColumn) -> Option<MappedColumn> {
         let place = self.object.tenant.as_deref()?;
         let field = place.trim_end_matches("/id").rsplit(['/', ':']).next()?;

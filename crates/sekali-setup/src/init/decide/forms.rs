@@ -1,4 +1,5 @@
-//! Carries the mapping of an object over to another form of its events, such as a refund that names its payment.
+//! Carries the mapping of an object over to another form of its events, such as a refund that names
+//! its payment.
 
 use sekali_verify::{PayloadForm, PayloadObject};
 
@@ -6,7 +7,8 @@ use super::columns::{MappedColumn, RowMap, Unwritten};
 use super::questions::Question;
 use crate::init::read::object::ENTITY_ID;
 
-/// Returns `None` if the form's events cannot name the row, or have nothing to write even after the user's translations.
+/// Returns `None` if the form's events cannot name the row, or have nothing to write even after the
+/// user's translations.
 pub(crate) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm) -> Option<RowMap> {
     let carry = |mapped: &MappedColumn| map_column(mapped, object, form);
     let lacks_required_column = map
@@ -33,9 +35,11 @@ pub(crate) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm)
     Some(own)
 }
 
-/// Asks again about each column that the user has to translate, if the form's events could write it.
+/// Asks again about each column that the user has to translate, if the form's events could write
+/// it.
 ///
-/// Without a mark in each effect, the user would translate the state in the first, and the form's events would never change it.
+/// Without a mark in each effect, the user would translate the state in the first, and the form's
+/// events would never change it.
 fn untranslated(
     map: &RowMap,
     carry: impl Fn(&MappedColumn) -> Option<MappedColumn>,

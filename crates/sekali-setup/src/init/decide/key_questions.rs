@@ -1,6 +1,7 @@
 //! Asks about a key that its name does not confirm, and corrects a key by the table's rows.
 //!
-//! A wrong key is the worst mistake that `init` can make. No event finds its row, or each one adds another.
+//! A wrong key is the worst mistake that `init` can make.
+//! No event finds its row, or each one adds another.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -27,7 +28,8 @@ impl Matcher<'_> {
 
     /// Returns whether a key's name says that it holds this field.
     ///
-    /// Example: `xendit_invoice_id` names an invoice's `id`, but not its `external_id`. `user_id` does not name a subscription's `id`.
+    /// Example: `xendit_invoice_id` names an invoice's `id`, but not its `external_id`.
+    /// `user_id` does not name a subscription's `id`.
     fn is_named_for(&self, column: &TableColumn, field: &Field) -> bool {
         let object = self.object;
         let is_alias = object.aliases.iter().any(|(alias, name)| {
@@ -55,7 +57,8 @@ impl Matcher<'_> {
         means_nothing_else && has_all_words
     }
 
-    /// Returns whether the preset says that a payment has the shop's own id of its order in this field.
+    /// Returns whether the preset says that a payment has the shop's own id of its order in this
+    /// field.
     fn is_order_id(&self, field: &Field) -> bool {
         let Some(states) = &self.object.states else {
             return false;
@@ -95,7 +98,8 @@ impl Matcher<'_> {
             .into_iter()
             .partition(|(likeness, _)| likeness.has_whole_name);
 
-        // A column named just `id` most likely holds the provider's own id, so that answer stays first.
+        // A column named just `id` most likely holds the provider's own id, so that answer stays
+        // first.
         let plain = |other: &Field| self.key_answer(column, &other.path);
         let stays_first = normalize(&column.name) == "id";
         let mut answers = Vec::new();
@@ -121,7 +125,8 @@ impl Matcher<'_> {
         asked
     }
 
-    /// Finds a column such as `razorpaySubId`, which says more clearly than a plain `id` that it has the provider's id.
+    /// Finds a column such as `razorpaySubId`, which says more clearly than a plain `id` that it
+    /// has the provider's id.
     pub(crate) fn key_by_words(&self) -> Option<&TableColumn> {
         if self.object.is_element() {
             return None;
@@ -142,9 +147,11 @@ impl Matcher<'_> {
             .find(is_named)
     }
 
-    /// Asks about the key of rows that the application creates. It must be in the row before the first event comes.
+    /// Asks about the key of rows that the application creates.
+    /// It must be in the row before the first event comes.
     ///
-    /// Example: a team has its `stripe_customer_id` from the checkout on, but gets its `stripe_subscription_id` from the first event.
+    /// Example: a team has its `stripe_customer_id` from the checkout on, but gets its
+    /// `stripe_subscription_id` from the first event.
     pub(crate) fn ask_about_own_key(&self, map: &mut RowMap) {
         let [key] = &mut map.key[..] else {
             return;
@@ -215,7 +222,8 @@ impl Matcher<'_> {
         }
     }
 
-    /// Keeps the key if the rows confirm it, and else replaces it. Returns the match that pairs rows with objects.
+    /// Keeps the key if the rows confirm it, and else replaces it.
+    /// Returns the match that pairs rows with objects.
     ///
     /// `nulls` has the number of rows that lack a value, for each column of `matches`.
     pub(crate) fn correct_key<'m>(
@@ -236,7 +244,8 @@ impl Matcher<'_> {
             return matches.iter().min_by_key(|found| !is_in_key(found));
         }
 
-        // An id beats an address, which can change. Of two ids, the one that more rows have was there before the first event.
+        // An id beats an address, which can change.
+        // Of two ids, the one that more rows have was there before the first event.
         let best = matches.iter().min_by_key(|found| {
             let is_key_by_name = is_in_key(found) && key[0].question.is_none();
             (
@@ -264,7 +273,8 @@ impl Matcher<'_> {
             };
         }
 
-        // Example: a payment's id finds an order as well as the order's id does, until the order has a second attempt.
+        // Example: a payment's id finds an order as well as the order's id does, until the order
+        // has a second attempt.
         let is_rival = |found: &&KeyMatch| {
             found.column != best.column && found.path != best.path && self.is_id(&found.path)
         };

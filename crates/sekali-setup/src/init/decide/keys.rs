@@ -77,7 +77,8 @@ impl Matcher<'_> {
         }]
     }
 
-    /// Maps a unique index of several columns. If a column has the provider's id, the index must have it, since other values can change.
+    /// Maps a unique index of several columns.
+    /// If a column has the provider's id, the index must have it, since other values can change.
     fn composite(&self, single: Option<&TableColumn>) -> Option<Vec<MappedColumn>> {
         let id = single.filter(|key| self.names_id(key).is_some());
         let (index, mut parts) = self

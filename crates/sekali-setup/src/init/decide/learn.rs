@@ -1,18 +1,23 @@
 //! Learns from a table's rows which of the provider's fields each column holds.
 //!
-//! The handler that Sekali replaces has written those rows, so a column that equals a field in every row holds that field. This
-//! module only counts. It does no I/O. [`super::agreement`] turns the counts into mappings and questions.
+//! The handler that Sekali replaces has written those rows, so a column that equals a field in
+//! every row holds that field. This module only counts. It does no I/O. [`super::agreement`] turns
+//! the counts into mappings and questions.
 //!
 //! 1. [`find_keys`] pairs rows with objects.
-//! 2. [`learn`] sets aside the rows that are [`stale`], because the old handler has missed one of their events.
-//! 3. It counts in how many of the other rows each field agrees with each column, under each [`Conversion`].
-//! 4. For a column with a few words, it also counts which of them go with which of a field's, in a [`WordTable`].
+//! 2. [`learn`] sets aside the rows that are [`stale`], because the old handler has missed one of
+//!    their events.
+//! 3. It counts in how many of the other rows each field agrees with each column, under each
+//!    [`Conversion`].
+//! 4. For a column with a few words, it also counts which of them go with which of a field's, in a
+//!    [`WordTable`].
 //!
-//! The second step is what makes the third safe. "Agrees in nearly all rows" is not enough, since a wrong field does that too:
-//! a customer's first address is her primary one in nearly all rows. Only with the stale rows gone can we demand all.
+//! The second step is what makes the third safe. "Agrees in nearly all rows" is not enough, since a
+//! wrong field does that too: a customer's first address is her primary one in nearly all rows.
+//! Only with the stale rows gone can we demand all.
 //!
-//! To add a conversion, give it a variant of [`Conversion`], a comparison and a way to be proposed in [`conversion`], and its
-//! column options in [`super::agreement`].
+//! To add a conversion, give it a variant of [`Conversion`], a comparison and a way to be proposed
+//! in [`conversion`], and its column options in [`super::agreement`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -32,7 +37,8 @@ mod stale;
 mod tests;
 mod word_table;
 
-/// With fewer usable rows, a field may agree by chance. Two fields that differ in 3 % of all objects are told apart 19 times in 20.
+/// With fewer usable rows, a field may agree by chance.
+/// Two fields that differ in 3 % of all objects are told apart 19 times in 20.
 pub(crate) const ENOUGH_ROWS: usize = 100;
 
 /// The values of one column in the rows that were paired with an object.
@@ -40,7 +46,8 @@ pub(crate) const ENOUGH_ROWS: usize = 100;
 pub(crate) struct ColumnValues {
     pub(crate) name: String,
     pub(crate) column_type: ColumnType,
-    /// Set if `cells` are not the column's own, but the provider's ids in the rows that it refers to.
+    /// Set if `cells` are not the column's own, but the provider's ids in the rows that it refers
+    /// to.
     pub(crate) lookup: Option<Lookup>,
     pub(crate) is_nullable: bool,
     /// Its default, if that is a constant.
@@ -102,21 +109,25 @@ pub(crate) struct Findings {
 impl Findings {
     /// Returns whether agreement alone can settle a column.
     ///
-    /// If more than a tenth look stale, the likelier cause is that the application edits a column. The rows that remain would hide that.
+    /// If more than a tenth look stale, the likelier cause is that the application edits a column.
+    /// The rows that remain would hide that.
     pub(crate) fn is_conclusive(&self) -> bool {
         self.usable >= ENOUGH_ROWS && self.stale * 9 <= self.usable
     }
 }
 
 impl ColumnFindings {
-    /// Returns whether a candidate makes at most half the errors of always guessing the commonest value.
+    /// Returns whether a candidate makes at most half the errors of always guessing the commonest
+    /// value.
     ///
-    /// Example: `cancel_at` is null in 180 of 200 rows. A field that is always null agrees in those 180, and explains nothing.
+    /// Example: `cancel_at` is null in 180 of 200 rows.
+    /// A field that is always null agrees in those 180, and explains nothing.
     pub(crate) fn is_explained_by(&self, candidate: &Candidate) -> bool {
         self.unusual > 0 && candidate.errors * 2 <= self.unusual
     }
 
-    /// Returns whether a candidate gives every value of the column, which has several, but not its nulls.
+    /// Returns whether a candidate gives every value of the column, which has several, but not its
+    /// nulls.
     ///
     /// Example: the old handler has stored a payment's method only if the payment succeeded.
     pub(crate) fn has_values_of(&self, candidate: &Candidate) -> bool {
@@ -209,9 +220,11 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
     findings
 }
 
-/// Counts the cells with a value that disagree, and the null cells that do. Gives up once more than half of the former disagree.
+/// Counts the cells with a value that disagree, and the null cells that do.
+/// Gives up once more than half of the former disagree.
 ///
-/// Null cells do not count towards that. A column that was added last month is null in all older rows.
+/// Null cells do not count towards that.
+/// A column that was added last month is null in all older rows.
 fn count_errors(
     cells: &[Option<&str>],
     agreements: impl Iterator<Item = bool>,

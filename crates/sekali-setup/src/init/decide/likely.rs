@@ -1,6 +1,8 @@
-//! Lists the fields that may fill a column which has no field of its name. They are the answers to its question.
+//! Lists the fields that may fill a column which has no field of its name.
+//! They are the answers to its question.
 //!
-//! There is no list of synonyms. A field is likely if its name shares words with the column's, and possible if its type fits.
+//! There is no list of synonyms. A field is likely if its name shares words with the column's, and
+//! possible if its type fits.
 
 use std::cmp::Reverse;
 
@@ -17,7 +19,8 @@ use crate::init::write::effects::jq_path;
 /// How much a field's name resembles a column's. A greater one is closer.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Likeness {
-    /// Whether the field's name ends with the column's, as `current_period_end` does with `periodEnd`.
+    /// Whether the field's name ends with the column's, as `current_period_end` does with
+    /// `periodEnd`.
     pub(crate) has_whole_name: bool,
     shared_words: usize,
     other_words: Reverse<usize>,
@@ -39,7 +42,8 @@ impl Likeness {
 }
 
 impl Matcher<'_> {
-    /// Returns the words for the provider and for the object, which a column's name may add without meaning another field.
+    /// Returns the words for the provider and for the object, which a column's name may add without
+    /// meaning another field.
     pub(crate) fn context_words(&self) -> Vec<String> {
         let other_names = self
             .object
@@ -111,7 +115,8 @@ impl Matcher<'_> {
                 continue;
             }
 
-            // Two kinds of field are only offered, never written: one of unknown type, and one outside the object that matches a single word.
+            // Two kinds of field are only offered, never written: one of unknown type, and one
+            // outside the object that matches a single word.
             let is_known = object.field_at(&field.path).is_some()
                 || (is_outside && words(&column.name).len() > 1);
             if likeness.is_similar() && self.may_hold(column, &field) {
@@ -155,7 +160,8 @@ impl Matcher<'_> {
         paths.filter_map(field).collect()
     }
 
-    /// Returns whether a column of this type would sensibly hold the field. A field of unknown type may go anywhere.
+    /// Returns whether a column of this type would sensibly hold the field.
+    /// A field of unknown type may go anywhere.
     fn may_hold(&self, column: &TableColumn, field: &Field) -> bool {
         let value = self.sample.and_then(|sample| sample.value(&field.path));
         let is_unix_time = self
@@ -180,9 +186,11 @@ impl Matcher<'_> {
         }
     }
 
-    /// Asks about a column by the fields that resemble it. `map` has the columns that are mapped so far.
+    /// Asks about a column by the fields that resemble it.
+    /// `map` has the columns that are mapped so far.
     ///
-    /// The closest field is written at once if it has the column's whole name, and no other is as close.
+    /// The closest field is written at once if it has the column's whole name, and no other is as
+    /// close.
     pub(crate) fn map_by_likeness(
         &self,
         column: &TableColumn,
@@ -256,7 +264,8 @@ impl Matcher<'_> {
             return Unwritten::Asked(question.offering([whole].into_iter().chain(fitting)));
         }
 
-        // Such a column can get something that is no field: a state's word, the event's time, or the whole object.
+        // Such a column can get something that is no field: a state's word, the event's time, or
+        // the whole object.
         let may_be_derived = matches!(
             column.column_type,
             ColumnType::Json
@@ -273,7 +282,8 @@ impl Matcher<'_> {
             return Unwritten::Own("no field fits its type");
         }
 
-        // An object has few times, so three of them probably include the right one. Three of its texts or numbers are only noise.
+        // An object has few times, so three of them probably include the right one.
+        // Three of its texts or numbers are only noise.
         let is_short_list =
             holds_times(column) && !fitting.is_empty() && (!map.is_update || fitting.len() <= 3);
         if !is_short_list || self.has_unexplained_values(column) {
@@ -284,7 +294,8 @@ impl Matcher<'_> {
         )
     }
 
-    /// Lists the unused fields of a column's type, unless that is text. Those that applications are known to store come first.
+    /// Lists the unused fields of a column's type, unless that is text.
+    /// Those that applications are known to store come first.
     fn fields_of_type(&self, column: &TableColumn, map: &RowMap) -> Vec<MappedColumn> {
         let object = self.object;
         let holds_text = matches!(
@@ -328,7 +339,8 @@ impl Matcher<'_> {
         })
     }
 
-    /// Finds the event types after which a time or a flag is named, as `bounced_at` is after `email.bounced`.
+    /// Finds the event types after which a time or a flag is named, as `bounced_at` is after
+    /// `email.bounced`.
     fn event_types(&self, column: &TableColumn) -> Option<Vec<String>> {
         let object = self.object;
         if !holds_times(column) && !is_flag(column) {

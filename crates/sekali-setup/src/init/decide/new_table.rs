@@ -31,7 +31,8 @@ pub(crate) fn identifier(database: &Database, name: &str) -> String {
 pub(crate) struct NewTable(Vec<Field>);
 
 impl NewTable {
-    /// Proposes one column for the whole object if it is JSON. Otherwise proposes only the event's type and time.
+    /// Proposes one column for the whole object if it is JSON.
+    /// Otherwise proposes only the event's type and time.
     pub(crate) fn whole(object: &Object) -> Self {
         let column = |name: &str, path: &str, kind| Field {
             name: name.to_owned(),
@@ -53,7 +54,8 @@ impl NewTable {
         })
     }
 
-    /// Adds the fields that these columns would lose: all of a form, or a status that the events of another object change.
+    /// Adds the fields that these columns would lose: all of a form, or a status that the events of
+    /// another object change.
     pub(crate) fn completed(mut self, object: &Object) -> Self {
         let mut forms = object.description.iter().flat_map(|known| &known.forms);
         if !object.at.starts_with('/') {
@@ -82,7 +84,8 @@ impl NewTable {
         )
     }
 
-    /// Returns whether `table` has exactly these columns, as it does if an earlier `init` proposed it.
+    /// Returns whether `table` has exactly these columns, as it does if an earlier `init` proposed
+    /// it.
     pub(crate) fn matches(&self, table: &Table) -> bool {
         let own = std::iter::once("id").chain(self.0.iter().map(|column| &*column.name));
         own.eq(table.columns.iter().map(|column| &*column.name))

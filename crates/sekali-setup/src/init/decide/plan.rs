@@ -31,7 +31,8 @@ pub(crate) struct InitPlan {
     pub(crate) unwritten: Vec<String>,
     /// The other objects that the table may hold, each with its event types.
     pub(crate) rivals: Vec<String>,
-    /// A line about the comparison of its rows with the provider's objects. It is empty if the table is.
+    /// A line about the comparison of its rows with the provider's objects.
+    /// It is empty if the table is.
     pub(crate) rows_note: String,
     /// The statement that creates the table, if it does not exist.
     pub(crate) schema: Option<String>,
@@ -235,7 +236,8 @@ impl InitPlan {
     }
 }
 
-/// Returns whether the effects of `table` look rows up in `other`, directly or through at most `depth` tables.
+/// Returns whether the effects of `table` look rows up in `other`, directly or through at most
+/// `depth` tables.
 fn waits_for(effects: &[&EffectDefinition], table: &str, other: &str, depth: usize) -> bool {
     let mut looked_up = effects
         .iter()

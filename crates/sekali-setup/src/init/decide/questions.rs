@@ -1,4 +1,5 @@
-//! What `init` cannot know. In the file, each question is a mark, followed by its answers as lines to uncomment.
+//! What `init` cannot know. In the file, each question is a mark, followed by its answers as lines
+//! to uncomment.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,13 +15,16 @@ const MAX_ANSWERS: usize = 3;
 pub(crate) struct Question {
     /// What is open. The text follows `table.column`, and never has a value from the user's data.
     pub(crate) doubt: String,
-    /// Lines that show which of the column's words go with which of the provider's. They follow the doubt.
+    /// Lines that show which of the column's words go with which of the provider's.
+    /// They follow the doubt.
     pub(crate) word_table: Vec<String>,
     /// The ways to fill the column, the likeliest first.
     pub(crate) answers: Vec<MappedColumn>,
-    /// Whether it is asked only because no name matches. Such a column says nothing about which object the table holds.
+    /// Whether it is asked only because no name matches.
+    /// Such a column says nothing about which object the table holds.
     pub(crate) is_by_likeness: bool,
-    /// Whether it only asks for a confirmation, so that all columns with the same doubt can share one question.
+    /// Whether it only asks for a confirmation, so that all columns with the same doubt can share
+    /// one question.
     is_shared: bool,
 }
 
@@ -74,7 +78,8 @@ impl Question {
         self
     }
 
-    /// Writes the column with the first answer until the user decides. Without an answer, it stays unwritten.
+    /// Writes the column with the first answer until the user decides.
+    /// Without an answer, it stays unwritten.
     pub(crate) fn with_likeliest(self) -> Result<MappedColumn, Unwritten> {
         match self.answers.first().cloned() {
             Some(first) => Ok(MappedColumn {
@@ -136,7 +141,8 @@ impl MappedColumn {
 impl RowMap {
     /// Returns the question about all columns for which no field is likely.
     ///
-    /// They share one, because a table of users can have twenty, and the answer is nearly always that they are the application's.
+    /// They share one, because a table of users can have twenty, and the answer is nearly always
+    /// that they are the application's.
     pub(crate) fn leftover_question(&self, table: &str) -> Option<String> {
         let names: Vec<String> = self
             .unmapped

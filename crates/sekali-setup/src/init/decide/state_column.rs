@@ -1,4 +1,5 @@
-//! Finds the column for an object's state, and what fills it: a field, several fields, or the event's type.
+//! Finds the column for an object's state, and what fills it: a field, several fields, or the
+//! event's type.
 
 use sekali_db::{ColumnType, TableColumn};
 use sekali_model::pattern::matches_pattern;
@@ -12,7 +13,8 @@ use crate::init::read::object::Field;
 use crate::init::write::states;
 
 impl Matcher<'_> {
-    /// Returns the column with the most specific name. If a table has `payment_status`, a plain `status` belongs to the application.
+    /// Returns the column with the most specific name.
+    /// If a table has `payment_status`, a plain `status` belongs to the application.
     fn state_column(&self) -> Option<&TableColumn> {
         let object = self.object;
         let mut prefixes = vec![self.provider];
@@ -38,7 +40,8 @@ impl Matcher<'_> {
         })
     }
 
-    /// Maps the state's column, and keeps its value out of a column with a vaguer name. Returns `None` for any other column.
+    /// Maps the state's column, and keeps its value out of a column with a vaguer name.
+    /// Returns `None` for any other column.
     pub(crate) fn map_state(
         &self,
         column: &TableColumn,
@@ -92,7 +95,8 @@ impl Matcher<'_> {
         }
     }
 
-    /// Asks about a state's column whose default shows that the application has words of its own, or another letter case.
+    /// Asks about a state's column whose default shows that the application has words of its own,
+    /// or another letter case.
     fn own_words(&self, column: &TableColumn, mapped: &MappedColumn) -> Option<Question> {
         let object = self.object;
         let default = constant_default(column)?;
@@ -136,7 +140,8 @@ impl Matcher<'_> {
         Some(question.offering([mapped.clone()]))
     }
 
-    /// Asks about a state that is computed from the event's type or action, if the event also has a field of the column's name.
+    /// Asks about a state that is computed from the event's type or action, if the event also has a
+    /// field of the column's name.
     fn ask_if_field_has_name(
         &self,
         column: &TableColumn,
@@ -202,7 +207,8 @@ impl Matcher<'_> {
 
     /// Makes the state's column show refunds.
     ///
-    /// A table of payment attempts keeps the provider's own status if another of its columns shows refunds.
+    /// A table of payment attempts keeps the provider's own status if another of its columns shows
+    /// refunds.
     pub(crate) fn finish_state(&self, map: &mut RowMap) {
         let object = self.object;
         let known = object.states.as_ref().map_or(&[][..], |known| &known.state);
@@ -229,7 +235,8 @@ impl Matcher<'_> {
         }
     }
 
-    /// Describes the stored states that are the application's own, and that an event would overwrite.
+    /// Describes the stored states that are the application's own, and that an event would
+    /// overwrite.
     pub(crate) fn own_states(
         &self,
         mapped: &MappedColumn,

@@ -48,7 +48,8 @@ impl Catalogue {
                 continue;
             }
 
-            // Of a table in another schema, or one that the role may not see, only the name is known.
+            // Of a table in another schema, or one that the role may not see, only the name is
+            // known.
             let is_near = schema(&other).is_none() || schema(&other) == schema(name);
             let table = if is_near {
                 store.read(ReadTable::new(&other)).await.ok().flatten()

@@ -20,7 +20,8 @@ pub(crate) struct EventReader<'p> {
 /// An event of a sample.
 struct SampleEvent {
     payload: SamplePayload,
-    /// What the preset reads from it. `None` without a preset, and for a request that the preset refuses.
+    /// What the preset reads from it.
+    /// `None` without a preset, and for a request that the preset refuses.
     admitted: Option<NewEvent>,
 }
 
@@ -91,7 +92,8 @@ impl<'p> EventReader<'p> {
         }
     }
 
-    /// Returns the events of the preset's own scenario for an object. Their values are made up, so they can be shown.
+    /// Returns the events of the preset's own scenario for an object.
+    /// Their values are made up, so they can be shown.
     pub(crate) fn examples(&self, object: &Object) -> Vec<SamplePayload> {
         let scenario = self
             .preset
@@ -122,7 +124,8 @@ impl<'p> EventReader<'p> {
 }
 
 impl SampleEvent {
-    /// Returns whether it has the object's id, and a type that changes it. An object from an API has no type.
+    /// Returns whether it has the object's id, and a type that changes it.
+    /// An object from an API has no type.
     fn changes(&self, object: &Object) -> bool {
         let event_type = match &self.admitted {
             Some(event) => Some(&*event.event_type).filter(|name| *name != "unknown"),
@@ -154,7 +157,8 @@ impl SampleEvent {
         (None, time)
     }
 
-    /// `filters` are the preset's. Each result is stored under the filter's text, as a field's is under its path.
+    /// `filters` are the preset's. Each result is stored under the filter's text, as a field's is
+    /// under its path.
     fn into_values(self, object: &Object, filters: &[(&String, Filter)]) -> EventValues {
         let body = self.payload.request.body.clone();
         let mut values = self.payload.into_values();
@@ -170,7 +174,8 @@ impl SampleEvent {
             values.insert((*text).clone(), value);
         }
 
-        // An effect reads a field together with its older and newer places, so those are no candidates of their own.
+        // An effect reads a field together with its older and newer places, so those are no
+        // candidates of their own.
         for (name, former) in &object.formerly {
             if let Some(value) = values.remove(&format!("{}{former}", object.at)) {
                 values

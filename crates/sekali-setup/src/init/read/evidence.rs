@@ -1,4 +1,5 @@
-//! Reads a table's rows and the provider's objects, and pairs them for [`crate::init::decide::learn`]. It only reads, and a bounded number of each.
+//! Reads a table's rows and the provider's objects, and pairs them for
+//! [`crate::init::decide::learn`]. It only reads, and a bounded number of each.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -49,7 +50,8 @@ struct RowReader<'a> {
 }
 
 impl Evidence {
-    /// Compares rows and objects. If that is not possible, the note says why, and `init` uses only names.
+    /// Compares rows and objects. If that is not possible, the note says why, and `init` uses only
+    /// names.
     pub(crate) async fn gather(
         finder: Finder<'_>,
         config: &Config,
@@ -138,7 +140,8 @@ impl Evidence {
         Ok(())
     }
 
-    /// Corrects the key by the rows. Returns the column and the path by which rows and objects are paired.
+    /// Corrects the key by the rows. Returns the column and the path by which rows and objects are
+    /// paired.
     async fn find_key<'r>(
         &mut self,
         finder: Finder<'_>,
@@ -243,9 +246,11 @@ fn has_other_data(rows: &PairedRows<'_>, object: &Object) -> bool {
     })
 }
 
-/// Returns whether the values of a lookup tell the referred rows apart. `own` has the column that refers to them.
+/// Returns whether the values of a lookup tell the referred rows apart.
+/// `own` has the column that refers to them.
 ///
-/// Example: a subscription's price equals `users.price` in every row. But many users have that price, so it cannot find one.
+/// Example: a subscription's price equals `users.price` in every row.
+/// But many users have that price, so it cannot find one.
 fn finds_one_row(looked_up: &ColumnValues, own: &ColumnValues) -> bool {
     let mut referred = HashMap::new();
     for (value, key) in looked_up.cells.iter().zip(&own.cells) {
@@ -273,7 +278,8 @@ fn advice(finder: Finder<'_>) -> String {
     ways.join(", or ")
 }
 
-/// Returns the events or objects to compare with, or `None` if there is neither a sample of many nor a key.
+/// Returns the events or objects to compare with, or `None` if there is neither a sample of many
+/// nor a key.
 async fn objects(
     finder: Finder<'_>,
     config: &Config,
@@ -313,7 +319,8 @@ async fn objects(
     let sources = config.sources_without_secrets()?;
     let sample = config.provider(&sources, id)?.object_sample()?;
 
-    // The client records the pauses that an API asks for, which must not happen in the user's database.
+    // The client records the pauses that an API asks for, which must not happen in the user's
+    // database.
     let folder = tempfile::tempdir()?;
     let scratch = Sandbox::open(
         Database::Sqlite(folder.path().join("scratch.db")),
@@ -339,7 +346,8 @@ async fn objects(
     Ok(Some(read?.into_iter().map(as_request).collect()))
 }
 
-/// Groups events by their value at `path`. If there are too many groups, it keeps those that changed last.
+/// Groups events by their value at `path`.
+/// If there are too many groups, it keeps those that changed last.
 fn newest_histories<'e>(
     events: &'e [EventValues],
     path: &str,
@@ -391,7 +399,8 @@ impl RowReader<'_> {
         Ok(self.read(vec![column], among).await?.concat())
     }
 
-    /// Reads the rows that have one of these ids in `key`. Returns their columns, and the id of each row.
+    /// Reads the rows that have one of these ids in `key`.
+    /// Returns their columns, and the id of each row.
     async fn paired(
         &self,
         key: &TableColumn,
@@ -421,7 +430,8 @@ impl RowReader<'_> {
             .read(columns.iter().map(sampled).collect(), among)
             .await?;
 
-        // Several rows can share an id if the key also has a tenant. We cannot tell which one belongs to the object, so all are skipped.
+        // Several rows can share an id if the key also has a tenant.
+        // We cannot tell which one belongs to the object, so all are skipped.
         let mut counts: HashMap<String, usize> = ids.into_iter().map(|id| (id, 0)).collect();
         for id in rows.iter().filter_map(|row| row[0].as_ref()) {
             counts.entry(id.clone()).and_modify(|count| *count += 1);

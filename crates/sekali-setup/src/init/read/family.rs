@@ -2,7 +2,8 @@
 
 use super::names::normalize;
 
-/// Returns the pattern of a type's family, such as `user.*` for `user.created`. `object` is the name of what the table holds.
+/// Returns the pattern of a type's family, such as `user.*` for `user.created`.
+/// `object` is the name of what the table holds.
 pub(crate) fn family(event_type: &str, object: &str) -> String {
     let action = &event_type[start_of_action(event_type, object)..];
     if let Some(subject) = event_type.strip_suffix(action)
@@ -28,7 +29,8 @@ pub(crate) fn names_state(event_type: &str, object: &str) -> bool {
     !CHANGES.iter().any(|change| action.contains(change))
 }
 
-/// Finds the word after the object's name, or else the last word. Returns 0 if the type is one word.
+/// Finds the word after the object's name, or else the last word.
+/// Returns 0 if the type is one word.
 fn start_of_action(event_type: &str, object: &str) -> usize {
     let starts = word_starts(event_type);
     let follows_name =

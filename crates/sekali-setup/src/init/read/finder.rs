@@ -1,4 +1,5 @@
-//! Finds the objects that a table may hold, from its name, the preset and the sample, and notes what is guessed about them.
+//! Finds the objects that a table may hold, from its name, the preset and the sample, and notes
+//! what is guessed about them.
 
 use anyhow::{Context as _, bail};
 use sekali_db::Table;
@@ -40,7 +41,8 @@ impl Finder<'_> {
         Ok(objects)
     }
 
-    /// Returns the sample if its values may be printed, which those of a file with many real events may not.
+    /// Returns the sample if its values may be printed, which those of a file with many real events
+    /// may not.
     pub(crate) fn shown_sample(&self) -> Option<&SamplePayload> {
         self.sample.filter(|sample| sample.all.is_empty())
     }

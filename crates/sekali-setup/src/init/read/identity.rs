@@ -25,7 +25,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Reads a sample that may have been saved without its headers. It is then taken to be about `object`, and to have no known type.
+    /// Reads a sample that may have been saved without its headers.
+    /// It is then taken to be about `object`, and to have no known type.
     pub(crate) fn read(preset: &Preset, sample: &SamplePayload, object: &Object) -> Self {
         Self {
             event_type: Self::of(preset, &sample.request).event_type,
@@ -84,7 +85,8 @@ fn admit(preset: &Preset, request: &Sample, effects: &str) -> Option<NewEvent> {
     events.into_iter().next()
 }
 
-/// Makes up the headers in which the provider sends the type, the time and the tenant, if the request lacks them.
+/// Makes up the headers in which the provider sends the type, the time and the tenant, if the
+/// request lacks them.
 pub(crate) fn with_headers(preset: &Preset, request: &Sample, object: &Object) -> Sample {
     let mut event_type = object.changed.first().map_or("", String::as_str);
     if preset.rules().types_have_actions {

@@ -1,4 +1,5 @@
-//! How ORMs name tables. Django's `billing_customer`, Prisma's `Customer` and the `customers` of Rails and Laravel all hold customers.
+//! How ORMs name tables. Django's `billing_customer`, Prisma's `Customer` and the `customers` of
+//! Rails and Laravel all hold customers.
 
 use sekali_verify::singular;
 
@@ -23,7 +24,8 @@ fn snake_case(name: &str) -> String {
     snake
 }
 
-/// Splits a name or a path into its words, in the singular. It drops those that only tell a type, such as `is` and `at`.
+/// Splits a name or a path into its words, in the singular.
+/// It drops those that only tell a type, such as `is` and `at`.
 ///
 /// Example: `playback_ids/0/id` and `playbackId` both have the words `playback` and `id`.
 pub(crate) fn words(name: &str) -> Vec<String> {
@@ -38,7 +40,8 @@ pub(crate) fn words(name: &str) -> Vec<String> {
     words
 }
 
-/// Returns whether two words are equal, or one begins with the other, as `repository` does with `repo` and `ended` with `end`.
+/// Returns whether two words are equal, or one begins with the other, as `repository` does with
+/// `repo` and `ended` with `end`.
 pub(crate) fn is_same_word(one: &str, other: &str) -> bool {
     let (short, long) = if one.len() < other.len() {
         (one, other)
@@ -60,7 +63,8 @@ pub(crate) fn has_word(words: &[String], word: &str) -> bool {
     words.iter().any(|own| is_same_word(own, word))
 }
 
-/// Lists what a table may hold, the likeliest first: its name in the singular, then that name without more and more of its first words.
+/// Lists what a table may hold, the likeliest first: its name in the singular, then that name
+/// without more and more of its first words.
 pub(crate) fn things_in(table: &str) -> Vec<String> {
     let name = singular(&snake_case(table.rsplit('.').next().unwrap_or(table)));
     let starts = name.match_indices('_').map(|(at, _)| at + 1);

@@ -1,4 +1,5 @@
-//! The provider object that a table stores: its fields and its event types, taken from a preset, a sample, or both.
+//! The provider object that a table stores: its fields and its event types, taken from a preset, a
+//! sample, or both.
 
 use std::collections::BTreeMap;
 
@@ -106,7 +107,8 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    /// Lists the preset's objects that a table with this name may hold, the likeliest first. If the preset describes none, the one object has no fields.
+    /// Lists the preset's objects that a table with this name may hold, the likeliest first.
+    /// If the preset describes none, the one object has no fields.
     pub(crate) fn candidates(preset: &Preset, table: &str) -> Vec<Self> {
         let objects = preset.payloads().objects;
         let names = things_in(table);
@@ -203,7 +205,8 @@ impl Object {
         }
     }
 
-    /// Finds the joined entity id that has the field `id` in it, such as a message's id with its recipient.
+    /// Finds the joined entity id that has the field `id` in it, such as a message's id with its
+    /// recipient.
     fn entity_template(&self, preset: &Preset) -> Option<String> {
         let id_path = &self.field(&self.id)?.path;
         let placeholder = format!("{{{id_path}}}");
@@ -232,7 +235,8 @@ impl Object {
         None
     }
 
-    /// Returns what a key's value source reads. For the entity id, that is its field or how it is made.
+    /// Returns what a key's value source reads.
+    /// For the entity id, that is its field or how it is made.
     pub(crate) fn path_of<'p>(&'p self, from: &'p str) -> &'p str {
         if from != ENTITY_ID {
             return from;
@@ -257,7 +261,8 @@ impl Object {
         }
 
         let element = |list: &str, fields: Vec<Field>| {
-            // `price/unit_amount` can fill `unit_amount`, and `price/product` can fill `product_id`.
+            // `price/unit_amount` can fill `unit_amount`, and `price/product` can fill
+            // `product_id`.
             let last = |field: &Field| field.name.rsplit('/').next().unwrap_or_default().to_owned();
             let short = fields
                 .iter()
@@ -505,7 +510,8 @@ impl Object {
     }
 }
 
-/// Lists the body paths from which a preset reads the entity id. Paths that contain the object's name come first.
+/// Lists the body paths from which a preset reads the entity id.
+/// Paths that contain the object's name come first.
 pub(crate) fn id_paths(preset: &Preset, object: &str) -> Vec<String> {
     let changing = preset.things.changing(object);
     let is_about = |pattern: &String| changing.iter().any(|own| matches_pattern(pattern, own));

@@ -21,7 +21,8 @@ const FORM: &str = "form:";
 pub(crate) struct SamplePayload {
     /// The request as the file has it.
     pub(crate) request: Sample,
-    /// All events of its file, if that has several. They are real ones, so their values are never printed.
+    /// All events of its file, if that has several.
+    /// They are real ones, so their values are never printed.
     pub(crate) all: Vec<Sample>,
     /// The prefix of all paths.
     root: &'static str,
@@ -78,7 +79,8 @@ impl SamplePayload {
         Ok(sample)
     }
 
-    /// Returns the JSON document that a form has as its only field, or else the form's fields as a JSON object.
+    /// Returns the JSON document that a form has as its only field, or else the form's fields as a
+    /// JSON object.
     fn open_form(&mut self, body: &[u8]) -> String {
         let fields: Vec<(String, String)> = form_urlencoded::parse(body).into_owned().collect();
         if let [(name, json)] = &fields[..]
@@ -95,7 +97,8 @@ impl SamplePayload {
 
     /// Returns every member by its path.
     pub(crate) fn into_values(self) -> EventValues {
-        // No column is compared with a list or an object that is longer, and each of its parents would keep another copy.
+        // No column is compared with a list or an object that is longer, and each of its parents
+        // would keep another copy.
         const MAX_JSON_BYTES: usize = 2048;
         let is_small = |member: &SampleMember| {
             member.kind != Some(FieldKind::Json)
@@ -176,7 +179,8 @@ impl SamplePayload {
         parents.filter(move |parent| !parent.contains("/0/") && seen.insert(*parent))
     }
 
-    /// Finds the first of `names` at the top, or else in an object whose name says that it describes the event.
+    /// Finds the first of `names` at the top, or else in an object whose name says that it
+    /// describes the event.
     ///
     /// Elsewhere, an `id`, a `type` or a time belongs to some object of the provider's.
     fn find_in_envelope(&self, names: &[&str], has_top: bool) -> Option<&SampleMember> {
@@ -236,9 +240,11 @@ impl SamplePayload {
         }
     }
 
-    /// Infers the object, at any depth. `entity_paths` are those from which the preset reads entity ids.
+    /// Infers the object, at any depth.
+    /// `entity_paths` are those from which the preset reads entity ids.
     ///
-    /// Each object with an id scores for the columns that it can fill, for its name, and for being what an envelope holds.
+    /// Each object with an id scores for the columns that it can fill, for its name, and for being
+    /// what an envelope holds.
     pub(crate) fn object(
         &self,
         name: &str,
@@ -363,7 +369,8 @@ impl SamplePayload {
         Some((format!("header:{name}"), value.to_str().ok()?))
     }
 
-    /// Finds the event's time. A top-level creation time counts only if the object is nested in an envelope.
+    /// Finds the event's time. A top-level creation time counts only if the object is nested in an
+    /// envelope.
     fn time(&self, at: &str) -> Option<&SampleMember> {
         const CHANGED: [&str; 8] = [
             "updated_at",
@@ -441,7 +448,8 @@ impl SamplePayload {
     }
 }
 
-/// Finds a column such as `message_id`, if it is the only unique one beside a numeric `id`. That `id` is then the application's own.
+/// Finds a column such as `message_id`, if it is the only unique one beside a numeric `id`.
+/// That `id` is then the application's own.
 fn id_beside_counter(table: &Table) -> Option<&str> {
     let mut unique = table
         .columns

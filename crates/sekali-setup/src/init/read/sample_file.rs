@@ -17,7 +17,8 @@ use sekali_try::samples::{self, Sample};
 /// Of a longer file, the last ones are used, since a row shows its newest event.
 const MAX_EVENTS: usize = 5000;
 
-/// Returns the event that best shows what the table holds, with all others in it. `name` is that of the table or its object.
+/// Returns the event that best shows what the table holds, with all others in it.
+/// `name` is that of the table or its object.
 pub(crate) fn read(
     path: &Path,
     preset: Option<&Preset>,
@@ -65,7 +66,8 @@ pub(crate) fn read(
     Ok(sample)
 }
 
-/// Splits a JSON list, or a page of an API such as `{"data": […]}`, into its elements. Anything else stays whole.
+/// Splits a JSON list, or a page of an API such as `{"data": […]}`, into its elements.
+/// Anything else stays whole.
 fn split_list(sample: Sample, object: Option<&Object>) -> Vec<Sample> {
     let body = sample.body.clone();
     let json = Json::parse(&body).ok();
@@ -148,7 +150,8 @@ pub(crate) fn as_event(object: &Object, body: Bytes) -> Bytes {
     wrapped.into()
 }
 
-/// Returns the index of an event of the commonest type. Types that have the table's name in them come first.
+/// Returns the index of an event of the commonest type.
+/// Types that have the table's name in them come first.
 fn commonest(all: &[Sample], preset: Option<&Preset>, table: &str) -> Option<usize> {
     let thing = normalize(things_in(table).last()?);
     let mut types = BTreeMap::<String, (usize, usize)>::new();

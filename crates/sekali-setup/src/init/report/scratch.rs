@@ -1,7 +1,8 @@
 //! Runs the sample or the scenario through the new effects, and shows the rows.
 //!
-//! It copies the tables' columns into a temporary SQLite database, so it needs no right in the user's database and cannot change it.
-//! Triggers, checks and the server's own conversions are not copied. `sekali test` runs with those.
+//! It copies the tables' columns into a temporary SQLite database, so it needs no right in the
+//! user's database and cannot change it. Triggers, checks and the server's own conversions are not
+//! copied. `sekali test` runs with those.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,7 +26,8 @@ use sekali_try::samples::scenarios::FinalState;
 use sekali_try::test::preview;
 
 impl InitPlan {
-    /// Describes the mapping, its trial and its guesses. `text` is the config file at `path`, and its source with this index has the effects.
+    /// Describes the mapping, its trial and its guesses.
+    /// `text` is the config file at `path`, and its source with this index has the effects.
     pub(crate) async fn report(
         &self,
         finder: Finder<'_>,
@@ -149,7 +151,8 @@ pub(crate) fn copy_tables(plan: &InitPlan, catalogue: &Catalogue) -> String {
     plan.tables().into_iter().filter_map(copy).collect()
 }
 
-/// Only the columns that an upsert writes stay required, and its key becomes unique. `check` names what the table itself lacks.
+/// Only the columns that an upsert writes stay required, and its key becomes unique.
+/// `check` names what the table itself lacks.
 fn copy_table(name: &str, table: &Table, upsert: Option<&RowMap>) -> String {
     let identifier = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
     let primary_columns = table

@@ -118,7 +118,8 @@ impl InitPlan {
         text
     }
 
-    /// Names the unique index that each lookup lacks, also if the lookup is only an answer to a question.
+    /// Names the unique index that each lookup lacks, also if the lookup is only an answer to a
+    /// question.
     fn missing_indexes(&self) -> String {
         let questions = self.map.iter().flat_map(RowMap::questions);
         let offered = questions.flat_map(|(_, question)| &question.answers);
@@ -230,7 +231,8 @@ impl InitPlan {
         text
     }
 
-    /// Lists the limits of the object, and those of the preset that name it or one of the mapped fields.
+    /// Lists the limits of the object, and those of the preset that name it or one of the mapped
+    /// fields.
     ///
     /// `sekali providers` has the others, which are the same for every table.
     fn limits<'l>(&'l self, preset: &'l Preset) -> Vec<&'l String> {
@@ -302,7 +304,8 @@ impl InitPlan {
         text
     }
 
-    /// Says why the effect is only a comment, and which of the options that were not given may help.
+    /// Says why the effect is only a comment, and which of the options that were not given may
+    /// help.
     fn describe_failure(&self, finder: Finder<'_>, map: &RowMap) -> String {
         let table = &self.table;
         let init = finder.init;
@@ -340,7 +343,8 @@ impl InitPlan {
         text + ".\n"
     }
 
-    /// Writes a line for each column of a table. `example` returns a value for a path, if one is known and may be shown.
+    /// Writes a line for each column of a table.
+    /// `example` returns a value for a path, if one is known and may be shown.
     fn describe<'s>(
         &self,
         map: &RowMap,

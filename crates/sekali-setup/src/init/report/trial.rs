@@ -14,7 +14,8 @@ use crate::init::decide::plan::InitPlan;
 use sekali_try::samples::scenarios;
 use sekali_try::trial::has_password;
 
-/// Returns the last lines of `init`'s output, or nothing if the effects are only comments. `file` is the config file that it wrote.
+/// Returns the last lines of `init`'s output, or nothing if the effects are only comments.
+/// `file` is the config file that it wrote.
 pub(crate) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Option<String> {
     let config = Config::load(Some(file)).ok()?;
     let writes_table = |table: &str| is_same_table(table, &plan.table);
@@ -88,7 +89,8 @@ pub(crate) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Opti
     ))
 }
 
-/// Returns the URL of a database on which the test can run as it is: the configured one, if the tables that it writes are empty.
+/// Returns the URL of a database on which the test can run as it is: the configured one, if the
+/// tables that it writes are empty.
 async fn usable_database(config: &Config, plan: &InitPlan, written: &[&str]) -> Option<String> {
     let is_from_environment = config
         .store

@@ -1,4 +1,5 @@
-//! `sekali init --add`: writes the effects for more tables, or for handlers, into an existing file. Nothing else in it changes.
+//! `sekali init --add`: writes the effects for more tables, or for handlers, into an existing file.
+//! Nothing else in it changes.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -175,7 +176,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Saves the file with only the API key added. If none is given either, says why the file stays as it is.
+    /// Saves the file with only the API key added.
+    /// If none is given either, says why the file stays as it is.
     fn add_only_api_key(mut self, init: &Init, unchanged: Option<&str>) -> anyhow::Result<()> {
         if init.api_key.is_none()
             && let Some(why) = unchanged
@@ -369,7 +371,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Describes what an existing source lacks of the newest revision, whose types and entities the new effects assume.
+    /// Describes what an existing source lacks of the newest revision, whose types and entities the
+    /// new effects assume.
     fn old_revision(&self, preset: Option<&Preset>, object: &Object) -> Option<String> {
         let preset = preset?;
         let changes = preset.rules().revision_4.as_ref()?;
@@ -428,7 +431,8 @@ impl Draft {
             return self.add_only_api_key(init, Some(&format!("already sends {id} to handlers")));
         }
 
-        // A whole application brings its own models. They would be a second set beside the user's tables that the source writes.
+        // A whole application brings its own models.
+        // They would be a second set beside the user's tables that the source writes.
         let preset = init.find_preset()?;
         let written = self.written_tables();
         let has_own_tables = written

@@ -94,7 +94,8 @@ pub(crate) fn writes_ids(config: &Config, index: usize) -> bool {
     })
 }
 
-/// Returns whether an import can list the provider's objects. Only then can handlers wait for a complete one.
+/// Returns whether an import can list the provider's objects.
+/// Only then can handlers wait for a complete one.
 pub(crate) fn has_lists(preset: Option<&'static Preset>) -> bool {
     preset
         .and_then(ProviderChecks::of)
@@ -112,7 +113,8 @@ pub(crate) fn key_table(reference: &str) -> String {
     format!("\n[source.api]\nkey = {}", quoted(reference))
 }
 
-/// Returns the line that says what `--api-key` has added, or what it would add. It is empty if the provider has no API.
+/// Returns the line that says what `--api-key` has added, or what it would add.
+/// It is empty if the provider has no API.
 pub(crate) fn summary(preset: Option<&'static Preset>, reference: Option<&str>) -> String {
     let Some(checks) = preset.and_then(ProviderChecks::of) else {
         return String::new();
@@ -177,7 +179,8 @@ impl ProviderChecks {
         })
     }
 
-    /// Returns whether a delivery cannot be trusted or used without asking the API. Thin events are the user's choice.
+    /// Returns whether a delivery cannot be trusted or used without asking the API.
+    /// Thin events are the user's choice.
     fn needs_fetch(&self) -> bool {
         matches!(
             self.objects.fetch,
@@ -321,7 +324,8 @@ impl ProviderChecks {
     }
 }
 
-/// Returns the query for the ids of a table's rows that may still be paid. `table` is `None` if `init` creates it.
+/// Returns the query for the ids of a table's rows that may still be paid.
+/// `table` is `None` if `init` creates it.
 pub(crate) fn unfinished_query(
     database: &Database,
     name: &str,

@@ -1,4 +1,5 @@
-//! `sekali init --app`: the destination, the effect and the steps for one framework. [`files`] has the application's code.
+//! `sekali init --app`: the destination, the effect and the steps for one framework.
+//! [`files`] has the application's code.
 
 use std::path::Path;
 
@@ -176,7 +177,8 @@ impl Framework {
         }
     }
 
-    /// Lists the steps that create an application's own tables, run its tests, and adapt it. `lib` is where its TypeScript is.
+    /// Lists the steps that create an application's own tables, run its tests, and adapt it.
+    /// `lib` is where its TypeScript is.
     fn application_steps(
         self,
         application: Application,
@@ -375,7 +377,8 @@ impl Project {
         Vec::from_iter(self.files.iter().map(AppFile::listing)).join("\n")
     }
 
-    /// Creates the files beside the config file, and prints those that the user has to merge. Returns a note about the latter.
+    /// Creates the files beside the config file, and prints those that the user has to merge.
+    /// Returns a note about the latter.
     pub(crate) fn write(&self, config: &Path) -> String {
         let folder = folder_of(config);
         let left: String = self
@@ -419,7 +422,8 @@ fn start_steps(in_container: bool) -> String {
     )
 }
 
-/// Adds the effect that sends the events of the source at `index` to the handlers. Returns what the user has to know of it.
+/// Adds the effect that sends the events of the source at `index` to the handlers.
+/// Returns what the user has to know of it.
 pub(crate) fn add_effect(
     text: &mut String,
     index: usize,

@@ -18,7 +18,8 @@ pub(crate) const STEPS: &str = "\n\nfor the container, write those variables int
     it with `docker compose up --build`;\n\
     run other commands in it, as in `docker compose run --rm sekali check --strict`";
 
-/// Warns of the URLs in a config file that a container would send to itself. It names only lines, since a URL may have a password.
+/// Warns of the URLs in a config file that a container would send to itself.
+/// It names only lines, since a URL may have a password.
 pub(crate) fn loopback_warning(config: &str) -> String {
     let is_loopback = |line: &str| {
         let setting = line.split('#').next().unwrap_or_default();

@@ -11,8 +11,9 @@ pub(crate) const UNUSUAL: &str = "the file was not changed, because its tables a
     [[source]], [[source.effect]], [[destination]], [store] and [check]; `sekali init -` with \
     --preset and without --add prints settings to copy";
 
-/// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
-/// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.
+/// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves
+/// the file as it was. A rename would lose its owner and links. The price is that a crash between
+/// the two writes leaves the old text with surplus lines at its end.
 pub(crate) fn grow(path: &Path, old_len: usize, text: &str) -> std::io::Result<()> {
     let file = std::fs::File::options().write(true).open(path)?;
     let (start, end) = text.as_bytes().split_at(old_len);
@@ -50,7 +51,8 @@ pub(crate) fn add_to_store(text: &str, lines: &str) -> Option<String> {
     }
 }
 
-/// Adds lines at the start of the `[source.import]` of the source at `index`, which may not have that table yet.
+/// Adds lines at the start of the `[source.import]` of the source at `index`, which may not have
+/// that table yet.
 pub(crate) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<String> {
     let document = DeTable::parse(text).ok()?;
     let source = document.get_ref().get("source")?.get_ref().get(index)?;
@@ -60,7 +62,8 @@ pub(crate) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<Str
     }
 }
 
-/// Inserts lines into the table that starts at an offset. Returns `None` if it has no header, as an inline table has none.
+/// Inserts lines into the table that starts at an offset.
+/// Returns `None` if it has no header, as an inline table has none.
 fn insert_below_header(text: &str, start: usize, lines: &str) -> Option<String> {
     let header = text[start..].split_inclusive('\n').next()?;
     if !header.starts_with('[') {
@@ -83,7 +86,8 @@ pub(crate) fn accept(text: &str, entry: &str) -> Option<String> {
     Some(format!("{head}{entry}, {tail}"))
 }
 
-/// Returns the offset after the last setting of a source, or after the last one before its first effect.
+/// Returns the offset after the last setting of a source, or after the last one before its first
+/// effect.
 fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
     let mut sources_seen = 0;
     let mut offset = 0;

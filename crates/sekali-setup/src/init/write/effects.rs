@@ -13,7 +13,8 @@ use crate::init::decide::questions::{Question, mark, marks};
 use crate::init::quoted;
 use crate::init::read::object::{ENTITY_ID, Object};
 
-/// Returns the effects as TOML. They are commented out if the key is unknown or no column is mapped.
+/// Returns the effects as TOML. They are commented out if the key is unknown or no column is
+/// mapped.
 pub(crate) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     let has_order = object.has_order || object.states.is_some();
     let mut text = head(
@@ -321,9 +322,11 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
     }
 }
 
-/// Writes the jq filter that translates the first of `paths` that an event has. Without any, it has no output.
+/// Writes the jq filter that translates the first of `paths` that an event has.
+/// Without any, it has no output.
 ///
-/// A null clears the column, as it does without a filter. A state is never null, so it gets the shorter form.
+/// A null clears the column, as it does without a filter.
+/// A state is never null, so it gets the shorter form.
 fn translated(paths: &[String], translation: &str, is_state: bool) -> String {
     if !is_state
         && let [path] = paths
@@ -352,7 +355,8 @@ fn jq_value(from: &str) -> Option<String> {
     }
 }
 
-/// Writes a JSON pointer for jq: `/items/0/unit-price` is `.items[0]["unit-price"]`. Returns `None` for any other value source.
+/// Writes a JSON pointer for jq: `/items/0/unit-price` is `.items[0]["unit-price"]`.
+/// Returns `None` for any other value source.
 pub(crate) fn jq_path(pointer: &str) -> Option<String> {
     if !pointer.is_empty() && !pointer.starts_with('/') {
         return None;
@@ -401,7 +405,8 @@ pub(crate) fn source(text: &str) -> String {
     }
 }
 
-/// Writes the mark of a question, its table of words as a comment, and each answer but the active one as a line to uncomment.
+/// Writes the mark of a question, its table of words as a comment, and each answer but the active
+/// one as a line to uncomment.
 fn question_lines(
     table: &str,
     column: &str,

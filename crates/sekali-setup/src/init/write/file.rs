@@ -44,7 +44,8 @@ impl GeneratedConfig {
     }
 }
 
-/// Generates a config file from the options. `setup` is the name of the SQL file for the schema, and `folder` the project's.
+/// Generates a config file from the options.
+/// `setup` is the name of the SQL file for the schema, and `folder` the project's.
 pub(crate) async fn generate(
     init: &Init,
     setup: &str,

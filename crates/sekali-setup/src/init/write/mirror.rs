@@ -1,7 +1,8 @@
 //! `sekali init --mirror`: a table and its effects for each kind of a provider's objects.
 //!
-//! A mirror needs no question, because its tables are Sekali's own design. The columns are data in the preset's payloads, under
-//! `mirror`. To give another provider a mirror, describe its API's lists and add that data.
+//! A mirror needs no question, because its tables are Sekali's own design. The columns are data in
+//! the preset's payloads, under `mirror`. To give another provider a mirror, describe its API's
+//! lists and add that data.
 
 use std::fmt::Write as _;
 
@@ -88,7 +89,8 @@ fn listed_kinds(preset: &Preset) -> Vec<ObjectDescription> {
     kinds
 }
 
-/// Returns the kinds that the value of `--mirror` names. Without a name, these are all that need no request for each parent.
+/// Returns the kinds that the value of `--mirror` names.
+/// Without a name, these are all that need no request for each parent.
 fn chosen_kinds(preset: &Preset, names: &str) -> anyhow::Result<Vec<String>> {
     let kinds = listed_kinds(preset);
     if kinds.is_empty() {
@@ -133,7 +135,8 @@ fn chosen_kinds(preset: &Preset, names: &str) -> anyhow::Result<Vec<String>> {
 }
 
 impl Mirror {
-    /// Plans the tables of `--mirror`, and that of the kind which the application declares. It leaves out those in `written`.
+    /// Plans the tables of `--mirror`, and that of the kind which the application declares.
+    /// It leaves out those in `written`.
     pub(crate) fn plan(
         init: &Init,
         source: &str,
@@ -192,7 +195,8 @@ impl Mirror {
         self.tables.iter().map(MirrorTable::effects).collect()
     }
 
-    /// Returns the statements for `store.setup`, unless the application declares every table. Only then is the database not needed.
+    /// Returns the statements for `store.setup`, unless the application declares every table.
+    /// Only then is the database not needed.
     pub(crate) fn sql(
         &self,
         database: impl FnOnce() -> anyhow::Result<Database>,
@@ -343,7 +347,8 @@ impl MirrorTable {
             return sql;
         }
 
-        // `store.setup` runs at every start. Outside of the `if`, these statements would lock a table that is in use.
+        // `store.setup` runs at every start.
+        // Outside of the `if`, these statements would lock a table that is in use.
         format!(
             "do $$ begin if to_regclass('{table}') is null then\n\
              {sql}-- Only the table's owner can read it, and not a platform's public API.\n\

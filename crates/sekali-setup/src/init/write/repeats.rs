@@ -1,7 +1,8 @@
-//! Accepts the warning `repeating_type` for the effect that `init --app` writes, and tells the user of the risk instead.
+//! Accepts the warning `repeating_type` for the effect that `init --app` writes, and tells the user
+//! of the risk instead.
 //!
-//! Handlers choose their own types, so the file cannot leave out those that may run twice. The effect gets a name of its
-//! own, so that the warning stays on for every other effect.
+//! Handlers choose their own types, so the file cannot leave out those that may run twice.
+//! The effect gets a name of its own, so that the warning stays on for every other effect.
 
 use sekali_model::warning::WarningCode;
 use sekali_sources::Source;

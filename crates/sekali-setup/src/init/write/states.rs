@@ -15,14 +15,16 @@ pub(crate) fn attempt<'o>(object: &'o Object, key: &[MappedColumn]) -> Option<&'
     if is_in_key { None } else { Some(attempt) }
 }
 
-/// Returns the rule as TOML. `known` has the states of the object or of one of its forms, and `map` is the object's own.
+/// Returns the rule as TOML. `known` has the states of the object or of one of its forms, and `map`
+/// is the object's own.
 pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> String {
     let state = match &known.state[..] {
         [one] => source(one),
         several => list(several),
     };
 
-    // The column's default, such as `unpaid`, goes first in `order`. If the shop resets an order to it, the next payment then replaces it.
+    // The column's default, such as `unpaid`, goes first in `order`.
+    // If the shop resets an order to it, the next payment then replaces it.
     let state_column = state_columns(map).next();
     let is_known = |word: &str| {
         known
@@ -94,7 +96,8 @@ fn can_guard(object: &Object, map: &RowMap) -> bool {
     state_columns(map).any(is_whole)
 }
 
-/// Lists the columns for the state. One that waits for the user's translation counts, so that it is protected once it is written.
+/// Lists the columns for the state.
+/// One that waits for the user's translation counts, so that it is protected once it is written.
 fn state_columns(map: &RowMap) -> impl Iterator<Item = &MappedColumn> {
     let offered = map
         .questions()

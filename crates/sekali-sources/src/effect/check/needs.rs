@@ -1,4 +1,5 @@
-//! Refuses effects that would wait for ever: for a row that their own event creates later, or for each other's rows.
+//! Refuses effects that would wait for ever: for a row that their own event creates later, or for
+//! each other's rows.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ pub(crate) struct SourceEffects<'s> {
     pub(crate) entity_id: &'s [ValueSource],
 }
 
-/// The effects that run together for events of one type and condition, each with its index in the source.
+/// The effects that run together for events of one type and condition, each with its index in the
+/// source.
 ///
 /// They run in one transaction, so if one of them waits, they all do.
 struct EventKind<'s> {
@@ -29,9 +31,10 @@ pub(crate) fn check_row_dependencies(sources: &[SourceEffects<'_>]) -> Result<()
     let mut blocked: Vec<EventKind<'_>> = sources.iter().flat_map(event_kinds).collect();
     blocked.iter().try_for_each(EventKind::check_sequence)?;
 
-    // `pending` has the tables that only blocked events create rows in. A table in which no effect creates rows is filled by the
-    // application, so it is never pending. A kind of event that needs no pending table can be applied, and its tables stop being
-    // pending. What remains at the end waits in a cycle, or behind one.
+    // `pending` has the tables that only blocked events create rows in. A table in which no effect
+    // creates rows is filled by the application, so it is never pending. A kind of event that needs
+    // no pending table can be applied, and its tables stop being pending. What remains at the end
+    // waits in a cycle, or behind one.
     let mut pending: BTreeSet<&str> = blocked.iter().flat_map(EventKind::created).collect();
     while let Some(index) = blocked
         .iter()
@@ -41,7 +44,8 @@ pub(crate) fn check_row_dependencies(sources: &[SourceEffects<'_>]) -> Result<()
         pending.retain(|table| !created.iter().any(|created| is_same_table(created, table)));
     }
 
-    // The error is about the cycle, not about what waits behind it. So it names the first kind that creates a missing row.
+    // The error is about the cycle, not about what waits behind it.
+    // So it names the first kind that creates a missing row.
     let mut waits = blocked
         .iter()
         .filter(|kind| kind.created().any(|table| pending.contains(table)))
@@ -87,9 +91,11 @@ impl<'s> EventKind<'s> {
         self.effects.iter().flat_map(|(_, effect)| created(effect))
     }
 
-    /// Finds the first effect that needs a row in one of the `pending` tables. Returns its index, the effect and the table.
+    /// Finds the first effect that needs a row in one of the `pending` tables.
+    /// Returns its index, the effect and the table.
     ///
-    /// A table in which this kind of event creates rows does not count. Its rows may form a tree, whose root needs no other row.
+    /// A table in which this kind of event creates rows does not count.
+    /// Its rows may form a tree, whose root needs no other row.
     fn first_unmet(&self, pending: &BTreeSet<&str>) -> Option<(usize, &'s Effect, &'s str)> {
         self.effects.iter().find_map(|(index, effect)| {
             let (table, _) = needed(effect).into_iter().find(|(table, _)| {
@@ -153,7 +159,8 @@ fn created(effect: &Effect) -> Vec<&str> {
         .collect()
 }
 
-/// Lists the tables in which an effect waits for a row. Each comes with the value that identifies the row, if a single value does.
+/// Lists the tables in which an effect waits for a row.
+/// Each comes with the value that identifies the row, if a single value does.
 fn needed(effect: &Effect) -> Vec<(&str, Option<&ValueDefinition>)> {
     let values = effect.values().into_iter();
     let mut needed: Vec<_> = values

@@ -1,6 +1,8 @@
-//! Finds effects that misread the provider's events: which object, which payment or which state they are about.
+//! Finds effects that misread the provider's events: which object, which payment or which state
+//! they are about.
 //!
-//! A method that "describes" a risk returns the text of its warning, or `None` if the effect does not have that risk.
+//! A method that "describes" a risk returns the text of its warning, or `None` if the effect does
+//! not have that risk.
 
 use sekali_db::ChangeKind;
 use sekali_order::RowChange;
@@ -52,7 +54,8 @@ impl Effect {
         ))
     }
 
-    /// Describes an upsert that gives objects of different kinds a row each, with nothing to tell them apart.
+    /// Describes an upsert that gives objects of different kinds a row each, with nothing to tell
+    /// them apart.
     pub(crate) fn mixed_objects(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
         let row = self.upsert()?;
         let names_kind = |path: &&ValuePath| {
@@ -73,7 +76,8 @@ impl Effect {
             .filter(|(_, object)| !self.types_of(object).is_empty())
             .collect();
 
-        // The intended object is the one that the table is named after. Look for an event type that carries another one at its path.
+        // The intended object is the one that the table is named after.
+        // Look for an event type that carries another one at its path.
         let (name, meant) = objects
             .iter()
             .find(|(name, _)| is_named_for(row, name))
@@ -101,7 +105,8 @@ impl Effect {
         let row = self.upsert()?;
         let key = row.key.values().find(|key| is_event_id(key, mapping))?;
 
-        // An object is created or paid only once. So if the effect handles a single type like that, each object gets one row.
+        // An object is created or paid only once.
+        // So if the effect handles a single type like that, each object gets one row.
         if matches!(&self.when[..], [only] if !only.contains('*') && !only.contains("update")) {
             return None;
         }
@@ -125,10 +130,12 @@ impl Effect {
         ))
     }
 
-    /// Describes an effect that writes the state of a subscription into a row which other subscriptions write too.
+    /// Describes an effect that writes the state of a subscription into a row which other
+    /// subscriptions write too.
     ///
-    /// Example: a customer cancels for the end of the month, and subscribes to another plan. When the old subscription ends, its
-    /// event is the newest, and the user's row says `canceled` although she pays.
+    /// Example: a customer cancels for the end of the month, and subscribes to another plan. When
+    /// the old subscription ends, its event is the newest, and the user's row says `canceled`
+    /// although she pays.
     pub(crate) fn several_subscriptions(
         &self,
         mapping: &Mapping,
@@ -198,7 +205,8 @@ impl Effect {
         };
         let status = self.paths().into_iter().find(is_status)?;
 
-        // There is no risk if all of the effect's events have the same state, or if competing states never share a row.
+        // There is no risk if all of the effect's events have the same state, or if competing
+        // states never share a row.
         let has_one_state = matches!(types[..], [only] if !only.contains('*'))
             && (object.changed.len() != 1 || known.failed.is_empty());
         let id = format!("{}{}", object.at, object.id);
@@ -249,7 +257,8 @@ impl Effect {
         ))
     }
 
-    /// Describes statements that add to a column for two types which report one payment. `earlier` has the effects before this one.
+    /// Describes statements that add to a column for two types which report one payment.
+    /// `earlier` has the effects before this one.
     pub(crate) fn counted_twice<'p>(
         &self,
         earlier: &[Self],
@@ -259,8 +268,9 @@ impl Effect {
         let paid = || payloads.paid_types.iter();
         let handled_type = paid().find(|paid_type| self.matches(paid_type))?;
 
-        // A condition can keep two kinds of object apart. But two types of one family, such as `invoice.paid` and
-        // `invoice.payment_succeeded`, carry the same object, so only a condition on the type or the status separates them.
+        // A condition can keep two kinds of object apart. But two types of one family, such as
+        // `invoice.paid` and `invoice.payment_succeeded`, carry the same object, so only a
+        // condition on the type or the status separates them.
         let family = |event_type: &'p str| event_type.rsplit_once('.').map(|(family, _)| family);
         let also_adds = |effect: &Self, other: &'p str| {
             let is_alike = |condition: &str| {
@@ -289,10 +299,12 @@ impl Effect {
         ))
     }
 
-    /// Returns the table and the change if the effect adds to a column for every event, with nothing to stop a second addition.
+    /// Returns the table and the change if the effect adds to a column for every event, with
+    /// nothing to stop a second addition.
     fn unguarded_sum(&self) -> Option<(&str, &ChangeKind)> {
         let statements = self.statements()?;
-        // Only the first change counts. If another comes before the sum, that may be the ledger that guards it.
+        // Only the first change counts. If another comes before the sum, that may be the ledger
+        // that guards it.
         let change = statements.changes().next()?;
         let tells_types_apart = self.reads(EventField::Type)
             || self

@@ -1,6 +1,7 @@
 //! Decides from the configuration whether a column or an id may hold a private value.
 //!
-//! Redacting a body is not enough for a value that is read from a table, because the body may be gone.
+//! Redacting a body is not enough for a value that is read from a table, because the body may be
+//! gone.
 
 use sekali_model::private::holds_former_values;
 use sekali_model::warning::{Warning, WarningCode};
@@ -16,7 +17,8 @@ impl ValueDefinition {
         places.any(|place| matches!(place, ValueSource::Above(..)))
     }
 
-    /// Returns whether the value may contain a private value, or be a part of one. Returns true if that is unknown.
+    /// Returns whether the value may contain a private value, or be a part of one.
+    /// Returns true if that is unknown.
     pub fn may_read(&self, private: &[Pointer]) -> bool {
         let may_read = |path: &ValuePath| match path {
             ValuePath::Item(_) | ValuePath::Jq(_) => true,
@@ -29,7 +31,8 @@ impl ValueDefinition {
     }
 }
 
-/// Returns whether the value at `place` may contain the private value at `hidden`, or be a part of it.
+/// Returns whether the value at `place` may contain the private value at `hidden`, or be a part of
+/// it.
 fn overlaps(place: &ValueSource, hidden: &Pointer) -> bool {
     match place {
         ValueSource::Header(_)
@@ -40,8 +43,9 @@ fn overlaps(place: &ValueSource, hidden: &Pointer) -> bool {
             let hidden = hidden.tokens();
             let read = read.tokens();
 
-            // Providers send the values from before a change below a member such as `previous_attributes`, and those are private
-            // too. The member mirrors either its parent or one of its siblings. So if `/data/object/email` is private, so are
+            // Providers send the values from before a change below a member such as
+            // `previous_attributes`, and those are private too. The member mirrors either its
+            // parent or one of its siblings. So if `/data/object/email` is private, so are
             // `/data/object/old/email` and `/data/previous_attributes/email`.
             let former = read.iter().position(|name| holds_former_values(name));
             starts_alike(hidden, read)
@@ -72,7 +76,8 @@ impl Source {
         places.any(|place| private.iter().any(|hidden| overlaps(place, hidden)))
     }
 
-    /// Warns if an id is made of a private value. Ids are shown to every viewer, and written to logs.
+    /// Warns if an id is made of a private value.
+    /// Ids are shown to every viewer, and written to logs.
     pub(crate) fn private_ids(&self) -> impl Iterator<Item = Warning> {
         let mapping = &self.mapping;
         let of_rules = |key: fn(&MapRule) -> &Option<ValueSources>| {

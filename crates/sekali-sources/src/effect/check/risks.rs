@@ -19,7 +19,8 @@ pub(crate) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may b
     to change, as with `delete from items where order_id = :order`";
 
 impl Effect {
-    /// Creates a warning about this effect. The message is the effect's name, followed by `problem`.
+    /// Creates a warning about this effect.
+    /// The message is the effect's name, followed by `problem`.
     pub(crate) fn warning(&self, code: WarningCode, problem: &str) -> Warning {
         Warning::new(code, format!("{} {problem}", self.name)).about(&self.name)
     }
@@ -48,8 +49,8 @@ impl Effect {
                 ),
             );
         } else if self.is_ordered() && self.statements().is_some_and(Statements::has_adding_merge) {
-            // A merge has its own warning code. `check --strict` fails for the code above, and has to keep passing for files
-            // with such a merge.
+            // A merge has its own warning code. `check --strict` fails for the code above, and has
+            // to keep passing for files with such a merge.
             let message = "has order = \"latest_wins\", so late events skip its merge, and what they would add to a column is lost; \
                 write order = \"none\"";
             warn(WarningCode::LateMergeSkipped, message.to_owned());
@@ -97,7 +98,8 @@ impl Effect {
             );
         }
 
-        // A statement such as `update … set status = 'PAID' where status <> 'PAID'` changes no row the second time either.
+        // A statement such as `update … set status = 'PAID' where status <> 'PAID'` changes no row
+        // the second time either.
         let first = statements
             .all()
             .first()
@@ -124,7 +126,8 @@ impl Statements {
     }
 }
 
-/// Finds a risk that only two effects together have. `is_same_source` says whether they belong to one source.
+/// Finds a risk that only two effects together have.
+/// `is_same_source` says whether they belong to one source.
 pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Option<Warning> {
     let within_source = || {
         overlapping(one, other)
@@ -138,7 +141,8 @@ pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Opt
         .or_else(|| moved_by_update(other, one))
 }
 
-/// Finds an update that gives a list's row another parent. The lists learn of such a move only from an upsert.
+/// Finds an update that gives a list's row another parent.
+/// The lists learn of such a move only from an upsert.
 fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
     let list = of_list.list()?;
     let sets = |column: &str| match update.row() {
@@ -168,7 +172,8 @@ fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
     Some(Warning::new(WarningCode::MovedByUpdate, message).about(&update.name))
 }
 
-/// Finds two lists of one parent that differ only in their paths, so that nothing keeps their rows apart.
+/// Finds two lists of one parent that differ only in their paths, so that nothing keeps their rows
+/// apart.
 fn twin_lists(one: &Effect, other: &Effect) -> Option<Warning> {
     let list = one.list()?;
     let other_list = other.list()?;
@@ -192,7 +197,8 @@ fn twin_lists(one: &Effect, other: &Effect) -> Option<Warning> {
     Some(Warning::new(WarningCode::OverlappingLists, message).about(&other.name))
 }
 
-/// Finds an upsert that can never create its row, because each of its events first reads a state from that row.
+/// Finds an upsert that can never create its row, because each of its events first reads a state
+/// from that row.
 fn own_row_awaited(upsert: &Effect, transition: &Effect) -> Option<Warning> {
     let row = upsert.row().filter(|row| row.write.kind().inserts())?;
     let (state, key) = transition
@@ -227,7 +233,8 @@ fn own_row_awaited(upsert: &Effect, transition: &Effect) -> Option<Warning> {
         .then(|| Warning::new(WarningCode::OwnRowAwaited, message).about(&upsert.name))
 }
 
-/// Finds two effects that write the same column through different keys. Sekali then cannot know that they write the same row.
+/// Finds two effects that write the same column through different keys.
+/// Sekali then cannot know that they write the same row.
 fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {
     let (key, other_key) = one.key().zip(other.key())?;
     let shapes = |effect: &Effect| match effect.list() {
@@ -246,7 +253,8 @@ fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {
         return None;
     }
 
-    // An effect that writes all columns conflicts with any other. Otherwise both must have a column in common.
+    // An effect that writes all columns conflicts with any other.
+    // Otherwise both must have a column in common.
     let subject = match (written_columns(one)?, written_columns(other)?) {
         (Some(columns), Some(other_columns)) => format!(
             ".{}",
@@ -271,7 +279,8 @@ fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {
 
 /// Lists the ordered columns that an effect sets in the row that it names.
 ///
-/// Returns `None` if the effect writes no named row, and `Some(None)` if it writes all columns, as a delete does.
+/// Returns `None` if the effect writes no named row, and `Some(None)` if it writes all columns, as
+/// a delete does.
 fn written_columns(effect: &Effect) -> Option<Option<Vec<String>>> {
     if let Some(row) = effect.any_row() {
         let columns = row.ordered_columns().map(str::to_ascii_lowercase);
@@ -289,7 +298,8 @@ fn written_columns(effect: &Effect) -> Option<Option<Vec<String>>> {
 
 /// Finds two ordered `sql` effects that have some of their columns in common, but not all.
 ///
-/// Statements are skipped as a whole. So a late event also loses the columns that the newer event did not set.
+/// Statements are skipped as a whole.
+/// So a late event also loses the columns that the newer event did not set.
 fn overlapping(one: &Effect, other: &Effect) -> Option<Warning> {
     let columns = |effect: &Effect| -> Option<Vec<String>> {
         let statements = effect.statements()?;

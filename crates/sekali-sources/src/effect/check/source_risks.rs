@@ -1,6 +1,8 @@
-//! Finds effects that may write wrong rows, given their source's entities and what its preset knows about the events.
+//! Finds effects that may write wrong rows, given their source's entities and what its preset knows
+//! about the events.
 //!
-//! A method that "describes" a risk returns the text of its warning, or `None` if the effect does not have that risk.
+//! A method that "describes" a risk returns the text of its warning, or `None` if the effect does
+//! not have that risk.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,8 @@ use crate::effect::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
 use crate::mapping::Mapping;
 
 impl Effect {
-    /// Lists the risks of this effect in a source with this mapping and these payloads. `earlier` has the effects before it.
+    /// Lists the risks of this effect in a source with this mapping and these payloads.
+    /// `earlier` has the effects before it.
     pub(crate) fn source_risks(
         &self,
         earlier: &[Self],
@@ -79,7 +82,8 @@ impl Effect {
             .collect()
     }
 
-    /// Describes a statement that is ordered within one entity, although several entities may write its row.
+    /// Describes a statement that is ordered within one entity, although several entities may write
+    /// its row.
     fn row_of_other_entities(&self, mapping: &Mapping) -> Option<String> {
         let statements = self.statements()?;
         if !self.is_ordered() || statements.row.is_some() {
@@ -123,7 +127,8 @@ impl Effect {
         ))
     }
 
-    /// Describes a transition that treats the state of each payment attempt as the state of the whole order.
+    /// Describes a transition that treats the state of each payment attempt as the state of the
+    /// whole order.
     fn ignored_attempts(&self, mapping: &Mapping, object: &PayloadObject) -> Option<String> {
         let transition = self.transition()?;
         let attempt: ValueSource = object.states.as_ref()?.attempt.as_ref()?.parse().ok()?;
@@ -154,13 +159,15 @@ impl Effect {
         })
     }
 
-    /// Describes a message to handlers whose events have states, if the configuration does not say whether to follow them.
+    /// Describes a message to handlers whose events have states, if the configuration does not say
+    /// whether to follow them.
     fn ignored_states(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
         if !self.is_for_app() || self.message()?.follow_states.is_some() {
             return None;
         }
 
-        // If the state is the event's type and the effect handles a single type, all of its events have the same state.
+        // If the state is the event's type and the effect handles a single type, all of its events
+        // have the same state.
         let is_one_type = matches!(&self.when[..], [only] if !only.contains('*'));
         let (name, states) = payloads
             .objects
@@ -244,7 +251,8 @@ fn is_unique_to_entity(path: &ValuePath) -> bool {
         )
 }
 
-/// Returns whether the paths together read every part of `place`. A jq filter counts as reading each field that it names.
+/// Returns whether the paths together read every part of `place`.
+/// A jq filter counts as reading each field that it names.
 fn cover_place(paths: &[&ValuePath], place: &ValueSource) -> bool {
     let reads = |path: &ValuePath, part: &ValueSource| match path {
         ValuePath::Jq(computed) => {

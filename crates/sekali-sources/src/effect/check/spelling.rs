@@ -1,4 +1,5 @@
-//! Finds types, paths and states that the provider does not have, and suggests the nearest that it has.
+//! Finds types, paths and states that the provider does not have, and suggests the nearest that it
+//! has.
 //!
 //! Only a list that the preset declares complete can show that a type or a field does not exist.
 
@@ -27,7 +28,8 @@ pub struct UnknownName {
 /// The first step of a path that the preset does not know.
 struct UnknownStep {
     problem: String,
-    /// Whether the step is missing from a list that the preset declares complete. Otherwise it only looks like a typo.
+    /// Whether the step is missing from a list that the preset declares complete.
+    /// Otherwise it only looks like a typo.
     is_certain: bool,
 }
 
@@ -40,7 +42,8 @@ struct CarriedObjects<'p> {
 }
 
 impl Effect {
-    /// Lists the patterns of `when` as the user wrote them, without the `name.*` that Sekali adds for a type's actions.
+    /// Lists the patterns of `when` as the user wrote them, without the `name.*` that Sekali adds
+    /// for a type's actions.
     #[doc(hidden)]
     pub fn written_types(&self) -> impl Iterator<Item = &str> {
         let is_added = |pattern: &str| self.when.iter().any(|bare| is_actions_of(pattern, bare));
@@ -50,7 +53,8 @@ impl Effect {
             .filter(move |pattern| !is_added(pattern))
     }
 
-    /// Returns whether the `written` pattern of `when`, or the pattern that was added for its actions, matches any of these types.
+    /// Returns whether the `written` pattern of `when`, or the pattern that was added for its
+    /// actions, matches any of these types.
     #[doc(hidden)]
     pub fn takes_by(&self, written: &str, types: &str) -> bool {
         self.when
@@ -119,7 +123,8 @@ impl Effect {
         unknown
     }
 
-    /// Lists the values that the user has configured. It is empty for a message, whose `follow_states` values come from the preset.
+    /// Lists the values that the user has configured.
+    /// It is empty for a message, whose `follow_states` values come from the preset.
     pub(crate) fn configured_values(&self) -> Vec<&ValueDefinition> {
         if self.message().is_some() {
             Vec::new()
@@ -157,7 +162,8 @@ impl Effect {
             changed.any(|known| matches_pattern(known, types))
         };
 
-        // A pattern is covered if the preset describes it, or each of the provider's types that it matches.
+        // A pattern is covered if the preset describes it, or each of the provider's types that it
+        // matches.
         let is_covered = |pattern: &String| {
             let mut taken = payloads
                 .types
@@ -175,7 +181,8 @@ impl Effect {
         }
     }
 
-    /// Describes a filter that compares a status with a word that is nearly one of the provider's, as in `.status == "cancelled"`.
+    /// Describes a filter that compares a status with a word that is nearly one of the provider's,
+    /// as in `.status == "cancelled"`.
     pub(crate) fn misspelled_comparison(
         &self,
         mapping: &Mapping,
@@ -218,7 +225,8 @@ impl Effect {
         })
     }
 
-    /// Describes a state that is nearly one of the provider's, in a list that lacks the provider's spelling.
+    /// Describes a state that is nearly one of the provider's, in a list that lacks the provider's
+    /// spelling.
     pub(crate) fn misspelled_state(&self, object: &PayloadObject) -> Option<String> {
         let (rule, known) = self.states().zip(object.states.as_ref())?;
         let is_providers = |path: &ValuePath| known.state.contains(&path.as_in_preset());
@@ -248,7 +256,8 @@ impl Effect {
             };
             for state in list {
                 let bare = state.trim_end_matches('*');
-                // The preset's states are compared without their `*`, because `expire*` would also match the mistake `expired`.
+                // The preset's states are compared without their `*`, because `expire*` would also
+                // match the mistake `expired`.
                 let is_known = provider_states()
                     .any(|known| matches_pattern(state, known.trim_end_matches('*')));
                 if !is_known
@@ -324,7 +333,8 @@ impl CarriedObjects<'_> {
             .collect()
     }
 
-    /// Finds a described field with the same name at another depth, such as `/data/object/status` for the path `/data/status`.
+    /// Finds a described field with the same name at another depth, such as `/data/object/status`
+    /// for the path `/data/status`.
     fn elsewhere(&self, path: &str) -> Option<String> {
         let name = path.rsplit('/').next()?;
         self.objects.iter().find_map(|object| {
@@ -351,7 +361,8 @@ impl CarriedObjects<'_> {
     }
 
     fn unknown_in_filter(&self, filter: &str) -> Option<UnknownStep> {
-        // After a pipe or within a function, a path may start anywhere, and `//` gives it a fallback.
+        // After a pipe or within a function, a path may start anywhere, and `//` gives it a
+        // fallback.
         if filter.contains(['|', '(']) || filter.contains("//") {
             return None;
         }
@@ -381,14 +392,16 @@ pub(crate) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
         .map(|path| path.trim_end_matches('.').replace('.', "/"))
 }
 
-/// Returns whether `pattern` matches all actions of the type `bare`, as `issues.*` does for `issues`.
+/// Returns whether `pattern` matches all actions of the type `bare`, as `issues.*` does for
+/// `issues`.
 fn is_actions_of(pattern: &str, bare: &str) -> bool {
     !bare.contains('.') && pattern.strip_suffix(".*") == Some(bare)
 }
 
 /// Finds the known type that the user probably meant.
 ///
-/// It prefers a type that only has a longer prefix, such as `customer.subscription.updated` for `subscription.updated`.
+/// It prefers a type that only has a longer prefix, such as `customer.subscription.updated` for
+/// `subscription.updated`.
 fn nearest_type<'k>(pattern: &str, known: &'k [String]) -> Option<&'k str> {
     let all = || known.iter().map(String::as_str);
     let longer = format!("*.{pattern}");

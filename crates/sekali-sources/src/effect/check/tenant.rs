@@ -1,6 +1,7 @@
 //! Finds the places at which an effect chooses rows without the event's tenant.
 //!
-//! This shows that `event:scope` is used, and not that it is used correctly. `source::tenant_risks` words the warning.
+//! This shows that `event:scope` is used, and not that it is used correctly.
+//! `source::tenant_risks` words the warning.
 
 use sekali_db::Sql;
 
@@ -18,7 +19,8 @@ impl Effect {
             return Some(Self::APPLICATION_RISK.to_owned());
         }
 
-        // A list deletes the other rows of its parent, so the tenant has to be among the parent's columns.
+        // A list deletes the other rows of its parent, so the tenant has to be among the parent's
+        // columns.
         let (setting, key) = match self.list() {
             Some(list) => ("parent", Some(&list.parent)),
             None => ("key", self.key()),
@@ -29,7 +31,8 @@ impl Effect {
             ));
         }
 
-        // A lookup compares one column. Unless that is the tenant, it finds the rows of all tenants.
+        // A lookup compares one column. Unless that is the tenant, it finds the rows of all
+        // tenants.
         for value in self.values() {
             if let Some(lookup) = &value.lookup
                 && !value.is_tenant()
@@ -50,7 +53,8 @@ impl Effect {
 impl ValueDefinition {
     /// Returns whether the value is the tenant, or is looked up by it.
     ///
-    /// Only the first path counts. With `secrets_query` every event has a tenant, so a fallback after `event:scope` is never read.
+    /// Only the first path counts. With `secrets_query` every event has a tenant, so a fallback
+    /// after `event:scope` is never read.
     fn is_tenant(&self) -> bool {
         self.from.0.first() == Some(&ValuePath::Field(FieldRef::Event(EventField::Scope)))
     }
@@ -91,12 +95,14 @@ impl Statements {
     }
 }
 
-/// Returns whether each table that a statement writes has a column that is compared with the tenant, or that an insert sets to it.
-/// `tenants` has the indexes of the parameters whose value is the tenant.
+/// Returns whether each table that a statement writes has a column that is compared with the
+/// tenant, or that an insert sets to it. `tenants` has the indexes of the parameters whose value is
+/// the tenant.
 ///
 /// If the parser does not know what the statement writes, any use of the tenant is enough.
 ///
-/// Example: `update orders set shop_id = :shop where id = :id` uses the tenant, but only to take the order over.
+/// Example: `update orders set shop_id = :shop where id = :id` uses the tenant, but only to take
+/// the order over.
 fn chooses_rows_by(sql: &Sql, tenants: &[usize]) -> bool {
     let uses_tenant = tenants.iter().any(|index| sql.uses(*index));
     let mut changes = sql.changes().into_iter().flatten();
@@ -107,7 +113,8 @@ fn chooses_rows_by(sql: &Sql, tenants: &[usize]) -> bool {
     uses_tenant && pins_tenant
 }
 
-/// Returns whether every insert that can overwrite a row names the tenant's column in its `on conflict (…)`.
+/// Returns whether every insert that can overwrite a row names the tenant's column in its
+/// `on conflict (…)`.
 fn conflicts_only_within(sql: &Sql, tenants: &[usize]) -> bool {
     let mut keys = sql.conflict_keys().iter();
     keys.all(|key| tenants.iter().any(|index| key.contains(index)))

@@ -1,10 +1,12 @@
-//! An upsert with `each`, which writes one row for each element of a list, and deletes the rows of elements that left the list.
+//! An upsert with `each`, which writes one row for each element of a list, and deletes the rows of
+//! elements that left the list.
 //!
-//! A parent's rows are those of the newest event that has the list. This module only validates the effect and reads the list from an
-//! event. `sekali_order` decides which rows are written and deleted.
+//! A parent's rows are those of the newest event that has the list. This module only validates the
+//! effect and reads the list from an event. `sekali_order` decides which rows are written and
+//! deleted.
 //!
-//! Example: version 1 of an order lists the items A and B, and version 2 lists B and C. The rows are B and C, whichever event
-//! arrives first.
+//! Example: version 1 of an order lists the items A and B, and version 2 lists B and C.
+//! The rows are B and C, whichever event arrives first.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem::take;
@@ -35,7 +37,8 @@ pub(crate) struct ListSettings {
     pub(crate) each: ValueDefinition,
     /// A jq filter on the payload. If it is true, the list is not complete, and deletes no row.
     pub(crate) incomplete_if: Option<String>,
-    /// Whether a complete list also deletes those rows of the parent that no list ever had, such as rows from before Sekali.
+    /// Whether a complete list also deletes those rows of the parent that no list ever had, such as
+    /// rows from before Sekali.
     pub(crate) delete_unknown: bool,
     /// The row of each element.
     pub(crate) row: RowSettings,
@@ -48,13 +51,15 @@ pub struct ListEffect {
     short_name: String,
     /// The same digest, which also covers the list's path.
     full_name: String,
-    /// Whether another list of the table differs from this one only in its path. See [`Self::name`].
+    /// Whether another list of the table differs from this one only in its path.
+    /// See [`Self::name`].
     has_twin: OnceLock<bool>,
     from: ValueDefinition,
     pub(crate) incomplete_if: Option<Filter>,
     deletes_unknown: bool,
-    /// The statements for a key without the parent's columns, and for a key with them. Only the table's unique index shows which
-    /// form is needed, and it is not known yet when the effect is built. See [`Self::rows`].
+    /// The statements for a key without the parent's columns, and for a key with them. Only the
+    /// table's unique index shows which form is needed, and it is not known yet when the effect is
+    /// built. See [`Self::rows`].
     forms: [ListRows; 2],
     /// The columns that name the parent.
     pub parent: RowKey,
@@ -81,7 +86,8 @@ pub struct PlannedList {
     pub parent: Vec<Cell>,
     /// The cells of each row.
     pub rows: Vec<Vec<Cell>>,
-    /// Whether the list has more elements than the event shows, according to `has_more` or `incomplete_if`. It then deletes no row.
+    /// Whether the list has more elements than the event shows, according to `has_more` or
+    /// `incomplete_if`. It then deletes no row.
     pub is_cut_short: bool,
 }
 
@@ -94,7 +100,8 @@ pub struct ParentRow {
     pub names: Vec<String>,
     /// The shape of the parent's key.
     pub shape: Arc<KeyShape>,
-    /// For each of the list's parent columns, the column of the parent's key that it refers to, in lower case.
+    /// For each of the list's parent columns, the column of the parent's key that it refers to, in
+    /// lower case.
     pub columns: Vec<String>,
 }
 
@@ -153,7 +160,8 @@ impl ListSettings {
 }
 
 impl ListRows {
-    /// Creates the statements. `parent_is_key` says whether the parent's columns are part of a row's key.
+    /// Creates the statements. `parent_is_key` says whether the parent's columns are part of a
+    /// row's key.
     fn build(
         settings: &RowSettings,
         parent_is_key: bool,
@@ -245,8 +253,8 @@ impl ListEffect {
 
         // The literals are part of the name, because they keep two lists of one parent apart.
         //
-        // Example: one effect has `key.role = "literal:author"`, and another `key.role = "literal:editor"`. A new list of authors
-        // deletes no editor's row.
+        // Example: one effect has `key.role = "literal:author"`, and another
+        // `key.role = "literal:editor"`. A new list of authors deletes no editor's row.
         let literals = row
             .parent
             .values()
@@ -277,14 +285,15 @@ impl ListEffect {
         })
     }
 
-    /// Returns the name that identifies the list's rows within the table. Effects that read the same list for the same parent share it.
+    /// Returns the name that identifies the list's rows within the table.
+    /// Effects that read the same list for the same parent share it.
     ///
-    /// The name is stored, and a list deletes only rows that were written under its name. So the name covers the list's path only if
-    /// nothing else distinguishes two lists. It never depends on the order of the effects, or a new effect could take over the rows of
-    /// another.
+    /// The name is stored, and a list deletes only rows that were written under its name. So the
+    /// name covers the list's path only if nothing else distinguishes two lists. It never depends
+    /// on the order of the effects, or a new effect could take over the rows of another.
     ///
-    /// Example: `each = "/items"` has written the rows A and B, and the user edits it to `"/lines"`. The name stays the same, so a
-    /// newer event that lists only A still deletes B.
+    /// Example: `each = "/items"` has written the rows A and B, and the user edits it to
+    /// `"/lines"`. The name stays the same, so a newer event that lists only A still deletes B.
     pub fn name(&self) -> &str {
         if self.has_twin.get() == Some(&true) {
             &self.full_name
@@ -300,7 +309,8 @@ impl ListEffect {
             && self.full_name != other.full_name
     }
 
-    /// Decides for each list whether its name has to cover its path. Call this with the lists of all sources, before using a name.
+    /// Decides for each list whether its name has to cover its path.
+    /// Call this with the lists of all sources, before using a name.
     pub(crate) fn name_all<'l>(lists: impl Iterator<Item = &'l Arc<Self>> + Clone) {
         for list in lists.clone() {
             list.has_twin
@@ -308,7 +318,8 @@ impl ListEffect {
         }
     }
 
-    /// Returns the upsert whose key lacks the parent's columns. The other form binds the same cells.
+    /// Returns the upsert whose key lacks the parent's columns.
+    /// The other form binds the same cells.
     pub fn row(&self) -> &Arc<RowEffect> {
         &self.forms[0].upsert
     }
@@ -324,10 +335,11 @@ impl ListEffect {
             .find(|form| form.upsert.key.shape.columns == key)
     }
 
-    /// Finds a key column that is the same for all elements of an event, but is no literal. Such a column probably belongs in `parent`.
+    /// Finds a key column that is the same for all elements of an event, but is no literal.
+    /// Such a column probably belongs in `parent`.
     ///
-    /// Example: the key is `(shop, sku)`, the parent is `order_id`, and two shops both have an order 7. The list of one shop would
-    /// delete the rows of the other.
+    /// Example: the key is `(shop, sku)`, the parent is `order_id`, and two shops both have an
+    /// order 7. The list of one shop would delete the rows of the other.
     pub(crate) fn unscoped_key_column(&self) -> Option<&str> {
         // A lookup searches a unique column, so it already distinguishes all parents.
         let parent_is_looked_up = self.parent.lookups.iter().any(Option::is_some);
@@ -353,8 +365,9 @@ impl ListEffect {
 
     /// Returns the statements whose key matches the table's unique index.
     ///
-    /// Example: the key is `sku`, and the parent is `order_id`. With `unique (order_id, sku)`, two orders each have their own row for
-    /// one `sku`. With `unique (sku)`, there is only one such row.
+    /// Example: the key is `sku`, and the parent is `order_id`. With `unique (order_id, sku)`, two
+    /// orders each have their own row for one `sku`. With `unique (sku)`, there is only one such
+    /// row.
     pub async fn rows(&self, conn: &mut Conn<'_>) -> Result<&ListRows, DbError> {
         let [plain, with_parent] = &self.forms;
         let table = plain.upsert.write.described_table(conn).await?;
@@ -365,13 +378,15 @@ impl ListEffect {
         }
     }
 
-    /// Returns the table and the key of the parent's row. Returns `None` if neither a lookup nor a foreign key names that table.
+    /// Returns the table and the key of the parent's row.
+    /// Returns `None` if neither a lookup nor a foreign key names that table.
     pub async fn parent_row(&self, conn: &mut Conn<'_>) -> Result<Option<ParentRow>, DbError> {
         let Some(ParentLink { table, references }) = self.parent_link(conn).await? else {
             return Ok(None);
         };
 
-        // The link may not cover all parent columns. Any other one, such as a tenant, is assumed to have the same name in both tables.
+        // The link may not cover all parent columns.
+        // Any other one, such as a tenant, is assumed to have the same name in both tables.
         let name_in_parent = |name: &String| {
             let reference = references
                 .iter()
@@ -398,7 +413,8 @@ impl ListEffect {
         }))
     }
 
-    /// Finds how the list's rows refer to their parent: by the first lookup in `parent`, or else by a foreign key.
+    /// Finds how the list's rows refer to their parent: by the first lookup in `parent`, or else by
+    /// a foreign key.
     async fn parent_link(&self, conn: &mut Conn<'_>) -> Result<Option<ParentLink>, DbError> {
         for (name, lookup) in self.parent_names().zip(&self.parent.lookups) {
             if let Some(lookup) = lookup {
@@ -409,7 +425,8 @@ impl ListEffect {
             }
         }
 
-        // Among the foreign keys that consist only of parent columns, take the one that covers the most.
+        // Among the foreign keys that consist only of parent columns, take the one that covers the
+        // most.
         let table = self.row().write.described_table(conn).await?;
         let is_parent_column = |column: &String| {
             self.parent_names()
@@ -434,7 +451,8 @@ impl ListEffect {
         self.parent.columns.iter().map(|(name, _)| name)
     }
 
-    /// Returns the values that the list's parent columns have in the rows that belong to the row `parent`.
+    /// Returns the values that the list's parent columns have in the rows that belong to the row
+    /// `parent`.
     pub async fn parent_cells(
         &self,
         conn: &mut Conn<'_>,
@@ -472,7 +490,8 @@ impl ListEffect {
 
     /// Lists the columns that an update fills from each element.
     ///
-    /// Such a value can move from one row to another, as when two elements swap places. `check` warns if a unique index forbids that.
+    /// Such a value can move from one row to another, as when two elements swap places.
+    /// `check` warns if a unique index forbids that.
     fn moving_columns(&self) -> Vec<String> {
         self.row()
             .columns
@@ -503,18 +522,22 @@ impl ListEffect {
         );
         let found = found.map_err(|problem| problem.of("each", &self.from.from))?;
 
-        // A list that is missing or null changes nothing. Only an empty list says that the parent has no rows.
+        // A list that is missing or null changes nothing.
+        // Only an empty list says that the parent has no rows.
         //
-        // Example: an order has the rows A and B. A newer event without `items` leaves both. One with `"items": []` deletes both.
+        // Example: an order has the rows A and B. A newer event without `items` leaves both.
+        // One with `"items": []` deletes both.
         let FoundValue::Value(rows) = found else {
             return Ok(planned);
         };
         planned.parent = self.read_parent(reader)?;
         planned.rows = rows?;
 
-        // Some providers send only a part of a long list. Its elements are written, but it must not delete the others.
+        // Some providers send only a part of a long list.
+        // Its elements are written, but it must not delete the others.
         //
-        // Example: a product has 120 variants, and its event lists the first 100. The other 20 rows stay.
+        // Example: a product has 120 variants, and its event lists the first 100.
+        // The other 20 rows stay.
         planned.is_cut_short = self.has_more(reader) || self.is_incomplete(reader)?;
         Ok(planned)
     }
@@ -553,7 +576,8 @@ impl ListEffect {
             return Ok(Vec::new());
         }
 
-        // A run of a jq filter may cost a round trip to another process, so each filter runs once for the whole list.
+        // A run of a jq filter may cost a round trip to another process, so each filter runs once
+        // for the whole list.
         let mut outputs = HashMap::new();
         for (name, column) in &self.row().columns {
             for path in column.value.paths() {
@@ -585,7 +609,8 @@ impl ListEffect {
         elements.iter().enumerate().map(read).collect()
     }
 
-    /// Evaluates `incomplete_if`. If the filter fails, so does the event, because a wrong guess could delete rows.
+    /// Evaluates `incomplete_if`. If the filter fails, so does the event, because a wrong guess
+    /// could delete rows.
     fn is_incomplete(&self, reader: &ValueReader<'_, '_>) -> Result<bool, Failure> {
         let Some(condition) = &self.incomplete_if else {
             return Ok(false);
@@ -595,7 +620,8 @@ impl ListEffect {
             .map_err(|error| error.of("incomplete_if"))
     }
 
-    /// Returns whether the object that contains the list has `"has_more": true`, as Stripe's lists may.
+    /// Returns whether the object that contains the list has `"has_more": true`, as Stripe's lists
+    /// may.
     ///
     /// Example: for the list at `/lines/data`, this reads `/lines/has_more`.
     fn has_more(&self, reader: &ValueReader<'_, '_>) -> bool {
@@ -639,7 +665,8 @@ fn first_read_from_element(values: &BTreeMap<String, ValueDefinition>) -> Option
         .map(|(name, _)| name)
 }
 
-/// Converts the JSON array at `each` into the cells of its rows. The outer error is about the list, and the inner one about an element.
+/// Converts the JSON array at `each` into the cells of its rows.
+/// The outer error is about the list, and the inner one about an element.
 #[derive(Clone, Copy)]
 struct RowsVisitor<'r, 'a> {
     effect: &'r ListEffect,

@@ -1,4 +1,5 @@
-//! The message effect, which turns an event into a message for a destination. The apply transaction stores the message.
+//! The message effect, which turns an event into a message for a destination.
+//! The apply transaction stores the message.
 
 use std::sync::Arc;
 
@@ -144,7 +145,8 @@ impl MessageEffect {
         self.transform.is_some() || paths.any(|path| path.place().is_some())
     }
 
-    /// Returns the name of a key that is set, but does not apply to a destination with `kind = "app"`.
+    /// Returns the name of a key that is set, but does not apply to a destination with
+    /// `kind = "app"`.
     pub(crate) fn key_unsupported_by_app(&self) -> Option<&'static str> {
         let transform = self.transform.as_ref().map(|_| "transform");
         transform.or(self.topic.as_ref().map(|_| "topic"))

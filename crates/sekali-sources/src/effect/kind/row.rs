@@ -1,7 +1,9 @@
-//! The effects `upsert`, `update` and `delete`: the row that they write, and where its values come from.
+//! The effects `upsert`, `update` and `delete`: the row that they write, and where its values come
+//! from.
 //!
-//! This module validates the settings, and reads one cell for each column from an event. It does not decide which of those cells
-//! are written. `sekali_order` does, from the events that wrote the row before.
+//! This module validates the settings, and reads one cell for each column from an event. It does
+//! not decide which of those cells are written. `sekali_order` does, from the events that wrote the
+//! row before.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -60,7 +62,8 @@ pub(crate) struct RowSettings {
 /// A row of a user's table, and where its values come from.
 #[derive(Clone, Debug)]
 pub struct RowEffect {
-    /// All columns, in the order in which the statement binds them: the key, the parent, then the others sorted by name.
+    /// All columns, in the order in which the statement binds them: the key, the parent, then the
+    /// others sorted by name.
     pub(crate) columns: Vec<(String, ColumnDefinition)>,
     /// For each column, its lookup if it has one.
     pub lookups: Vec<Option<Arc<ColumnLookup>>>,
@@ -74,10 +77,11 @@ pub struct RowEffect {
     pub states: Option<StateRule>,
     /// What an update does if the row does not exist.
     pub no_row: NoRow,
-    /// Whether a violation of a unique index makes the event wait, since the value may be moving from another row.
+    /// Whether a violation of a unique index makes the event wait, since the value may be moving
+    /// from another row.
     ///
-    /// Example: customer 1 gives up an email address, and customer 2 takes it. If the second event arrives first, it waits until the
-    /// first has freed the address.
+    /// Example: customer 1 gives up an email address, and customer 2 takes it.
+    /// If the second event arrives first, it waits until the first has freed the address.
     pub waits_for_unique: bool,
 }
 
@@ -86,7 +90,8 @@ pub struct RowEffect {
 pub struct PlannedRow {
     /// The effect that writes them.
     pub effect: Arc<RowEffect>,
-    /// The values, in the order in which the statement binds them. A column with a lookup has the value to look up.
+    /// The values, in the order in which the statement binds them.
+    /// A column with a lookup has the value to look up.
     pub cells: Vec<Cell>,
     /// The event's payment attempt and state, if the effect has `states`.
     pub state: Option<PlannedState>,
@@ -166,8 +171,8 @@ impl RowSettings {
 
         // `version_column` stops any write of an older version, but `states` needs such writes.
         //
-        // Example: attempt `a` is paid in version 1. Attempt `b` is paid in version 2, and refunded in version 3. The row has to go
-        // back to the values of version 1.
+        // Example: attempt `a` is paid in version 1. Attempt `b` is paid in version 2, and refunded
+        // in version 3. The row has to go back to the values of version 1.
         if self.states.is_some() && self.version_column.is_some() {
             return Err(
                 "states cannot be used with version_column, because it may have to write the \
@@ -180,7 +185,8 @@ impl RowSettings {
         Ok(table)
     }
 
-    /// Lists the columns of `key`, `parent` and `columns`. A name that is in several of them is listed several times.
+    /// Lists the columns of `key`, `parent` and `columns`.
+    /// A name that is in several of them is listed several times.
     fn column_names(&self) -> impl Iterator<Item = &String> {
         self.key
             .keys()
@@ -233,7 +239,8 @@ impl RowSettings {
         Ok(())
     }
 
-    /// Creates the statement that writes `columns`, followed by the version column. The first `key_len` of them are the key.
+    /// Creates the statement that writes `columns`, followed by the version column.
+    /// The first `key_len` of them are the key.
     fn writer(
         &self,
         table: &str,
@@ -323,7 +330,8 @@ impl KindDescription for RowEffect {
 }
 
 impl RowEffect {
-    /// Validates the settings. `parent_is_key` says whether the parent's columns are part of the key.
+    /// Validates the settings. `parent_is_key` says whether the parent's columns are part of the
+    /// key.
     pub(crate) fn build(
         settings: &RowSettings,
         parent_is_key: bool,
@@ -331,7 +339,8 @@ impl RowEffect {
     ) -> Result<Self, String> {
         let table = settings.validate()?;
 
-        // The parent's columns directly follow the key's, so the cells have the same order whether or not they are part of the key.
+        // The parent's columns directly follow the key's, so the cells have the same order whether
+        // or not they are part of the key.
         let mut columns: Vec<(String, ColumnDefinition)> = settings
             .key
             .iter()
@@ -381,7 +390,8 @@ impl RowEffect {
         })
     }
 
-    /// Reads the row's values from an event, and its payment attempt and state if the effect has `states`.
+    /// Reads the row's values from an event, and its payment attempt and state if the effect has
+    /// `states`.
     pub(crate) fn plan(
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
@@ -404,7 +414,8 @@ impl RowEffect {
         })
     }
 
-    /// Reads one cell for each column, followed by the event's version if the effect has a `version_column`.
+    /// Reads one cell for each column, followed by the event's version if the effect has a
+    /// `version_column`.
     pub(crate) fn read(&self, reader: &ValueReader<'_, '_>) -> Result<Vec<Cell>, Failure> {
         let is_import = reader.event.position.is_import();
         let write_mask = ImportWriteMask::of(reader.event);
@@ -417,10 +428,12 @@ impl RowEffect {
                 return Ok(Cell::Keep);
             }
 
-            // An imported object may come from another API version than the webhooks, so a field that it lacks clears nothing.
+            // An imported object may come from another API version than the webhooks, so a field
+            // that it lacks clears nothing.
             //
-            // Example: a webhook has written `phone`, which has `missing = "null"`. The imported object has no such field, and
-            // `phone` keeps its value. A webhook without the field would clear it.
+            // Example: a webhook has written `phone`, which has `missing = "null"`. The imported
+            // object has no such field, and `phone` keeps its value. A webhook without the field
+            // would clear it.
             let import_keeps_value = is_imported_value && !import_only_creates_rows;
             let keep_if_missing = import_keeps_value || column.missing == Some(Missing::Keep);
             let cell = reader.column(name, &column.value, keep_if_missing)?;
@@ -440,7 +453,8 @@ impl RowEffect {
         Ok(cells)
     }
 
-    /// Returns the values that each column may get, as far as that is known before any event arrives.
+    /// Returns the values that each column may get, as far as that is known before any event
+    /// arrives.
     pub(crate) fn samples(&self, payloads: Option<&Payloads>) -> Vec<Vec<ExpectedValue>> {
         self.columns()
             .map(|column| samples::samples(column, payloads))
@@ -506,11 +520,14 @@ impl RowEffect {
             .map(|(index, (name, _))| (index, &**name))
     }
 
-    /// Lists the ordered columns to which `cells` give a value. If the values could not be read (`None`), all count as given.
+    /// Lists the ordered columns to which `cells` give a value.
+    /// If the values could not be read (`None`), all count as given.
     ///
-    /// An event becomes the origin of only these columns, so a partial update does not make an older event late for the others.
+    /// An event becomes the origin of only these columns, so a partial update does not make an
+    /// older event late for the others.
     ///
-    /// Example: version 3 omits `email`, which has `missing = "keep"`. Then version 2 arrives with an email, which is still written.
+    /// Example: version 3 omits `email`, which has `missing = "keep"`.
+    /// Then version 2 arrives with an email, which is still written.
     pub fn given(&self, cells: Option<&[Cell]>) -> Vec<&str> {
         self.ordered()
             .filter(|(index, _)| cells.is_none_or(|cells| cells[*index] != Cell::Keep))
@@ -525,7 +542,8 @@ impl RowEffect {
             .any(|(_, column)| column.missing == Some(Missing::Keep))
     }
 
-    /// Returns the value that `cells` assign to a column. A delete resets every column to its default.
+    /// Returns the value that `cells` assign to a column.
+    /// A delete resets every column to its default.
     pub fn cell(&self, cells: &[Cell], column: &str) -> Cell {
         match self.write.columns().names().position(|name| name == column) {
             Some(index) => cells[index].clone(),
@@ -539,7 +557,8 @@ impl RowEffect {
         self.lookups[self.names().position(|name| name == column)?].as_ref()
     }
 
-    /// Returns the canonical text of a column's value, so that two spellings of one value are equal.
+    /// Returns the canonical text of a column's value, so that two spellings of one value are
+    /// equal.
     ///
     /// If the column has a lookup, `cell` is the value that is looked up, not the result.
     pub async fn spell(

@@ -65,10 +65,11 @@ pub struct Statements {
     pub statement_batch: StatementBatch,
     /// `None` if the configuration does not say, which acts as `skip`.
     pub no_row: Option<NoRow>,
-    /// The key of the row that the statements write, and a finder for it. Set if the configuration has `table` and `key`.
+    /// The key of the row that the statements write, and a finder for it.
+    /// Set if the configuration has `table` and `key`.
     pub row: Option<(RowKey, RowFinder)>,
-    /// Whether `latest_wins` skips the statements only if a newer event wrote one of their columns. Otherwise any newer event of the
-    /// entity makes it skip them.
+    /// Whether `latest_wins` skips the statements only if a newer event wrote one of their columns.
+    /// Otherwise any newer event of the entity makes it skip them.
     pub compares_columns: bool,
 }
 
@@ -84,7 +85,8 @@ pub struct PlannedStatements {
 }
 
 impl PlannedStatements {
-    /// Lists the text and integer parameters by which the statements choose rows, each with its name and value.
+    /// Lists the text and integer parameters by which the statements choose rows, each with its
+    /// name and value.
     pub(crate) fn compared(&self) -> impl Iterator<Item = (&str, &ValueDefinition, &Cell)> {
         let Statements {
             parameters,
@@ -188,7 +190,8 @@ impl Statements {
             .map(|(_, parameter)| ColumnLookup::of(&parameter.value));
         let lookups = lookups.collect::<Result<_, _>>()?;
 
-        // A looked-up parameter without a declared type gets the type of the column that the lookup takes.
+        // A looked-up parameter without a declared type gets the type of the column that the lookup
+        // takes.
         let kinds: Vec<_> = parameters
             .iter()
             .map(|(name, parameter)| (name.clone(), parameter.kind()))
@@ -262,7 +265,8 @@ impl Statements {
         (name, &parameter.value)
     }
 
-    /// Returns whether the number of rows that each statement reports is the number that it changed.
+    /// Returns whether the number of rows that each statement reports is the number that it
+    /// changed.
     pub fn counts_changes(&self) -> bool {
         self.all()
             .iter()
@@ -307,7 +311,8 @@ impl Statements {
         all.any(|sql| sql.changes().is_none_or(<[_]>::is_empty))
     }
 
-    /// Returns the key of the row that the statements name, and what they do to that row. A function that they call may do anything.
+    /// Returns the key of the row that the statements name, and what they do to that row.
+    /// A function that they call may do anything.
     pub fn keyed_write(&self) -> Option<(&RowKey, TableWrite)> {
         let (key, _) = self.row.as_ref()?;
         let is_opaque = self.has_unknown_writes();

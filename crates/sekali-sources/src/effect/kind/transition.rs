@@ -1,9 +1,11 @@
 //! The transition effect, which advances an entity's state machine.
 //!
-//! This module validates the effect, and reads the target state from an event. [`Machine`] decides whether that step is allowed.
+//! This module validates the effect, and reads the target state from an event.
+//! [`Machine`] decides whether that step is allowed.
 //!
-//! Example: the transitions are PENDING → PAID → REFUNDED, and the refund arrives first. It waits until the payment has been applied.
-//! Another event that reports PAID after the refund is ignored, so the statements of `on.PAID` do not run a second time.
+//! Example: the transitions are PENDING → PAID → REFUNDED, and the refund arrives first. It waits
+//! until the payment has been applied. Another event that reports PAID after the refund is ignored,
+//! so the statements of `on.PAID` do not run a second time.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -25,7 +27,8 @@ use crate::effect::{
     check_name,
 };
 
-/// How long an event that arrived early waits for its transition to become possible, unless the effect sets `wait`.
+/// How long an event that arrived early waits for its transition to become possible, unless the
+/// effect sets `wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// The settings of `kind = "transition"`.
@@ -178,7 +181,8 @@ impl Transition {
             ..configured_state
         };
 
-        // Without a column of the user's, Sekali stores the state with the entity, which allows only ASCII.
+        // Without a column of the user's, Sekali stores the state with the entity, which allows
+        // only ASCII.
         let column = state_column(config, &state)?;
         let is_stored_with_entity = column.is_none();
         if is_stored_with_entity && !machine.states().all(|name| name.is_ascii()) {
@@ -219,9 +223,11 @@ impl Transition {
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedTransition, Failure> {
-        // A sender has more states than most machines know. An unknown one is no error, and takes no transition.
+        // A sender has more states than most machines know.
+        // An unknown one is no error, and takes no transition.
         //
-        // Example: with `values = { SUCCESS = "PAID" }`, SUCCESS leads to PAID. An event with DISPUTED leaves the state as it is.
+        // Example: with `values = { SUCCESS = "PAID" }`, SUCCESS leads to PAID.
+        // An event with DISPUTED leaves the state as it is.
         let value = reader.column("state", &self.state, false)?.into_text();
         let to = match value {
             None => None,
@@ -314,7 +320,8 @@ fn on_states(
         );
     }
 
-    // All states share the parameters, so it is enough that the statements of one state use a parameter.
+    // All states share the parameters, so it is enough that the statements of one state use a
+    // parameter.
     let all: Vec<&Statements> = on.values().map(Arc::as_ref).collect();
     check_used(&config.parameters, &all)?;
     Ok(on)

@@ -19,7 +19,8 @@ pub struct ValueDefinition {
     pub optional: bool,
     /// The path to the currency, if the value is an amount in its minor units.
     pub minor_units: Option<ValuePaths>,
-    /// Set if the value only identifies a row of another table. A column of that row is then written in its place.
+    /// Set if the value only identifies a row of another table.
+    /// A column of that row is then written in its place.
     pub lookup: Option<LookupDefinition>,
 }
 
@@ -113,7 +114,8 @@ impl ParameterDefinition {
 
 /// The settings of a key, a column or a parameter, before they are validated.
 ///
-/// This has the fields of all three. The conversion into each of them refuses the fields that do not apply.
+/// This has the fields of all three.
+/// The conversion into each of them refuses the fields that do not apply.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawValueConfig {
@@ -186,7 +188,8 @@ impl RawValueConfig {
 
     /// Returns the name of the first setting that is present and applies only to columns.
     fn column_key(&self) -> Option<&'static str> {
-        // The pattern names every field, so a new field does not compile until it is classified here.
+        // The pattern names every field, so a new field does not compile until it is classified
+        // here.
         let Self {
             from: _,
             jq: _,

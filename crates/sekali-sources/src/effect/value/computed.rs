@@ -1,8 +1,8 @@
 //! Values that a jq filter computes.
 //!
-//! A filter may run in another process, where each run costs a round trip. So it runs once for an event, even if it computes a value
-//! for each element of a list. Its outputs come back as a JSON array with an entry for each value: `[value]`, or `[]` if the filter
-//! had no output.
+//! A filter may run in another process, where each run costs a round trip. So it runs once for an
+//! event, even if it computes a value for each element of a list. Its outputs come back as a JSON
+//! array with an entry for each value: `[value]`, or `[]` if the filter had no output.
 
 use sekali_verify::Json;
 
@@ -27,12 +27,14 @@ impl PartialEq for ComputedValue {
 
 impl ComputedValue {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        // The line feed ends a trailing comment in the user's filter, which would otherwise swallow the closing brackets.
+        // The line feed ends a trailing comment in the user's filter, which would otherwise swallow
+        // the closing brackets.
         let first = format!("[first({text}\n)]");
         let (reads_item, collector_text) = match Filter::parse(text) {
             Ok(_) => (false, format!("[{first}]")),
             Err(problem) => {
-                // The filter does not compile alone. If it does with `$item` and `$index` defined, it reads the elements of a list.
+                // The filter does not compile alone.
+                // If it does with `$item` and `$index` defined, it reads the elements of a list.
                 Filter::parse(&format!(". as $item | . as $index | {text}"))
                     .map_err(|_| problem)?;
                 let each =
@@ -59,7 +61,8 @@ impl ComputedValue {
 
     /// Runs the filter on a document, and returns each output as JSON.
     ///
-    /// If the filter reads `$item` or `$index`, there is an output for each element of `list`. Otherwise there is one.
+    /// If the filter reads `$item` or `$index`, there is an output for each element of `list`.
+    /// Otherwise there is one.
     pub(crate) fn run(
         &self,
         document: &[u8],
@@ -68,7 +71,8 @@ impl ComputedValue {
         let output = match list.filter(|_| self.reads_item) {
             None => self.collector.transform(document),
             Some(list) => {
-                // The input is `[document, list]`. A byte order mark would be invalid inside that array.
+                // The input is `[document, list]`.
+                // A byte order mark would be invalid inside that array.
                 let document = document
                     .strip_prefix("\u{feff}".as_bytes())
                     .unwrap_or(document);

@@ -1,7 +1,9 @@
-//! An event's *context*: the values that effects read from parts of the request that are not otherwise stored.
+//! An event's *context*: the values that effects read from parts of the request that are not
+//! otherwise stored.
 //!
-//! Those parts are the headers that the source does not keep, and the fields outside of a batch element, such as `../../shop`.
-//! Admission stores the values with the payload, as a JSON object whose keys are their paths. They are never sent to a destination.
+//! Those parts are the headers that the source does not keep, and the fields outside of a batch
+//! element, such as `../../shop`. Admission stores the values with the payload, as a JSON object
+//! whose keys are their paths. They are never sent to a destination.
 
 use std::fmt::Write as _;
 
@@ -20,7 +22,8 @@ pub(crate) const MAX_VALUE_BYTES: usize = 64 << 10;
 pub struct ContextPaths(Vec<ValueSource>);
 
 impl ContextPaths {
-    /// Collects the paths that have to be stored. `mark` has the paths that say whether an event is live or a test.
+    /// Collects the paths that have to be stored.
+    /// `mark` has the paths that say whether an event is live or a test.
     pub fn of(effects: &[Effect], mark: &[ValueSource], kept: &KeptHeaders) -> Self {
         let mut paths = mark.to_vec();
         paths.retain(|place| matches!(place, ValueSource::Above(..)));
@@ -41,7 +44,8 @@ impl ContextPaths {
         Self(paths)
     }
 
-    /// Reads the values from a request, and returns the JSON to store. Each value is `[value]`, or `[]` if it is too long.
+    /// Reads the values from a request, and returns the JSON to store.
+    /// Each value is `[value]`, or `[]` if it is too long.
     pub fn capture(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let mut members = String::new();
         for place in &self.0 {
@@ -61,7 +65,8 @@ impl ContextPaths {
     }
 }
 
-/// Finds a stored value. Returns `Some(None)` if the request had the value, but it was too long to store.
+/// Finds a stored value. Returns `Some(None)` if the request had the value, but it was too long to
+/// store.
 pub(crate) fn find<'j, 'a>(
     context: &'j Json<'a>,
     place: &ValueSource,

@@ -1,4 +1,5 @@
-//! The sources of an effect's values: the stored request, and the event fields identified at admission.
+//! The sources of an effect's values: the stored request, and the event fields identified at
+//! admission.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,7 @@
 //! Conditions and transforms, written as jq filters.
 //!
-//! The operator writes a filter, but the sender chooses its input, and so its cost. [`FilterSandbox`] bounds that.
+//! The operator writes a filter, but the sender chooses its input, and so its cost.
+//! [`FilterSandbox`] bounds that.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ type CompiledFilter = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 pub struct Filter {
     text: String,
     filter: Arc<CompiledFilter>,
-    /// The member that the filter compares with null, if that is all it does, as in `.account == null`.
+    /// The member that the filter compares with null, if that is all it does, as in
+    /// `.account == null`.
     null_member: Option<Path>,
 }
 
@@ -50,7 +52,8 @@ pub(crate) enum FilterError {
 }
 
 impl FilterError {
-    /// Converts the error into the failure of its event. `subject` names the effect or the setting that has the filter.
+    /// Converts the error into the failure of its event.
+    /// `subject` names the effect or the setting that has the filter.
     pub(crate) fn of(&self, subject: &str) -> Failure {
         Failure {
             message: format!("{subject}: {self}"),
@@ -126,10 +129,11 @@ impl Filter {
         self.null_member.is_none()
     }
 
-    /// Evaluates a condition like `.account == null` on a document that is parsed already. Returns `None` if only jq can decide.
+    /// Evaluates a condition like `.account == null` on a document that is parsed already.
+    /// Returns `None` if only jq can decide.
     ///
-    /// Every effect of Stripe's mirror has such a condition. The round trip to a helper, which parses the body again, would cost
-    /// more than the rest of the effect.
+    /// Every effect of Stripe's mirror has such a condition. The round trip to a helper, which
+    /// parses the body again, would cost more than the rest of the effect.
     pub(crate) fn test_parsed(&self, document: &Json<'_>) -> Option<bool> {
         let (Some(member), Json::Object(_)) = (&self.null_member, document) else {
             return None;
@@ -143,7 +147,8 @@ impl Filter {
         self.test(body).map_err(|error| error.to_string())
     }
 
-    /// Returns whether the filter selects a payload. A missing payload or a filter error counts as no match.
+    /// Returns whether the filter selects a payload.
+    /// A missing payload or a filter error counts as no match.
     pub fn chooses(&self, body: Option<&[u8]>) -> bool {
         self.try_choose(body).unwrap_or(false)
     }
@@ -170,7 +175,8 @@ impl Filter {
         sandbox::run(self, FilterOutput::Json, body)
     }
 
-    /// Returns the output of a filter that comes with a preset. Such a filter needs no limits, so it runs in this process.
+    /// Returns the output of a filter that comes with a preset.
+    /// Such a filter needs no limits, so it runs in this process.
     #[doc(hidden)]
     pub fn write_in_process(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         self.evaluate(FilterOutput::Json, body)

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use iso_currency::Currency;
 use sekali_db::{Cell, shift_decimal};
 
-/// Returns the number of decimals of a currency. `exceptions` has those in which the provider differs from ISO 4217.
+/// Returns the number of decimals of a currency.
+/// `exceptions` has those in which the provider differs from ISO 4217.
 pub(crate) fn exponent(currency: &str, exceptions: &BTreeMap<String, u8>) -> Option<u8> {
     let code = currency.trim().to_ascii_uppercase();
     exceptions

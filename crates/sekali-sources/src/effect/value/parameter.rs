@@ -7,7 +7,8 @@ use crate::effect::ParameterDefinition;
 use crate::effect::value::{AsCell, AsJson, ValueProblem, ValueReader};
 
 impl ParameterDefinition {
-    /// Reads the value. If it is looked up, the type applies to the result, so the caller converts that with [`Self::convert`].
+    /// Reads the value. If it is looked up, the type applies to the result, so the caller converts
+    /// that with [`Self::convert`].
     pub(crate) fn read(&self, reader: &ValueReader<'_, '_>, name: &str) -> Result<Cell, Failure> {
         let is_looked_up = self.value.lookup.is_some();
         let found = if self.kind() == ParameterKind::Json && !is_looked_up {
@@ -29,7 +30,8 @@ impl ParameterDefinition {
         time_offset: Option<&str>,
     ) -> Result<Cell, Failure> {
         let kind = self.kind();
-        // Empty text becomes null only for optional parameters, since null would turn `balance + :amount` into null.
+        // Empty text becomes null only for optional parameters, since null would turn
+        // `balance + :amount` into null.
         let is_blank = self.value.optional
             && !matches!(kind, ParameterKind::Text | ParameterKind::Json)
             && cell.to_text().is_some_and(|text| text.is_empty());

@@ -1,5 +1,6 @@
-//! The paths by which an effect names a value. Besides the stored request and the event's fields, a path can read an element of
-//! a list, a field outside of a batch element, a new UUID or the output of a filter.
+//! The paths by which an effect names a value. Besides the stored request and the event's fields, a
+//! path can read an element of a list, a field outside of a batch element, a new UUID or the output
+//! of a filter.
 
 use std::fmt;
 use std::str::FromStr;

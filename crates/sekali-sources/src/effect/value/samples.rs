@@ -1,4 +1,5 @@
-//! Sample values for a column, known before any event arrives. `check` compares them with the column's type.
+//! Sample values for a column, known before any event arrives.
+//! `check` compares them with the column's type.
 
 use sekali_db::{Cell, ExpectedValue};
 use sekali_verify::{FieldKind, Payloads, ValueSource};
@@ -8,7 +9,8 @@ use crate::effect::{EventField, FieldRef, ValueDefinition, ValuePath};
 const TIME: &str = "2026-01-02T03:04:05Z";
 const UUID: &str = "0000000a-0000-4000-8000-00000000000b";
 
-/// Returns a sample of each kind of value that the column may get, or none if any of its sources has an unknown type.
+/// Returns a sample of each kind of value that the column may get, or none if any of its sources
+/// has an unknown type.
 pub(crate) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
     if column.lookup.is_some() {
         return Vec::new();

@@ -46,14 +46,15 @@ impl ValueConverter<Option<ValueShape>> for AsShape {
     }
 
     fn cell(self, _: Cell) -> Result<Option<ValueShape>, ValueProblem> {
-        // A literal fallback says nothing about the sender, and a field of a form has only one shape.
+        // A literal fallback says nothing about the sender, and a field of a form has only one
+        // shape.
         Ok(None)
     }
 }
 
 impl ValueDefinition {
-    /// Returns the shape of the event's value. Null and empty values have none: PHP writes an empty object as `[]`, and
-    /// other senders as `""`.
+    /// Returns the shape of the event's value. Null and empty values have none: PHP writes an empty
+    /// object as `[]`, and other senders as `""`.
     #[doc(hidden)]
     pub fn shape(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> Option<ValueShape> {
         match ValueReader::new(event, lookup).first(&self.from, AsShape) {

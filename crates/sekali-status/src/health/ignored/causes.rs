@@ -14,7 +14,8 @@ const THIN_PREFIXES: [&str; 2] = ["v1.", "v2."];
 #[derive(Debug, Default)]
 pub(super) struct WantedTypes {
     pub(super) is_stripe: bool,
-    /// Whether any event has ever done something. If so, the user evidently knows how the sender names its types.
+    /// Whether any event has ever done something.
+    /// If so, the user evidently knows how the sender names its types.
     pub(super) has_worked: bool,
     /// The patterns in the `when` of the source's effects.
     pub(super) by_effects: Vec<String>,
@@ -25,7 +26,8 @@ pub(super) struct WantedTypes {
 impl WantedTypes {
     /// Returns the likely reason why events of this type do nothing, if there is one.
     pub(super) fn cause(&self, event_type: &str) -> Option<IdleCause> {
-        // An effect may pass a type on to handlers that do not match it, so each list is checked separately.
+        // An effect may pass a type on to handlers that do not match it, so each list is checked
+        // separately.
         let missing: Vec<_> = [&self.by_effects, &self.by_handlers]
             .into_iter()
             .filter(|patterns| !patterns.is_empty() && !any_matches(patterns, event_type))
@@ -52,7 +54,8 @@ impl WantedTypes {
     }
 }
 
-/// Returns the type that a thin event of Stripe would have as a snapshot event. `None` if it is not thin.
+/// Returns the type that a thin event of Stripe would have as a snapshot event.
+/// `None` if it is not thin.
 pub(super) fn snapshot_type(event_type: &str) -> Option<&str> {
     let mut prefixes = THIN_PREFIXES.iter();
     prefixes.find_map(|start| event_type.strip_prefix(start))
@@ -66,7 +69,8 @@ fn any_matches(patterns: &[String], event_type: &str) -> bool {
 
 /// Returns whether a pattern has more or fewer parts than a type, at one of its ends.
 ///
-/// This is weak evidence, because senders have many such pairs, such as `refund.updated` and `charge.refund.updated`.
+/// This is weak evidence, because senders have many such pairs, such as `refund.updated` and
+/// `charge.refund.updated`.
 fn differs_by_parts(pattern: &str, event_type: &str) -> bool {
     let [pattern, event_type] = [pattern, event_type].map(normalized);
     let with_more_parts = |short: &str, long: &str| {

@@ -1,4 +1,5 @@
-//! Samples the stored order for events that are stored under a name which the configuration no longer has.
+//! Samples the stored order for events that are stored under a name which the configuration no
+//! longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use sekali_order::{OrderSchema, Origin, SharedList, SharedRow, table_identity};
 use sekali_sources::{Source, Sources};
 
 const STEP: &str = "look for an order under former names";
-/// How many entries of `webhook_origins` are read for each table. Their keys are digests, so the first ones are a random sample,
-/// which new traffic does not push out.
+/// How many entries of `webhook_origins` are read for each table. Their keys are digests, so the
+/// first ones are a random sample, which new traffic does not push out.
 const ENTRIES: i64 = 50;
 /// How many of a source's oldest events are sampled, and how many of its newest.
 pub(super) const EVENTS: i64 = 15;
@@ -21,10 +22,12 @@ pub(super) const EVENTS: i64 = 15;
 /// An event that is stored under a former name.
 pub(super) struct RenameCandidate {
     pub(super) origin: Arc<Origin>,
-    /// The identity of the table in which a name has changed. `None` if no effect writes that table any more.
+    /// The identity of the table in which a name has changed.
+    /// `None` if no effect writes that table any more.
     pub(super) table: Option<String>,
-    /// Whether this is the newest event of an entity whose origins name a former column. A column that those origins do not name
-    /// counts as written by the newest event, so the renamed column may be attributed to this event by mistake.
+    /// Whether this is the newest event of an entity whose origins name a former column. A column
+    /// that those origins do not name counts as written by the newest event, so the renamed column
+    /// may be attributed to this event by mistake.
     pub(super) may_hide_columns: bool,
 }
 
@@ -66,7 +69,8 @@ impl Transaction for FindCandidates {
 }
 
 impl FindCandidates {
-    /// Searches the shared rows and lists of a table. `keys` has the digest of each key by which events have written the table.
+    /// Searches the shared rows and lists of a table.
+    /// `keys` has the digest of each key by which events have written the table.
     async fn in_entries(
         &self,
         conn: &mut Conn<'_>,
@@ -75,7 +79,8 @@ impl FindCandidates {
         candidates: &mut Vec<RenameCandidate>,
     ) -> Result<()> {
         let written = self.0.tables().get(table);
-        // An entry does not show by which key it was written. So if the table has a former key, every entry is a candidate.
+        // An entry does not show by which key it was written.
+        // So if the table has a former key, every entry is a candidate.
         let has_former_key = written.is_some_and(|written| {
             let effects = self.0.iter().flat_map(|source| &source.effects);
             let current = effects
@@ -148,7 +153,8 @@ fn under_former_names<'r>(
     origins
 }
 
-/// Searches the entities of a source's oldest and newest events. An entity stores the origins of its own rows.
+/// Searches the entities of a source's oldest and newest events.
+/// An entity stores the origins of its own rows.
 async fn in_entities(
     conn: &mut Conn<'_>,
     source: &Source,

@@ -1,7 +1,9 @@
-//! Guesses what a former name has become, if its events cannot be probed because they are pruned or erased, or have no entity.
+//! Guesses what a former name has become, if its events cannot be probed because they are pruned or
+//! erased, or have no entity.
 //!
-//! The sign is a table, key, list or column that has values, although no order is stored under its name. The sign disappears once
-//! events have been stored under that name. A name that no event has written yet looks the same, so this gives only a warning.
+//! The sign is a table, key, list or column that has values, although no order is stored under its
+//! name. The sign disappears once events have been stored under that name. A name that no event has
+//! written yet looks the same, so this gives only a warning.
 
 use std::sync::Arc;
 
@@ -18,7 +20,8 @@ const STEP: &str = "look for values without an order";
 /// Finds the parts that a source's effects write, and that have values but no stored order.
 pub(super) struct FindNewNames {
     pub(super) source: Arc<Source>,
-    /// The table that has a former key, list or column. `None` if a whole table may have been renamed.
+    /// The table that has a former key, list or column.
+    /// `None` if a whole table may have been renamed.
     pub(super) table: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Computes what a stored event writes with the current effects, and compares that with those rows and their stored order.
+//! Computes what a stored event writes with the current effects, and compares that with those rows
+//! and their stored order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +40,8 @@ pub(super) struct MissingOrderPart {
     pub(super) part: OrderPart,
 }
 
-/// Whether the table has what an event writes. If it does not, the effect or the column is new, and no order was lost.
+/// Whether the table has what an event writes.
+/// If it does not, the effect or the column is new, and no order was lost.
 ///
 /// If samples disagree, the greatest value counts, so the order of the variants matters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +55,8 @@ enum TableEvidence {
 /// What probing the candidates has found.
 pub(super) struct RenameFindings {
     pub(super) losses: Vec<MissingOrderPart>,
-    /// Each pair of a source and a [table](RenameCandidate::table) for which no candidate has both a body and an entity.
+    /// Each pair of a source and a [table](RenameCandidate::table) for which no candidate has both
+    /// a body and an entity.
     pub(super) unread: Vec<(Arc<str>, Option<String>)>,
 }
 
@@ -86,7 +89,8 @@ pub(super) async fn run(
             candidate,
             proven: with_evidence(&found, |evidence| evidence == TableEvidence::Has),
         };
-        // A damaged event, or an effect that does not match its table, is reported as another problem. Go on with the other events.
+        // A damaged event, or an effect that does not match its table, is reported as another
+        // problem. Go on with the other events.
         let Ok(gaps) = store.read(probe).await else {
             continue;
         };
@@ -151,7 +155,8 @@ impl Transaction for RenameProbe {
             return Ok(None);
         };
 
-        // A rebuild restores only processed events of a configured source, so any other event is no evidence.
+        // A rebuild restores only processed events of a configured source, so any other event is no
+        // evidence.
         let (Some(Status::Processed), Some(source)) =
             (status, self.sources.get(&origin.entity.source))
         else {
@@ -249,7 +254,8 @@ impl RenameProbe {
             }
         }
 
-        // An effect's own SQL statements have no values to compare, but they take part in the order of the row that they name.
+        // An effect's own SQL statements have no values to compare, but they take part in the order
+        // of the row that they name.
         for write in event.opaque.iter().filter(|write| !write.is_unordered) {
             let effect = source
                 .effects
@@ -276,7 +282,8 @@ impl RenameProbe {
     fn missing(&self, row: &SharedRow, id: &RowId, write: &ComputedWrite) -> Vec<OrderPart> {
         let given = write.effect.given(Some(&write.cells));
         if let Some(report) = &write.payment_update {
-            // The row may show another payment attempt, so only its payment history says whether it knows this one.
+            // The row may show another payment attempt, so only its payment history says whether it
+            // knows this one.
             if row.payments.of_attempt(&report.attempt).next().is_none() {
                 return vec![rows(id)];
             }
@@ -311,8 +318,9 @@ impl RenameProbe {
         unknown.map(|name| column(name)).collect()
     }
 
-    /// Returns whether the candidate should be the origin in place of `stored`. If so, `stored` is a late event that has already
-    /// overwritten the candidate, or it is left from before a rename that was undone.
+    /// Returns whether the candidate should be the origin in place of `stored`. If so, `stored` is
+    /// a late event that has already overwritten the candidate, or it is left from before a rename
+    /// that was undone.
     fn is_missing_from(&self, id: &RowId, stored: Option<&Arc<Origin>>) -> bool {
         let Some(stored) = stored else {
             return true;
@@ -327,8 +335,8 @@ impl RenameProbe {
                     .is_some_and(|key| key.shape.table == id.shape.table)
         });
 
-        // Only the payloads can break a tie, so equal times prove nothing. And if an effect has `order = "none"`, the later arrival
-        // wins, so an older event may rightly be the origin.
+        // Only the payloads can break a tie, so equal times prove nothing. And if an effect has
+        // `order = "none"`, the later arrival wins, so an older event may rightly be the origin.
         origin.time_ns > stored.time_ns
             && origin.is_newer(stored)
             && (!may_go_by_arrival || origin.seq > stored.seq)

@@ -1,6 +1,8 @@
-//! Finds events whose statements ran before their effect had an order of rows: without `table` and `key`, or with `order = "none"`.
+//! Finds events whose statements ran before their effect had an order of rows: without `table` and
+//! `key`, or with `order = "none"`.
 //!
-//! These events have left no former name. Instead, their attempts show that the effect ran, while its row has no order at all.
+//! These events have left no former name.
+//! Instead, their attempts show that the effect ran, while its row has no order at all.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

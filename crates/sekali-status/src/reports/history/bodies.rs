@@ -89,7 +89,8 @@ impl Transaction for ReadEvents {
 }
 
 impl ReadEvents {
-    /// Returns how many of the first events fit in one batch. The event that crosses the limit is included, so a batch is never empty.
+    /// Returns how many of the first events fit in one batch.
+    /// The event that crosses the limit is included, so a batch is never empty.
     pub(crate) async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
         let lengths: HashMap<usize, Option<i64>> = conn

@@ -1,6 +1,7 @@
 //! Removes ids and values from an error's text, so that errors with the same cause can be grouped.
 //!
-//! This is a heuristic. Quoted text and words that look like ids are values, unless the words before them announce a name.
+//! This is a heuristic. Quoted text and words that look like ids are values, unless the words
+//! before them announce a name.
 
 /// The words that are followed by a name or a code, and not by a value.
 const BEFORE_NAMES: [&str; 16] = [

@@ -9,7 +9,8 @@ use serde::Serialize;
 /// Maximum number of entity types to search.
 const MAX_TYPES: usize = 100;
 
-/// The condition that leaves out entities which were stored only as the owners of a row, and never had an event.
+/// The condition that leaves out entities which were stored only as the owners of a row, and never
+/// had an event.
 macro_rules! has_events {
     () => { "(shared_at is null or last_event_id is not null or state is not null or reset_at is not null)" };
 }
@@ -159,7 +160,8 @@ impl Transaction for ListEntities {
     }
 }
 
-/// Finds the next entity type in key order. This takes one index lookup, however many entities there are.
+/// Finds the next entity type in key order.
+/// This takes one index lookup, however many entities there are.
 async fn next_type(
     conn: &mut Conn<'_>,
     source: &str,

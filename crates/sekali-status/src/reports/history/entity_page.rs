@@ -49,8 +49,8 @@ impl ReadEntityPage {
         }
     }
 
-    /// Lists the version and `seq` of the page's events, and of the first event of the next page. It needs two queries, because MySQL
-    /// does not use an index to compare pairs.
+    /// Lists the version and `seq` of the page's events, and of the first event of the next page.
+    /// It needs two queries, because MySQL does not use an index to compare pairs.
     async fn positions(&self, conn: &mut Conn<'_>) -> Result<Vec<(i64, i64)>> {
         let (version, seq) = (Value::Int(self.before.0), Value::Int(self.before.1));
         let mut found = Vec::new();

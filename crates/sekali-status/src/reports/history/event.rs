@@ -91,7 +91,8 @@ pub struct EventHistory {
 }
 
 impl EventHistory {
-    /// Lists the deliveries that a sender made. An event that Sekali has read from the provider or from a file has one more.
+    /// Lists the deliveries that a sender made.
+    /// An event that Sekali has read from the provider or from a file has one more.
     pub fn requests(&self) -> impl Iterator<Item = &DeliveryRow> {
         let is_webhook = self.event.origin == EventOrigin::Webhook;
         self.deliveries.iter().filter(move |delivery| {

@@ -25,7 +25,8 @@ pub struct FailedEvent {
     pub failed_at: i64,
     /// False if it was unusable when it arrived, or if its payload is gone.
     pub can_retry: bool,
-    /// Whether a later event of its entity was applied while it waited, so that a bulk retry skips it.
+    /// Whether a later event of its entity was applied while it waited, so that a bulk retry skips
+    /// it.
     #[doc(hidden)]
     pub is_overtaken: bool,
     /// The sequence number of its message, if that is what failed.
@@ -98,7 +99,8 @@ impl GroupFailures {
         }
     }
 
-    /// Selects everything that makes an event's result `failed` or `retrying`, which includes failed messages.
+    /// Selects everything that makes an event's result `failed` or `retrying`, which includes
+    /// failed messages.
     #[doc(hidden)]
     #[must_use]
     pub fn by_result(self) -> Self {
@@ -124,7 +126,8 @@ impl GroupFailures {
         format!("next_attempt_at {due} {NEVER_MS} and seq > 0 and {state}")
     }
 
-    /// Completes a query with the source and the limit. `source` is the expression for a row's source.
+    /// Completes a query with the source and the limit.
+    /// `source` is the expression for a row's source.
     fn limited(&self, sql: &str, source: &str) -> (String, Vec<Value<'_>>) {
         let of_source = match self.source {
             Some(_) => format!(" and {source} = ?"),
@@ -257,7 +260,8 @@ fn merged(failures: Vec<FailureGroup>) -> Vec<FailureGroup> {
     let mut groups: BTreeMap<_, FailureGroup> = BTreeMap::new();
     for failure in failures {
         let error = failure.sample.as_deref().unwrap_or_default();
-        // These errors begin with the handler's name. It may look like an id, which `error_pattern` would remove, so keep it separately.
+        // These errors begin with the handler's name.
+        // It may look like an id, which `error_pattern` would remove, so keep it separately.
         let handler = match failure.part {
             FailedPart::Handler(_) | FailedPart::Forward => error.split(' ').next(),
             FailedPart::Effect | FailedPart::Destination(_) => None,

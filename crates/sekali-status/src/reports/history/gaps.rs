@@ -69,7 +69,8 @@ pub struct ListGapsAfter {
 }
 
 impl ListGapsAfter {
-    /// Creates the query. `after` is the `since` and the sequence number of the last result on the previous page.
+    /// Creates the query. `after` is the `since` and the sequence number of the last result on the
+    /// previous page.
     pub fn new(source: Option<String>, after: Option<(i64, i64)>, limit: i64) -> Self {
         Self {
             source,

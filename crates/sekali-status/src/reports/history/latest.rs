@@ -15,7 +15,8 @@ pub struct Latest {
     pub body: Option<Vec<u8>>,
 }
 
-/// Reads the newest event of each entity, by entity type and id. Only suitable for sources with few entities.
+/// Reads the newest event of each entity, by entity type and id.
+/// Only suitable for sources with few entities.
 #[derive(Clone, Debug)]
 pub struct ReadLatest {
     /// The source's stable id.

@@ -17,8 +17,8 @@ use crate::reports::results::unfinished::recent_refusals;
 
 /// The highest exact count.
 const MAX_COUNT: i64 = 1_000;
-/// How many rows are read to count refusals or entities, for which there is no index. Entries beyond
-/// these rows are not counted.
+/// How many rows are read to count refusals or entities, for which there is no index.
+/// Entries beyond these rows are not counted.
 const MAX_SCANNED: i64 = 20_000;
 
 /// A list that can be counted.

@@ -1,8 +1,9 @@
 //! Paginated event lists, newest first. Each page reads a limited number of rows.
 //!
-//! The newest rows fill most pages. Otherwise an index may yield a small set of candidates ([`candidates`]). If
-//! none does, the scan continues backwards up to a limit, and the page reports where it stopped so that the caller can
-//! continue. Even a filter that matches nothing therefore has a limited cost.
+//! The newest rows fill most pages. Otherwise an index may yield a small set of candidates
+//! ([`candidates`]). If none does, the scan continues backwards up to a limit, and the page reports
+//! where it stopped so that the caller can continue. Even a filter that matches nothing therefore
+//! has a limited cost.
 
 use std::cmp::Reverse;
 
@@ -23,7 +24,8 @@ const MORE_ROWS: i64 = 5_000;
 const MAX_STEPS: usize = 4;
 /// The number of candidates fetched per statement.
 const CANDIDATES_PER_QUERY: usize = 200;
-/// The most events that one page skips because they have the wrong result. Results are not stored, so SQL cannot filter by them.
+/// The most events that one page skips because they have the wrong result.
+/// Results are not stored, so SQL cannot filter by them.
 const MAX_PASSED_OVER: usize = 1_000;
 
 const EVENTS: &str = concat!("select ", event_columns!(), " from webhook_inbox");
@@ -106,7 +108,8 @@ impl Transaction for FindEvents {
             return Ok(page);
         };
 
-        // An unfinished notice is found by the provider's id too. Add those that fall within this page.
+        // An unfinished notice is found by the provider's id too.
+        // Add those that fall within this page.
         let source = self.list.filter.source.as_deref();
         let mut seqs = notices::find_unfinished(conn, source, IdMatch::Prefix(prefix)).await?;
         seqs.retain(|seq| *seq >= page.next.unwrap_or(0));
@@ -156,7 +159,8 @@ impl FindEvents {
             search.condition.sql.push_str(NOT_A_FETCHED_NOTICE);
         }
 
-        // A row key or an unfinished result limits the list to known candidates, so nothing else needs to be scanned.
+        // A row key or an unfinished result limits the list to known candidates, so nothing else
+        // needs to be scanned.
         let only = match (among, &self.row_key) {
             (Some(seqs), _) => Some(Candidates {
                 seqs,
@@ -187,7 +191,8 @@ impl FindEvents {
             return Ok(search.page());
         }
 
-        // No index helps. Scan on for a limited number of steps, and let the caller continue from there.
+        // No index helps. Scan on for a limited number of steps, and let the caller continue from
+        // there.
         for _ in 0..MAX_STEPS {
             search.read_back(conn, MORE_ROWS).await?;
             if search.is_done() {
@@ -267,8 +272,9 @@ impl<'f> PageSearch<'f> {
         Ok(())
     }
 
-    /// Adds the events that match both the SQL condition `rows` and the filter. Moves the cursor to `lowest`, which is the
-    /// lowest `seq` among those rows, or to the last event that the page had room for.
+    /// Adds the events that match both the SQL condition `rows` and the filter. Moves the cursor to
+    /// `lowest`, which is the lowest `seq` among those rows, or to the last event that the page had
+    /// room for.
     async fn fetch(
         &mut self,
         conn: &mut Conn<'_>,

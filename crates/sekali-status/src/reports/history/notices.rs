@@ -1,7 +1,8 @@
 //! Finds notices by the ids that their provider gave them.
 //!
-//! A notice is stored under an id of Sekali's, and the provider's id appears in the inbox only once the object is fetched. An operator
-//! who copies that id from the provider's dashboard must still find the notice while it waits.
+//! A notice is stored under an id of Sekali's, and the provider's id appears in the inbox only once
+//! the object is fetched. An operator who copies that id from the provider's dashboard must still
+//! find the notice while it waits.
 
 use std::collections::BTreeSet;
 
@@ -33,13 +34,15 @@ impl IdMatch<'_> {
     }
 }
 
-/// Returns the `seq` of the unfinished notices whose event or object has a matching id, newest first.
+/// Returns the `seq` of the unfinished notices whose event or object has a matching id, newest
+/// first.
 pub(super) async fn find_unfinished(
     conn: &mut Conn<'_>,
     source: Option<&str>,
     id: IdMatch<'_>,
 ) -> Result<Vec<i64>> {
-    // A notice is scheduled once it has been tried. Before that it is in a chunk, and most likely among the newest events.
+    // A notice is scheduled once it has been tried.
+    // Before that it is in a chunk, and most likely among the newest events.
     let scheduled = format!(
         "select seq from webhook_inbox where next_attempt_at <= {NEVER_MS} and seq > 0 and allowed_effects = 'none' \
          order by seq + 0 desc limit {MAX_SEARCHED}"
@@ -71,7 +74,8 @@ pub(super) async fn find_unfinished(
     Ok(found.into_iter().rev().collect())
 }
 
-/// Returns the `seq` of a thin event's notices, in any state. Their id is derived from the event's, so this needs no search.
+/// Returns the `seq` of a thin event's notices, in any state.
+/// Their id is derived from the event's, so this needs no search.
 pub(super) async fn of_thin_event(
     conn: &mut Conn<'_>,
     source: Option<&str>,

@@ -1,4 +1,5 @@
-//! Counts and lists the events or messages that a bulk retry would retry. It reads no finished rows.
+//! Counts and lists the events or messages that a bulk retry would retry.
+//! It reads no finished rows.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value};
@@ -14,7 +15,8 @@ const STEP: &str = "find what can be retried";
 pub(super) const CAN_RETRY: &str = "(attempts > 0 or processing_status = 'failed') \
     and (select p.seq from webhook_payloads p where p.seq = webhook_inbox.seq) is not null";
 
-/// Selects dead letters. If the status is `failed`, it selects the items that await a retry instead.
+/// Selects dead letters. If the status is `failed`, it selects the items that await a retry
+/// instead.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Retryable {

@@ -1,7 +1,7 @@
 //! Finds entities, events, messages and replays by a part of their id.
 //!
-//! The start of an id is found through the indexes, however old it is. Any other part is found only among the newest
-//! events. No query uses `like`, so no character is special.
+//! The start of an id is found through the indexes, however old it is. Any other part is found only
+//! among the newest events. No query uses `like`, so no character is special.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
@@ -64,7 +64,8 @@ impl Transaction for SearchIds {
         }
         let (recent_seqs, recent_entities) = self.recent(conn).await.step(Self::STEP)?;
 
-        // Matches of a prefix come before those of any other part, and an event with this very number comes first.
+        // Matches of a prefix come before those of any other part, and an event with this very
+        // number comes first.
         let mut seqs = Vec::new();
         add_new(&mut seqs, by_prefix);
         add_new(&mut seqs, notices);
@@ -112,7 +113,8 @@ impl SearchIds {
             && let Some(entity) = next.take()
             && entity.entity_id.starts_with(&self.text)
         {
-            // Skips to the next tenant, source, type or id. `distinct` would read every event of the entity.
+            // Skips to the next tenant, source, type or id.
+            // `distinct` would read every event of the entity.
             let key = [
                 &*entity.entity_id,
                 &*entity.entity_type,
@@ -131,7 +133,8 @@ impl SearchIds {
         Ok(found)
     }
 
-    /// Searches the ids of the newest events and their entities. The databases disagree on case, so the comparison is done in Rust.
+    /// Searches the ids of the newest events and their entities.
+    /// The databases disagree on case, so the comparison is done in Rust.
     async fn recent(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, Vec<EntityKey>), DbError> {
         const NEWEST: &str = "select entity_id, entity_type, source, scope, event_id, seq from webhook_inbox \
             order by seq desc limit ?";
@@ -172,7 +175,8 @@ impl SearchIds {
     }
 }
 
-/// Finds the first entity that equals `key` in all columns but the last. The last column is compared with `operator`.
+/// Finds the first entity that equals `key` in all columns but the last.
+/// The last column is compared with `operator`.
 async fn first_entity(
     conn: &mut Conn<'_>,
     key: &[Value<'_>],
@@ -195,7 +199,8 @@ fn entity_key(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
     }))
 }
 
-/// Adds matches that are not listed yet. It keeps one more than [`MAX_MATCHES`], which shows that matches were left out.
+/// Adds matches that are not listed yet.
+/// It keeps one more than [`MAX_MATCHES`], which shows that matches were left out.
 fn add_new<T: PartialEq>(found: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
     for item in more {
         if found.len() <= MAX_MATCHES && !found.contains(&item) {

@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::EventHistory;
 
-/// The SQL for whether the variant `v` repeats the signed content of its event `i` under another key. The event ids may be equal,
-/// because the keys may differ only in the tenant.
+/// The SQL for whether the variant `v` repeats the signed content of its event `i` under another
+/// key. The event ids may be equal, because the keys may differ only in the tenant.
 macro_rules! is_repeat {
     () => {
         "case when v.event_id <> i.event_id or v.payload_hash = i.payload_hash then 1 else 0 end"
@@ -18,7 +18,8 @@ macro_rules! is_repeat {
 }
 
 impl EventHistory {
-    /// Returns whether a variant repeats the event's signed content under another key, instead of changing its content.
+    /// Returns whether a variant repeats the event's signed content under another key, instead of
+    /// changing its content.
     pub fn is_repeat(&self, variant: &VariantRow) -> bool {
         // Compare the bodies, because the hashes may be redacted.
         variant.event_id != self.event.event_id
@@ -55,7 +56,8 @@ pub struct OpenVariant {
     pub seen: i64,
     /// When it was last received, in milliseconds UTC.
     pub last_at: i64,
-    /// Whether it repeats the original's signed content under a new id. Otherwise it has the original's id and different content.
+    /// Whether it repeats the original's signed content under a new id.
+    /// Otherwise it has the original's id and different content.
     pub is_repeat: bool,
 }
 
@@ -101,7 +103,8 @@ impl Transaction for ListVariants {
     }
 }
 
-/// Counts the repeats among the variants that [`AlertConditions`](crate::reports::AlertConditions) counts, by source.
+/// Counts the repeats among the variants that [`AlertConditions`](crate::reports::AlertConditions)
+/// counts, by source.
 pub(crate) struct CountRepeats;
 
 const REPEATS: &str = concat!(

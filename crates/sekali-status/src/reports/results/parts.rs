@@ -1,9 +1,12 @@
-//! Decides an event's result from its parts: its inbox row, each effect, and each message. It does no I/O.
+//! Decides an event's result from its parts: its inbox row, each effect, and each message.
+//! It does no I/O.
 //!
-//! The part that most needs attention decides. For example, if an event's row is written and its handler fails, the result is
-//! `retrying`. If its row is written and no handler matches it, the result is `done`.
+//! The part that most needs attention decides. For example, if an event's row is written and its
+//! handler fails, the result is `retrying`. If its row is written and no handler matches it, the
+//! result is `done`.
 //!
-//! The summary begins with what was done, whatever the result is. Otherwise support would read "failed", and grant the credits again.
+//! The summary begins with what was done, whatever the result is.
+//! Otherwise support would read "failed", and grant the credits again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -23,11 +26,13 @@ const MAX_NAMED: usize = 6;
 /// What is stored about an event in addition to its inbox row.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResultEvidence {
-    /// The decisions of each attempt that applied the event. A forced replay adds one, and pruning removes them.
+    /// The decisions of each attempt that applied the event.
+    /// A forced replay adds one, and pruning removes them.
     pub(super) attempts: Vec<Vec<AttemptDecision>>,
     /// Its messages, oldest first.
     pub(super) messages: Vec<MessageSummary>,
-    /// The handlers that had committed when a request to their application failed, for example in a task. Each entry may list several.
+    /// The handlers that had committed when a request to their application failed, for example in a
+    /// task. Each entry may list several.
     pub(super) committed_handlers: BTreeSet<String>,
 }
 
@@ -59,7 +64,8 @@ pub(super) struct MessageSummary {
     pub(super) destination: String,
     pub(super) effect: String,
     pub(super) is_for_handlers: bool,
-    /// Whether the message was sent only to give the handlers a new order among events with the same time.
+    /// Whether the message was sent only to give the handlers a new order among events with the
+    /// same time.
     pub(super) revises_tie: bool,
     /// Whether the message ended unsent, and a replay has written another in its place.
     pub(super) is_replaced: bool,
@@ -76,7 +82,8 @@ enum PartState {
     NothingToDo,
     Late,
     Done,
-    /// An operator has dismissed it. Nothing is left to do, but the event must not look done, so this outranks `Done`.
+    /// An operator has dismissed it. Nothing is left to do, but the event must not look done, so
+    /// this outranks `Done`.
     Dismissed,
     Waiting,
     Retrying,
@@ -177,7 +184,8 @@ fn inbox_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart>
     let status = Status::from_code(&event.status).unwrap_or(Status::Received);
     Some(match status {
         Status::Processed => return applied_part(event, reason, evidence),
-        // Nothing has failed, although the event is stored like one whose effect does not match its table.
+        // Nothing has failed, although the event is stored like one whose effect does not match its
+        // table.
         Status::Received if event.status_detail == Some(Detail::WaitingForLock) => {
             explained(PartState::Waiting, "").with_error(&event.error_message)
         }
@@ -190,7 +198,8 @@ fn inbox_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart>
         }
         Status::IgnoredOutOfOrder => explained(PartState::Late, "a newer event was applied"),
         Status::IgnoredTransition => explained(ignored_state(reason), "no transition"),
-        // If there is a message, it says that the event is ignored because of its environment (test or live).
+        // If there is a message, it says that the event is ignored because of its environment (test
+        // or live).
         Status::IgnoredUnmatched if reason == Some(Reason::NoEffect) => {
             match &event.error_message {
                 Some(exclusion) => ResultPart::new(PartState::NothingToDo, phrase(exclusion)),
@@ -206,7 +215,8 @@ fn inbox_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart>
     })
 }
 
-/// Describes the forward of an applied event. If the event's attempts are pruned, describes the event itself.
+/// Describes the forward of an applied event.
+/// If the event's attempts are pruned, describes the event itself.
 fn applied_part(
     event: &EventRow,
     reason: Option<Reason>,
@@ -257,9 +267,11 @@ fn applied_part(
     }
 }
 
-/// Describes the effects, except those that wrote a message which is still stored. [`message_parts`] describes those.
+/// Describes the effects, except those that wrote a message which is still stored.
+/// [`message_parts`] describes those.
 ///
-/// A forced replay may find an effect late that was applied the first time. Then only the first time counts.
+/// A forced replay may find an effect late that was applied the first time.
+/// Then only the first time counts.
 fn effect_parts(evidence: &ResultEvidence) -> Vec<ResultPart> {
     let sent: BTreeSet<(&str, &str)> = evidence
         .messages
@@ -332,7 +344,8 @@ fn effect_part(decision: &AttemptDecision) -> ResultPart {
     ResultPart::new(state, format!("{did} {target}"))
 }
 
-/// Returns the state of an ignored transition. It is late if the state machine has moved past it, like "pending" after "paid".
+/// Returns the state of an ignored transition.
+/// It is late if the state machine has moved past it, like "pending" after "paid".
 fn ignored_state(reason: Option<Reason>) -> PartState {
     if reason == Some(Reason::StateClosed) {
         PartState::Late
@@ -374,7 +387,8 @@ fn message_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<Result
 
 /// Describes what an application's handlers did with one of an event's messages.
 ///
-/// After a replay, one message may say "no handler matched" and the next "ran pay". Then only the second counts.
+/// After a replay, one message may say "no handler matched" and the next "ran pay".
+/// Then only the second counts.
 fn handler_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<ResultPart> {
     let state = handled_state(message.reason);
     let has_done_more = |other: &MessageSummary| {

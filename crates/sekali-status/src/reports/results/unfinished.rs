@@ -1,4 +1,5 @@
-//! Finds the events that may be waiting, retrying or failed. It searches the queues, and so avoids scanning the finished rows.
+//! Finds the events that may be waiting, retrying or failed.
+//! It searches the queues, and so avoids scanning the finished rows.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -11,10 +12,12 @@ use super::ResultKind;
 
 const STEP: &str = "look for unfinished events";
 
-/// How many of the newest events are searched for those that a forward's application has refused. No index covers those.
+/// How many of the newest events are searched for those that a forward's application has refused.
+/// No index covers those.
 pub const REFUSALS_AMONG: i64 = 20_000;
 
-/// Returns the condition for the recent rows of `webhook_inbox` that a forward's application has refused.
+/// Returns the condition for the recent rows of `webhook_inbox` that a forward's application has
+/// refused.
 pub(in crate::reports) async fn recent_refusals(conn: &mut Conn<'_>) -> Result<String> {
     let last = conn.query_value::<Option<i64>>("select max(seq) from webhook_inbox", &[]);
     let last = last.await.step(STEP)?.flatten().unwrap_or(0);
@@ -24,7 +27,8 @@ pub(in crate::reports) async fn recent_refusals(conn: &mut Conn<'_>) -> Result<S
     ))
 }
 
-/// Finds the candidates below a `seq` for these results. Returns `None` if the inbox has to be scanned for them.
+/// Finds the candidates below a `seq` for these results.
+/// Returns `None` if the inbox has to be scanned for them.
 pub(in crate::reports) async fn candidates(
     conn: &mut Conn<'_>,
     results: &[ResultKind],
@@ -43,7 +47,8 @@ pub(in crate::reports) async fn candidates(
         seqs = queued;
     }
 
-    // `seq > 0` enables a partial index on PostgreSQL. `+ 0` keeps the planner from walking an index of all rows.
+    // `seq > 0` enables a partial index on PostgreSQL.
+    // `+ 0` keeps the planner from walking an index of all rows.
     let mut queries = Vec::new();
     let mut add = |seq: &str, table: &str, condition: &str| {
         queries.push(format!(
@@ -65,14 +70,16 @@ pub(in crate::reports) async fn candidates(
     let mut lowest = 0;
     for sql in queries {
         let found: Vec<i64> = conn.query_column(&sql, &[below.into()]).await.step(STEP)?;
-        // A query that hit its limit has more rows below its last one. So the candidates are complete only down to there.
+        // A query that hit its limit has more rows below its last one.
+        // So the candidates are complete only down to there.
         lowest = lowest.max(found.get(MAX_CANDIDATES - 1).copied().unwrap_or(0));
         seqs.extend(found);
     }
     Ok(Some(Candidates::in_range(seqs, lowest, below)))
 }
 
-/// Lists the events that are in a chunk, or have a message that is in a chunk. Returns `None` if there are too many.
+/// Lists the events that are in a chunk, or have a message that is in a chunk.
+/// Returns `None` if there are too many.
 async fn queued(conn: &mut Conn<'_>) -> Result<Option<Vec<i64>>> {
     static EVENT: Select = Select::new("inbox_seq", "webhook_outbox", "seq = {0}", &[Kind::Int]);
     let mut events = chunked(conn, "webhook_parcels").await?;

@@ -1,6 +1,8 @@
-//! Keeps track of the finished events whose detail code needs an operator. No index covers those marks.
+//! Keeps track of the finished events whose detail code needs an operator.
+//! No index covers those marks.
 //!
-//! There are two groups: events that do not match their effects, and events that have left work undone.
+//! There are two groups: events that do not match their effects, and events that have left work
+//! undone.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +36,9 @@ pub(crate) struct UndoneEvent {
     pub(crate) detail: Detail,
     /// The time by which it is dismissed, in milliseconds UTC.
     ///
-    /// For an ignored live event that is its arrival, which a replay can filter by. For a transition it is the end of the attempt,
-    /// because an old refund may time out after an operator has dismissed a newer one.
+    /// For an ignored live event that is its arrival, which a replay can filter by. For a
+    /// transition it is the end of the attempt, because an old refund may time out after an
+    /// operator has dismissed a newer one.
     pub(crate) at_ms: i64,
     /// Whether its other effects have run.
     pub(crate) is_partly_applied: bool,
@@ -120,8 +123,8 @@ static STATES: Select = Select::new(
 );
 
 impl EventTypeStats {
-    /// Reads the candidates again, since a worker or a replay may have run them, and collects the marked ones in `mismatches` and
-    /// `undone`. Only marked and unfinished events stay candidates.
+    /// Reads the candidates again, since a worker or a replay may have run them, and collects the
+    /// marked ones in `mismatches` and `undone`. Only marked and unfinished events stay candidates.
     pub(super) async fn find_marked(
         &mut self,
         conn: &mut Conn<'_>,
@@ -140,8 +143,8 @@ impl EventTypeStats {
         });
         let found = BTreeMap::from_iter(found.await.step("read the marks of events")?);
 
-        // Go from the newest to the oldest, so that the limits drop the oldest events. A refund may wait for a day, so a backlog of
-        // newer events must not count against it.
+        // Go from the newest to the oldest, so that the limits drop the oldest events.
+        // A refund may wait for a day, so a backlog of newer events must not count against it.
         let mut open = Vec::new();
         let mut waiting = Vec::new();
         for (seq, state) in found.into_iter().rev() {

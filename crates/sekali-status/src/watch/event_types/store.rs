@@ -1,4 +1,5 @@
-//! Counts the inbox, and stores each source's statistics in the row of `webhook_fields` that has no event type.
+//! Counts the inbox, and stores each source's statistics in the row of `webhook_fields` that has no
+//! event type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,11 +29,13 @@ const STEP: &str = "count events by their types";
 const CURSOR: &str = "webhook_inbox";
 /// The most events that one transaction counts. A reader counts as many of the newest.
 const BATCH_LEN: i64 = 5_000;
-/// The stored statistics of a busy receiver always lag behind. If they lag by this much, they count as incomplete.
+/// The stored statistics of a busy receiver always lag behind.
+/// If they lag by this much, they count as incomplete.
 const MAX_LAG_MS: i64 = 5 * MINUTE_MS;
 /// With more unfinished events than this, a source is assumed to have done something.
 const MAX_UNFINISHED: usize = 1_000;
-/// How many of a source's newest events are checked again each time, since a replay may have run them.
+/// How many of a source's newest events are checked again each time, since a replay may have run
+/// them.
 const RECHECKED_LEN: usize = 100;
 
 /// The statistics of all sources.
@@ -61,8 +64,8 @@ struct EventToCount {
     fetched_id: Option<String>,
     status: Option<Status>,
     has_detail: bool,
-    /// Whether the event is left out of the counts. An imported key or object never arrived as a webhook, and a notice is counted
-    /// through the event that is fetched for it.
+    /// Whether the event is left out of the counts. An imported key or object never arrived as a
+    /// webhook, and a notice is counted through the event that is fetched for it.
     is_imported: bool,
 }
 
@@ -73,9 +76,11 @@ fn parse<T: DeserializeOwned + Default>(json: Option<String>) -> T {
 }
 
 impl AllEventTypeStats {
-    /// Reads the statistics. If the database role may not read the stored ones, they cover only the newest events.
+    /// Reads the statistics. If the database role may not read the stored ones, they cover only the
+    /// newest events.
     ///
-    /// Only the sources in `to_check` are checked for shifted and marked events, and for whether any event has done something.
+    /// Only the sources in `to_check` are checked for shifted and marked events, and for whether
+    /// any event has done something.
     pub(crate) async fn read(store: &Store, to_check: Vec<Arc<Source>>) -> Result<Self> {
         let read = |with_stored| {
             store.read(ReadStats {
@@ -112,7 +117,8 @@ impl AllEventTypeStats {
         Ok(stored)
     }
 
-    /// Adds events to the counts. Then checks each source in `to_check` for shifted and marked events, and updates `has_acted`.
+    /// Adds events to the counts. Then checks each source in `to_check` for shifted and marked
+    /// events, and updates `has_acted`.
     async fn count(
         &mut self,
         conn: &mut Conn<'_>,
@@ -135,7 +141,8 @@ impl AllEventTypeStats {
                 Some(own_ms.min(event.received_at))
             };
             stats.add(&event.event_type, event.seq, event.received_at, webhook_at);
-            // An unmatched event has certainly done nothing. Leaving it out saves reading the results of a busy source that nothing matches.
+            // An unmatched event has certainly done nothing.
+            // Leaving it out saves reading the results of a busy source that nothing matches.
             if !stats.has_acted && event.status != Some(Status::IgnoredUnmatched) {
                 stats.unfinished.push(event.seq);
             }
@@ -147,7 +154,8 @@ impl AllEventTypeStats {
         for (source, stats) in &mut self.by_source {
             stats.trim();
             let Some(built) = to_check.iter().find(|built| *built.id == **source) else {
-                // Nothing checks the events of a source that is no longer configured, so keep its list from growing.
+                // Nothing checks the events of a source that is no longer configured, so keep its
+                // list from growing.
                 stats.unfinished.truncate(MAX_UNFINISHED + 1);
                 continue;
             };
@@ -194,8 +202,9 @@ impl AllEventTypeStats {
     }
 }
 
-/// Returns whether events were pruned before they were counted, and some event had updated an entity by then. Entities are never
-/// pruned, so they still show that the source has done something.
+/// Returns whether events were pruned before they were counted, and some event had updated an
+/// entity by then. Entities are never pruned, so they still show that the source has done
+/// something.
 async fn acted_before_pruning(conn: &mut Conn<'_>, source: &str, cursor: i64) -> Result<bool> {
     const MOVED: &str = "select count(*) from (select last_event_id, updated_at from webhook_entities where source = ? limit 1000) e \
         where last_event_id is not null \
@@ -206,7 +215,8 @@ async fn acted_before_pruning(conn: &mut Conn<'_>, source: &str, cursor: i64) ->
     Ok(moved.is_some_and(|entities| entities > 0))
 }
 
-/// Returns whether an unfinished or a recent event has done something. If none has, keeps the events that still may.
+/// Returns whether an unfinished or a recent event has done something.
+/// If none has, keeps the events that still may.
 async fn has_any_acted(conn: &mut Conn<'_>, stats: &mut EventTypeStats) -> Result<bool> {
     let mut seqs = BTreeSet::from_iter(std::mem::take(&mut stats.unfinished));
     seqs.extend(stats.newest(RECHECKED_LEN).iter().map(|(seq, _)| *seq));
@@ -304,9 +314,11 @@ impl Transaction for ReadStats {
     }
 }
 
-/// Returns the types of which a source has received a webhook, each with the time of the first, in milliseconds UTC.
+/// Returns the types of which a source has received a webhook, each with the time of the first, in
+/// milliseconds UTC.
 ///
-/// The counts outlive pruning. There is no time if an older release has counted the first event, which may also have been filled in.
+/// The counts outlive pruning. There is no time if an older release has counted the first event,
+/// which may also have been filled in.
 pub async fn first_webhooks(store: &Store, source: &str) -> Result<BTreeMap<String, Option<i64>>> {
     let mut all_stats = AllEventTypeStats::read(store, Vec::new()).await?;
     let stats = all_stats.by_source.remove(source).unwrap_or_default();
@@ -353,8 +365,9 @@ impl Transaction for ReadEventsToCount {
             return Ok(None);
         }
 
-        // Count only events that have settled, because an event with a lower `seq` than a recent one may not have committed yet.
-        // A time far in the future comes from a wrong clock, and counts as settled too.
+        // Count only events that have settled, because an event with a lower `seq` than a recent
+        // one may not have committed yet. A time far in the future comes from a wrong clock, and
+        // counts as settled too.
         let now_ms = conn.now_ms().await.step(STEP)?;
         let is_settled = |event: &&EventToCount| {
             (now_ms - event.received_at).abs() >= millis(TrafficRecorder::SETTLE_TIME)

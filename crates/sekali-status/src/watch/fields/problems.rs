@@ -10,7 +10,8 @@ use super::state::{FieldState, ShapeChange};
 use super::store::{CURSOR, ReadFieldStates, save};
 use crate::watch::cursor::cancel_rounds;
 
-/// The problems of one source's fields, by their configured paths. Each is listed once, however many event types have it.
+/// The problems of one source's fields, by their configured paths.
+/// Each is listed once, however many event types have it.
 #[derive(Debug, Default)]
 pub struct FieldProblems {
     /// When the first sampled event without the field arrived.

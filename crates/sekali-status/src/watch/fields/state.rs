@@ -69,7 +69,8 @@ impl FieldState {
     }
 }
 
-/// Whether events have a field. It is stored as JSON, and older nodes could not read an additional variant.
+/// Whether events have a field. It is stored as JSON, and older nodes could not read an additional
+/// variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum FieldPresence {
@@ -155,8 +156,9 @@ impl ShapeState {
                 shape: seen,
                 events: 1,
             },
-            // The old shape is back before the change became a problem. While a sender rolls out a change, both shapes arrive. So the
-            // field counts as steady right away, and the end of the rollout still raises an alert.
+            // The old shape is back before the change became a problem. While a sender rolls out a
+            // change, both shapes arrive. So the field counts as steady right away, and the end of
+            // the rollout still raises an alert.
             Differs { .. } => Steady {
                 shape: seen,
                 events: MIN_STEADY,

@@ -1,4 +1,5 @@
-//! Records which mapped fields each type of event has had. A row holds all fields of one source and event type.
+//! Records which mapped fields each type of event has had.
+//! A row holds all fields of one source and event type.
 
 use std::collections::BTreeMap;
 

@@ -22,10 +22,12 @@ pub struct TrafficRecorder {
 }
 
 impl TrafficRecorder {
-    /// Ids do not commit in order. This long after an id became visible, all lower ids have committed or failed.
+    /// Ids do not commit in order. This long after an id became visible, all lower ids have
+    /// committed or failed.
     pub const SETTLE_TIME: Duration = Duration::from_secs(10);
 
-    /// Sums up the rows that an earlier call saw, once they have settled. Returns how many are left.
+    /// Sums up the rows that an earlier call saw, once they have settled.
+    /// Returns how many are left.
     pub async fn record(&mut self, store: &Store) -> Result<i64> {
         let mut left = 0;
         for (table, seen) in AUDIT_TABLES.iter().zip(&mut self.seen) {
@@ -129,7 +131,8 @@ impl Transaction for ReadTrafficBatch {
     }
 }
 
-/// Adds counts and deletes old buckets. Age is measured from the newest bucket of a series, so a silent source keeps its history.
+/// Adds counts and deletes old buckets.
+/// Age is measured from the newest bucket of a series, so a silent source keeps its history.
 struct AddCounts(Vec<MinuteCount>);
 
 static BUCKETS: Insert = Insert::new(

@@ -1,11 +1,14 @@
-//! Distinguishes a word that a person wrote, such as `cancel_at_period_end` or `pastDue`, from a generated one.
+//! Distinguishes a word that a person wrote, such as `cancel_at_period_end` or `pastDue`, from a
+//! generated one.
 //!
-//! There is no dictionary, because a status may be in any language. A word is plain if its parts can be pronounced. Few random tokens
-//! can be pronounced, and those are recognised by their [`TokenShape`].
+//! There is no dictionary, because a status may be in any language. A word is plain if its parts
+//! can be pronounced. Few random tokens can be pronounced, and those are recognised by their
+//! [`TokenShape`].
 
 /// A part of a name that is no longer than this may be an abbreviation, such as `kyc` or `v2`.
 const LONGEST_ABBREVIATION: usize = 3;
-/// From this length on, a part must also have enough vowels and common letters to look like a real word.
+/// From this length on, a part must also have enough vowels and common letters to look like a real
+/// word.
 const LONG: usize = 12;
 
 /// What the tokens of one generator have in common.
@@ -28,7 +31,8 @@ impl TokenShape {
     }
 }
 
-/// Returns whether a word of ASCII is written in snake_case, kebab-case, camelCase, UPPER_CASE or as one part.
+/// Returns whether a word of ASCII is written in snake_case, kebab-case, camelCase, UPPER_CASE or
+/// as one part.
 pub(super) fn is_plain(word: &str) -> bool {
     let parts: Vec<&str> = word
         .split(is_separator)

@@ -1,4 +1,5 @@
-//! For every valid vector, flipping any bit of the signed content or the signature must fail verification.
+//! For every valid vector, flipping any bit of the signed content or the signature must fail
+//! verification.
 
 use bytes::Bytes;
 use http::HeaderValue;
@@ -72,7 +73,8 @@ fn flipping_any_bit_of_a_body_signature_fails() {
             continue;
         };
         let inside = ["adyen", "midtrans", "mailgun", "aws-sns"].contains(&case.preset.name);
-        // This vector has both the parent account's signature and its own, so the other one would still match.
+        // This vector has both the parent account's signature and its own, so the other one would
+        // still match.
         let is_parent = text(case.vector, "variant") == "parent-signature";
         for name in IN_BODY.iter().filter(|_| inside && !is_parent) {
             let Some((front, rest)) = body.split_once(&format!("\"{name}\"")) else {

@@ -82,7 +82,8 @@ impl World {
         violations
     }
 
-    /// Lists partly stored requests. It only considers requests whose events were all new and sent once.
+    /// Lists partly stored requests. It only considers requests whose events were all new and sent
+    /// once.
     pub(super) fn torn(&self, sent: &[Request], before: &BTreeSet<String>) -> Vec<String> {
         let stored = self.stored();
         let all = || sent.iter().flat_map(|(_, bodies)| bodies);

@@ -1,7 +1,7 @@
 //! Injects faults between a node and its database, just before or just after a commit.
 //!
-//! While armed, either the node's commits never reach the database, or they succeed and the reply is lost. For a
-//! database server, a proxy watches for commits. For SQLite, a commit hook does.
+//! While armed, either the node's commits never reach the database, or they succeed and the reply
+//! is lost. For a database server, a proxy watches for commits. For SQLite, a commit hook does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,7 +10,8 @@ use sekali::db::{Conn, Transaction};
 use sekali::{Database, Store};
 use sekali_testkit::proxy::{Fault, Proxy};
 
-/// Text that marks a commit on the wire: the keyword, or the body of an event admitted in a single statement.
+/// Text that marks a commit on the wire: the keyword, or the body of an event admitted in a single
+/// statement.
 const COMMIT: &[&str] = &["COMMIT", "{\"entity\":"];
 
 /// The side of the commit on which the fault hits.

@@ -1,4 +1,5 @@
-//! The nodes of a run and their database. Each node has its own runtime, so it can be killed at any point.
+//! The nodes of a run and their database.
+//! Each node has its own runtime, so it can be killed at any point.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -169,7 +170,8 @@ impl World {
                 // Small batches make the workers contend.
                 claim_len: 4,
                 apply_len: 2,
-                // The model holds whether or not a budget splits a batch. A timeout would use up attempts.
+                // The model holds whether or not a budget splits a batch.
+                // A timeout would use up attempts.
                 effect_timeout: NEVER,
                 ..Limits::default()
             },
@@ -286,8 +288,8 @@ impl World {
         self.await_all(answers)
     }
 
-    /// Arms a node's injector and waits until it hits a commit. Then waits briefly for more hits, because the first may
-    /// have been a worker's empty poll.
+    /// Arms a node's injector and waits until it hits a commit.
+    /// Then waits briefly for more hits, because the first may have been a worker's empty poll.
     fn inject(&self, index: usize, side: CommitSide) {
         const MORE: Duration = Duration::from_millis(20);
         let injector = &self.nodes[index].injector;
@@ -368,7 +370,8 @@ impl World {
                 self.seed
             );
             self.jump(LEASE.as_millis().try_into().unwrap());
-            // Each jump ends every lease. On a busy machine, a worker needs a longer pause to commit anything.
+            // Each jump ends every lease. On a busy machine, a worker needs a longer pause to
+            // commit anything.
             std::thread::sleep((began.elapsed() / 8).max(Duration::from_millis(10)));
         }
     }

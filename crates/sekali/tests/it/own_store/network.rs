@@ -1,4 +1,5 @@
-//! Database servers: durability checks, connection and transaction timeouts, and notifications between nodes.
+//! Database servers: durability checks, connection and transaction timeouts, and notifications
+//! between nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

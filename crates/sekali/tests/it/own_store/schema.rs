@@ -1,4 +1,5 @@
-//! The schema is the same on all three databases, is created once however many nodes start, and has readable views.
+//! The schema is the same on all three databases, is created once however many nodes start, and has
+//! readable views.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -202,7 +203,8 @@ impl TestDatabase {
     }
 }
 
-/// Checks that a database gets the same columns and indexes as SQLite. `translate` maps its indexes to SQLite's.
+/// Checks that a database gets the same columns and indexes as SQLite.
+/// `translate` maps its indexes to SQLite's.
 async fn assert_schema_of_sqlite(test_db: TestDatabase, translate: fn(String) -> String) {
     let sqlite = TestDatabase::sqlite();
     for test_db in [&sqlite, &test_db] {

@@ -1,5 +1,5 @@
-//! An upgrade from the first schema, with events in every state. Pending events continue, and finished ones stay
-//! finished.
+//! An upgrade from the first schema, with events in every state.
+//! Pending events continue, and finished ones stay finished.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ const BODY: &str = "{}";
 /// Gets a row each time an event is applied.
 const APPLIED: &str = "create table applied (id varchar(100) not null);";
 
-/// Event states in the first schema. Each is a status, with its attempts, due time, lease end and lease token.
+/// Event states in the first schema.
+/// Each is a status, with its attempts, due time, lease end and lease token.
 const OLD_STATES: &[(&str, &str)] = &[
     ("received", "0, {due}, null, null"),
     ("failed", "3, {due}, null, null"),
@@ -42,8 +43,8 @@ fn per_state() -> usize {
     })
 }
 
-/// Returns SQL that inserts events as the first version did, spread evenly over the states. They become due one by one,
-/// starting at `due_at`.
+/// Returns SQL that inserts events as the first version did, spread evenly over the states.
+/// They become due one by one, starting at `due_at`.
 fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
     let hash: String = Sha256::digest(BODY)
         .iter()
@@ -173,7 +174,8 @@ async fn start(url: &str) -> Engine {
     Engine::start(store.await.unwrap(), options).await.unwrap()
 }
 
-/// Waits until nothing is pending. The timeout grows with `events`, because leased events are taken over one by one.
+/// Waits until nothing is pending.
+/// The timeout grows with `events`, because leased events are taken over one by one.
 async fn wait_until_done(store: &Store, kind: &str, events: usize) {
     let limit = PATIENCE + Duration::from_millis(10) * u32::try_from(events).unwrap();
     let began = Instant::now();

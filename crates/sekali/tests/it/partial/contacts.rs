@@ -54,7 +54,8 @@ pub(crate) fn data(rng: &mut fastrand::Rng) -> Value {
     data
 }
 
-/// Compares a table with the result of applying the stored events one by one, in the order of versions and ids.
+/// Compares a table with the result of applying the stored events one by one, in the order of
+/// versions and ids.
 pub(crate) async fn mismatches(store: &Store, table: &str) -> Vec<String> {
     let sql = "select source_version, event_id, cast(body as text) from webhook_inbox i \
         join webhook_payloads p on p.seq = i.seq where processing_status <> 'dead_letter'";

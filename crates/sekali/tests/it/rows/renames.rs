@@ -1,4 +1,5 @@
-//! A late event loses to the newer ones of its entity, also if they were applied under another configuration.
+//! A late event loses to the newer ones of its entity, also if they were applied under another
+//! configuration.
 
 use serde_json::json;
 

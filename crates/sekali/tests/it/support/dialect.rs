@@ -1,8 +1,9 @@
 //! Translates the tests' SQL from SQLite's dialect to that of the store under test.
 //!
-//! Only what the tests use is translated: their few types, and triggers of the form `create trigger NAME before|after
-//! insert|update on TABLE when CONDITION begin STATEMENT; end`, in which `select raise(abort, 'why')` refuses the row,
-//! `select busy()` runs for longer than any limit, and `select fail()` is an error that is retried.
+//! Only what the tests use is translated: their few types, and triggers of the form
+//! `create trigger NAME before|after insert|update on TABLE when CONDITION begin STATEMENT;
+//! end`, in which `select raise(abort, 'why')` refuses the row, `select
+//! busy()` runs for longer than any limit, and `select fail()` is an error that is retried.
 
 use super::store_name;
 

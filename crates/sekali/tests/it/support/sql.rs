@@ -72,7 +72,8 @@ impl Transaction for Query {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         if let Conn::Postgres { .. } = conn {
-            // The engine disables sequential scans because it reads by key. Tests read whole tables.
+            // The engine disables sequential scans because it reads by key.
+            // Tests read whole tables.
             let all = "set local enable_seqscan = on";
             conn.script(all).await.unwrap();
         }

@@ -113,7 +113,8 @@ impl Steps {
         self.wait("a write", move |counts| counts.writes > before)
     }
 
-    /// Waits until no transaction runs, and no task is about to begin one. Every worker is then idle.
+    /// Waits until no transaction runs, and no task is about to begin one.
+    /// Every worker is then idle.
     ///
     /// This needs a runtime with one thread.
     pub(crate) async fn idle(&self) {

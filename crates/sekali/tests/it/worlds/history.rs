@@ -1,7 +1,7 @@
 //! Makes up what happens in a shop, in its true order.
 //!
-//! It leaves out what the guarantees do not promise. So a row that others look up, or that holds a balance, is never created
-//! again once it is deleted.
+//! It leaves out what the guarantees do not promise. So a row that others look up, or that holds a
+//! balance, is never created again once it is deleted.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,8 @@ struct HistoryGenerator<'t> {
 /// A type, an entity, and the event's other fields.
 type Happening = Option<(&'static str, String, Value)>;
 
-/// Returns the statements that create a shop's rows from before Sekali, and its events. It applies both to `tables`.
+/// Returns the statements that create a shop's rows from before Sekali, and its events.
+/// It applies both to `tables`.
 pub(super) fn generate(seed: u64, tables: &mut Tables) -> (Vec<String>, Vec<Event>) {
     let mut shop = HistoryGenerator {
         seed,

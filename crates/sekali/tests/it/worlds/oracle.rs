@@ -115,7 +115,8 @@ impl Tables {
         }
     }
 
-    /// A bill shows its best attempt. If it was paid before Sekali, it stays as it is until an event reports money.
+    /// A bill shows its best attempt.
+    /// If it was paid before Sekali, it stays as it is until an event reports money.
     fn attempt(&mut self, code: String, event: &Value) {
         self.attempts.insert(code, event.clone());
         let bill = self

@@ -1,4 +1,5 @@
-//! Delivers the events of some shops in a random order, interferes as an operator may, and compares the tables with the oracle's.
+//! Delivers the events of some shops in a random order, interferes as an operator may, and compares
+//! the tables with the oracle's.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +40,8 @@ const TABLES: [(&str, &str); 7] = [
         "payments",
         "select code, state, amount, shipped from payments",
     ),
-    // The oracle does not know which bills the application has shipped. Those must not be PAID again.
+    // The oracle does not know which bills the application has shipped.
+    // Those must not be PAID again.
     (
         "bills",
         "select bill_code, case when standing = 'SHIPPED' then 'PAID' \
@@ -52,7 +54,8 @@ const TABLES: [(&str, &str); 7] = [
 const REDRIVABLE: &str = "select seq from webhook_inbox where processing_status = 'dead_letter' \
     and (event_type like '%.gated' or status_reason = 'payload_missing')";
 
-/// Returns the sources. A revision gives each event another entity, as the revision of a preset may.
+/// Returns the sources. A revision gives each event another entity, as the revision of a preset
+/// may.
 fn shop(revision: u8, has_versions: bool, names: &Names) -> Vec<Source> {
     let entity_type = if revision == 0 {
         "/family".to_owned()
@@ -236,7 +239,8 @@ impl Run {
         self
     }
 
-    /// Deletes the notes whose newest event is still to come. It brings them back, with the values of the others.
+    /// Deletes the notes whose newest event is still to come.
+    /// It brings them back, with the values of the others.
     async fn delete_notes(&self, sent: usize) {
         let is_newest = |event: &&Event| {
             let mut own = self
@@ -420,7 +424,8 @@ impl Run {
                     where processing_status in ('received', 'failed', 'dead_letter')";
         let open = self.rig.query(open).await;
 
-        // A row cannot get values back from a pruned event. Its shop is excused only if an attempt says so.
+        // A row cannot get values back from a pruned event.
+        // Its shop is excused only if an attempt says so.
         let warned = "select event_id from webhook_attempts join webhook_inbox on seq = inbox_seq \
                       where decisions like '%no longer stored%'";
         let warned = self.rig.query(warned).await.concat();

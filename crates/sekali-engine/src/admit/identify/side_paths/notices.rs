@@ -1,8 +1,9 @@
 //! Identifies the deliveries of a source with `fetch = true`.
 //!
-//! Such a delivery may be a notice: it runs no effects, and a worker fetches the object that it names from the provider's API.
-//! A notice is stored under a separate id, so that the provider's id stays free for the event that it announces. That way a forged
-//! notice cannot make the genuine one a duplicate.
+//! Such a delivery may be a notice: it runs no effects, and a worker fetches the object that it
+//! names from the provider's API. A notice is stored under a separate id, so that the provider's id
+//! stays free for the event that it announces. That way a forged notice cannot make the genuine one
+//! a duplicate.
 
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::facts::AllowedEffects;
@@ -24,8 +25,9 @@ pub(in crate::admit::identify) fn map_event_or_notice(
     match source.classify_delivery(&reader) {
         NoticeKind::Event => map_event(source, reader, arrival, raw),
         NoticeKind::Malformed => Err(Refusal::of(Reason::EntityMissing)),
-        // The provider sends each change both as a thin and as a full event. Running both would apply the change twice, and only some
-        // thin events name their twin. Those settle this dead letter, or have made the delivery a duplicate.
+        // The provider sends each change both as a thin and as a full event. Running both would
+        // apply the change twice, and only some thin events name their twin. Those settle this dead
+        // letter, or have made the delivery a duplicate.
         NoticeKind::FullEvent => Ok(NewEvent {
             initial_state: InitialState::Settled(Status::DeadLetter, Reason::FieldInvalid),
             detail: Some(Detail::FullEvent),
@@ -42,7 +44,8 @@ pub(in crate::admit::identify) fn map_event_or_notice(
                 event.scope = tenant;
             }
 
-            // A notice needs no fields, so it is due unless it contradicts its signature. It then stays a dead letter.
+            // A notice needs no fields, so it is due unless it contradicts its signature.
+            // It then stays a dead letter.
             if event.initial_state != InitialState::Due {
                 return Ok(event);
             }
@@ -62,21 +65,24 @@ fn into_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent
     };
 
     let event_id = match source.fetch() {
-        // A bare notice only names an object, so two changes may have the same body. Each needs its own fetch, and gets a random id.
-        // It may be unsigned, so anyone may have named the entity and the customer, and neither is stored.
+        // A bare notice only names an object, so two changes may have the same body. Each needs its
+        // own fetch, and gets a random id. It may be unsigned, so anyone may have named the entity
+        // and the customer, and neither is stored.
         Some(FetchRules::Bare(_)) => {
             event.entity_id.clear();
             event.customer_id = None;
             Notice::stored_id(IdGenerator::mint())
         }
-        // The provider's log has more fields of a thin event than its webhook has, so only its id shows that the two are the same.
+        // The provider's log has more fields of a thin event than its webhook has, so only its id
+        // shows that the two are the same.
         Some(FetchRules::Thin(_)) => Notice::stored_id(&event.event_id),
         // The id may be forged. A retry has the same content, and a forgery does not.
         Some(FetchRules::Confirm(_)) | None => Notice::stored_id(event.fingerprint.to_bytes()),
     };
 
     NewEvent {
-        // Without a version and with a rank that no type has, the notice is never tied with an event.
+        // Without a version and with a rank that no type has, the notice is never tied with an
+        // event.
         position: Position {
             version: None,
             rank: -1,

@@ -1,6 +1,8 @@
-//! Identifies an event that is made from a provider's object, which came from its API or from a file.
+//! Identifies an event that is made from a provider's object, which came from its API or from a
+//! file.
 //!
-//! The caller has wrapped the object so that it looks like a webhook's body. Such an event never counts as signed.
+//! The caller has wrapped the object so that it looks like a webhook's body.
+//! Such an event never counts as signed.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -26,14 +28,16 @@ pub enum ObjectPurpose {
     ChangedBack,
 }
 
-/// What the caller knows about the event that an object becomes. The source's mapping finds the rest.
+/// What the caller knows about the event that an object becomes.
+/// The source's mapping finds the rest.
 #[derive(Clone, Debug)]
 pub struct ObjectEvent {
     /// Where the object came from.
     pub origin: EventOrigin,
     /// Why the object becomes an event.
     pub purpose: ObjectPurpose,
-    /// The event's id. `None` if the mapping reads it from the body, which gives the id that its webhook would have.
+    /// The event's id. `None` if the mapping reads it from the body, which gives the id that its
+    /// webhook would have.
     pub event_id: Option<String>,
     /// The event's type.
     pub event_type: String,
@@ -54,7 +58,8 @@ impl ObjectEvent {
         body: &Bytes,
         now_ms: i64,
     ) -> Result<NewEvent, String> {
-        // `read_at_ns` may be ahead of this node's clock. The event must not be delayed as one from the future.
+        // `read_at_ns` may be ahead of this node's clock.
+        // The event must not be delayed as one from the future.
         let arrival = Arrival {
             headers,
             url: None,
@@ -92,7 +97,8 @@ impl ObjectEvent {
         })
     }
 
-    /// Adds the headers that tell an application how the event got its object. `headers` is the text of a JSON object.
+    /// Adds the headers that tell an application how the event got its object.
+    /// `headers` is the text of a JSON object.
     fn add_headers(&self, headers: &mut String) {
         let how = match self.purpose {
             ObjectPurpose::Import | ObjectPurpose::ChangedBack => IMPORTED,
@@ -122,8 +128,9 @@ impl ObjectEvent {
         fields.event_type = Some(self.event_type.clone());
         fields.scope.get_or_insert_with(|| self.tenant.clone());
 
-        // An object is usually ordered by the time at which it was read. It keeps the time in its body if it has a version to be
-        // ordered by, or if the API's answer is the very event that a webhook would have been.
+        // An object is usually ordered by the time at which it was read. It keeps the time in its
+        // body if it has a version to be ordered by, or if the API's answer is the very event that
+        // a webhook would have been.
         let has_own_position = fields.version.is_some() || source.objects.own_events.is_some();
         if !has_own_position || fields.occurred_at.is_none() {
             fields.occurred_at = Some(self.read_at_ns);

@@ -1,4 +1,5 @@
-//! Identifies a stored event again, after the configuration that made it a dead letter was corrected.
+//! Identifies a stored event again, after the configuration that made it a dead letter was
+//! corrected.
 
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::facts::EventOrigin;
@@ -10,13 +11,15 @@ use crate::admit::identify::{Arrival, EventBytes, NoticeHandling, ParsedDelivery
 
 /// What a stored body is under the current configuration.
 pub(crate) enum RereadResult {
-    /// One event. It keeps the stored values that came from the URL, or from other parts of the batch in which it arrived.
+    /// One event. It keeps the stored values that came from the URL, or from other parts of the
+    /// batch in which it arrived.
     One(Box<NewEvent>),
     /// The events of a batch that was stored as a single event.
     Several(Vec<NewEvent>),
 }
 
-/// Reads a stored event's headers and body as admission would under the current configuration. The error says what is still wrong.
+/// Reads a stored event's headers and body as admission would under the current configuration.
+/// The error says what is still wrong.
 pub(crate) fn reread(
     source: &Source,
     stored: &ClaimedEvent,
@@ -32,7 +35,8 @@ pub(crate) fn reread(
     let decoded = source.mapping.open(&request);
     let json = decoded.json();
 
-    // A webhook that is read again does not become a notice, so it would run without its fetch. Only a full event needs none.
+    // A webhook that is read again does not become a notice, so it would run without its fetch.
+    // Only a full event needs none.
     let is_full_event = || {
         let kind = source
             .mapping
@@ -93,7 +97,8 @@ pub(crate) fn reread(
     Ok(RereadResult::One(Box::new(event)))
 }
 
-/// Restores what the mapping cannot know: how the event entered the inbox, and which effects it may run.
+/// Restores what the mapping cannot know: how the event entered the inbox, and which effects it may
+/// run.
 fn with_stored_facts(event: NewEvent, stored: &ClaimedEvent, origin: EventOrigin) -> NewEvent {
     let initial_state = match event.initial_state {
         // No request waits for the event, so a worker applies it.
@@ -108,9 +113,11 @@ fn with_stored_facts(event: NewEvent, stored: &ClaimedEvent, origin: EventOrigin
     }
 }
 
-/// Returns whether an event keeps the id under which it is stored, because reading it again cannot give the same id.
+/// Returns whether an event keeps the id under which it is stored, because reading it again cannot
+/// give the same id.
 fn keeps_stored_id(source: &Source, event: &NewEvent, stored_id: &str) -> bool {
-    // A suffix after `@` may have come from another part of the batch. One after `#` was given to an accepted variant.
+    // A suffix after `@` may have come from another part of the batch.
+    // One after `#` was given to an accepted variant.
     let has_lost_suffix = stored_id
         .strip_prefix(&event.event_id)
         .is_some_and(|rest| rest.starts_with(['@', '#']));

@@ -1,4 +1,5 @@
-//! The transactions that the concurrent forwards of a source share: one before the calls, and one after them.
+//! The transactions that the concurrent forwards of a source share: one before the calls, and one
+//! after them.
 //!
 //! Each call is still a separate request, so no answer waits for a slow call to end.
 
@@ -17,7 +18,8 @@ use crate::store::Leases;
 /// How many groups of one kind may run at once for a source, if the first is slow.
 const AT_ONCE: usize = 4;
 
-/// With this many calls in flight, the application is the bottleneck, and larger commits leave it more of the machine.
+/// With this many calls in flight, the application is the bottleneck, and larger commits leave it
+/// more of the machine.
 const MANY_CALLS: usize = 16;
 /// The longest that a commit waits for half of those calls to end.
 const MAX_GATHER: Duration = Duration::from_millis(20);
@@ -30,8 +32,8 @@ pub(crate) struct AllForwardGroups(Arc<HashMap<Arc<str>, ForwardGroups>>);
 pub(crate) struct ForwardGroups {
     /// The transaction before the calls, which compares each event with its entity.
     pub(crate) orders: TaskGroup<Arc<MatchedEvent>, ForwardOrder>,
-    /// The transaction after the calls. It takes an answered event with its request's lease, and returns the group's leases
-    /// after the commit.
+    /// The transaction after the calls. It takes an answered event with its request's lease, and
+    /// returns the group's leases after the commit.
     pub(crate) commits: TaskGroup<(MatchedEvent, Leases), Arc<Leases>>,
     /// Counts the calls of the application that are in flight.
     pub(crate) calls: InFlight,
@@ -48,7 +50,8 @@ impl Default for ForwardGroups {
 }
 
 impl ForwardGroups {
-    /// If many calls are in flight, waits briefly for half of them to end, so that their answers can share the next commit.
+    /// If many calls are in flight, waits briefly for half of them to end, so that their answers
+    /// can share the next commit.
     pub(crate) async fn gather(&self) {
         let mut calls = self.calls.subscribe();
         let initial_calls = *calls.borrow_and_update();
@@ -79,7 +82,8 @@ impl AllForwardGroups {
 pub(crate) struct ForwardOrder {
     /// Whether a newer event of the entity was already applied.
     pub(crate) is_late: bool,
-    /// The event's sort key for an application's handlers. A plain forward has none, and leaves this at its default.
+    /// The event's sort key for an application's handlers.
+    /// A plain forward has none, and leaves this at its default.
     pub(crate) placed: HandlerPosition,
     /// The other events that this one reveals to be newer than their sort keys said.
     pub(crate) raised: Vec<RaisedEvent>,

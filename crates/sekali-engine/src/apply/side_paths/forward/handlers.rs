@@ -16,10 +16,11 @@ use crate::apply::worker::Worker;
 use crate::store::ReadFirstWait;
 
 impl Worker {
-    /// Calls the handlers for an event. Then calls them again for each event that it reveals to be newer than its sort key said.
+    /// Calls the handlers for an event.
+    /// Then calls them again for each event that it reveals to be newer than its sort key said.
     ///
-    /// Example: a restore is forwarded before the deletion that it undoes, and has the lower key. When the deletion is forwarded,
-    /// the restore is sent again with a higher key.
+    /// Example: a restore is forwarded before the deletion that it undoes, and has the lower key.
+    /// When the deletion is forwarded, the restore is sent again with a higher key.
     pub(super) async fn call_handlers(
         &self,
         matched: Arc<MatchedEvent>,
@@ -40,9 +41,10 @@ impl Worker {
                 continue;
             };
 
-            // The application answers "wait" for an event that it has no receipt for. Such an event gets the higher key at its
-            // next attempt, unless that attempt has already begun. After any other temporary failure, this forward has to be
-            // retried, so that the higher key is not lost.
+            // The application answers "wait" for an event that it has no receipt for. Such an event
+            // gets the higher key at its next attempt, unless that attempt has already begun. After
+            // any other temporary failure, this forward has to be retried, so that the higher key
+            // is not lost.
             let was_never_handled =
                 !raised_event.is_in_flight && failure.reason == Reason::WaitingForRow;
             if !failure.is_permanent && !was_never_handled {
@@ -55,7 +57,8 @@ impl Worker {
             }
         }
 
-        // The sender gets a handler's response, or else the source's usual answer for a processed event.
+        // The sender gets a handler's response, or else the source's usual answer for a processed
+        // event.
         let answer_for_sender = match answer.response.take() {
             Some(response) => stored_part(response),
             None => StoredAnswer::of(
@@ -96,7 +99,8 @@ impl Worker {
         self.claims.observer.handled(request.handled(&reply));
 
         reply.result.map_err(|failure| Failure {
-            // `send` returns the reason codes of messages. A forwarded event has different codes for these two failures.
+            // `send` returns the reason codes of messages.
+            // A forwarded event has different codes for these two failures.
             reason: match failure.reason {
                 Reason::DestinationUnavailable => Reason::ForwardFailed,
                 Reason::MessageRefused => Reason::HandlerFailed,

@@ -1,4 +1,5 @@
-//! Compares events with their entities before they are forwarded. The concurrent forwards of a source share a transaction for that.
+//! Compares events with their entities before they are forwarded.
+//! The concurrent forwards of a source share a transaction for that.
 
 use std::collections::HashSet;
 use std::future::ready;
@@ -21,7 +22,8 @@ use crate::store::entities::read_entities;
 use crate::store::{lock_entities, record_positions};
 
 impl Worker {
-    /// Compares an event with its entity, and gives it a sort key if it goes to an application's handlers.
+    /// Compares an event with its entity, and gives it a sort key if it goes to an application's
+    /// handlers.
     pub(super) async fn order_forward(&self, matched: &Arc<MatchedEvent>) -> Result<ForwardOrder> {
         if let Some(groups) = self.forward_groups.get(&matched.source.id) {
             let max_len = || ready(self.claims.limits.apply_len);
@@ -31,7 +33,8 @@ impl Worker {
             }
         }
 
-        // If the shared transaction has failed, each of its events tries again alone, so that only the faulty one fails.
+        // If the shared transaction has failed, each of its events tries again alone, so that only
+        // the faulty one fails.
         let mut alone = self.order_all(vec![matched.clone()]).await?;
         Ok(alone.pop().unwrap_or_default())
     }
@@ -54,8 +57,8 @@ impl Worker {
 impl RaisedEvent {
     /// Returns `None` if the event cannot be sent, because its body is gone.
     fn new(matched: MatchedEvent, status: Option<Status>, placed: HandlerPosition) -> Option<Self> {
-        // An event that is leased through its chunk still has the status `Received`. So that status counts as in flight too,
-        // unless the event is known to wait.
+        // An event that is leased through its chunk still has the status `Received`.
+        // So that status counts as in flight too, unless the event is known to wait.
         let is_in_flight = match status {
             Some(Status::Received) => matched.event.waited_for.is_none(),
             Some(Status::Processing) => true,
@@ -73,15 +76,17 @@ impl RaisedEvent {
     }
 }
 
-/// Orders the events of one source in turn, with the same results as if each had a transaction to itself.
+/// Orders the events of one source in turn, with the same results as if each had a transaction to
+/// itself.
 struct OrderForwards {
     events: Vec<Arc<MatchedEvent>>,
     sources: Sources,
 }
 
 impl OrderForwards {
-    /// Returns whether the transaction has to write. It does if a sort key can depend on the entity's other events. Events that
-    /// are in flight together then have to find each other, so their positions are recorded before the calls.
+    /// Returns whether the transaction has to write. It does if a sort key can depend on the
+    /// entity's other events. Events that are in flight together then have to find each other, so
+    /// their positions are recorded before the calls.
     fn writes(&self) -> bool {
         let needs_history = |matched: &Arc<MatchedEvent>| {
             is_for_app(matched) && matched.source.mapping.orders_by_history()
@@ -130,10 +135,12 @@ impl Transaction for OrderForwards {
             }
         };
 
-        // The first event of each entity is recorded now, all in one step. A later event of the same entity is recorded only
-        // when its turn comes. Otherwise the first could raise an event that was never sent.
+        // The first event of each entity is recorded now, all in one step. A later event of the
+        // same entity is recorded only when its turn comes. Otherwise the first could raise an
+        // event that was never sent.
         //
-        // Example: the events are a1, b1, a2. The positions of a1 and b1 are recorded, both are ordered, and then a2 follows.
+        // Example: the events are a1, b1, a2.
+        // The positions of a1 and b1 are recorded, both are ordered, and then a2 follows.
         let mut seen = HashSet::new();
         let is_first: Vec<bool> = keys.iter().map(|key| seen.insert(key)).collect();
         let first_positions: Vec<_> = (0..keys.len())
@@ -153,7 +160,8 @@ impl Transaction for OrderForwards {
     }
 }
 
-/// Decides whether one event is late. For an application's handlers, also computes its sort key and reads the events that it raises.
+/// Decides whether one event is late.
+/// For an application's handlers, also computes its sort key and reads the events that it raises.
 async fn order_event(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'_>,
@@ -197,7 +205,8 @@ async fn order_event(
     })
 }
 
-/// Gives a new sort key to an event that arrived after the `untimed` one, but was forwarded before it.
+/// Gives a new sort key to an event that arrived after the `untimed` one, but was forwarded before
+/// it.
 ///
 /// Returns `None` if that event is late, or if it or its body is gone.
 async fn raise_forwarded_earlier(

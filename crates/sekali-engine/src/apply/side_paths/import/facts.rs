@@ -1,4 +1,5 @@
-//! The facts about one row of a comparison. Each is found once, and none is a conclusion: `sekali_provider::import` draws those.
+//! The facts about one row of a comparison.
+//! Each is found once, and none is a conclusion: `sekali_provider::import` draws those.
 
 use serde::Serialize;
 
@@ -13,7 +14,8 @@ pub struct RowFacts {
     pub differences: Vec<ColumnDifference>,
     /// Why a value does not fit its column.
     pub unfit_value: Option<String>,
-    /// A table that lacks a row which a lookup or a foreign key needs. It is only set if the event would write the row.
+    /// A table that lacks a row which a lookup or a foreign key needs.
+    /// It is only set if the event would write the row.
     pub absent_parent: Option<String>,
     /// Whether an earlier effect of the same event creates a row in its table.
     pub is_created_by_same_event: bool,
@@ -51,7 +53,8 @@ pub enum PredictedWrite {
     /// It would run it.
     #[default]
     Runs,
-    /// It would neither create nor delete the row, because a newer event has decided whether that exists.
+    /// It would neither create nor delete the row, because a newer event has decided whether that
+    /// exists.
     SkipsAbsentRow,
     /// It would accept that the row is absent, because an event has deleted it.
     SkipsDeletedRow,
@@ -74,9 +77,11 @@ pub enum WriteObstacle {
 /// What `states` has recorded about the event's payment attempt.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AttemptFacts {
-    /// Whether the row shows another attempt. If it changes to the event's, a column without a value is reset.
+    /// Whether the row shows another attempt.
+    /// If it changes to the event's, a column without a value is reset.
     pub is_other_shown: bool,
-    /// Whether the attempt is not recorded at all, and the row shows one that an import has found right.
+    /// Whether the attempt is not recorded at all, and the row shows one that an import has found
+    /// right.
     pub is_left_out: bool,
     /// Whether the attempt is recorded in the event's state.
     pub has_state: bool,

@@ -13,7 +13,8 @@ use super::row::{Slot, rank_of};
 use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::store::{ReadAppliedEffects, find_event_seq};
 
-/// Notes which part of each slot's row has no recorded origin. The number of statements does not depend on that of the slots.
+/// Notes which part of each slot's row has no recorded origin.
+/// The number of statements does not depend on that of the slots.
 pub(super) async fn find_unrecorded(
     conn: &mut Conn<'_>,
     sources: &Sources,
@@ -131,7 +132,8 @@ impl Slot<'_> {
         };
     }
 
-    /// Returns whether it matters which events have written the row. Finding that out takes a query.
+    /// Returns whether it matters which events have written the row.
+    /// Finding that out takes a query.
     fn needs_origins(&self, planned: &EventWithValues<'_>, snapshot: &Snapshot<'_>) -> bool {
         let facts = &self.row.facts;
         let is_shared = snapshot.entries.row(&self.row.id).is_some();
@@ -172,7 +174,8 @@ impl Slot<'_> {
         })
     }
 
-    /// Returns the time of the sent event of another entity that gave the row what differs, unless this event has a better state.
+    /// Returns the time of the sent event of another entity that gave the row what differs, unless
+    /// this event has a better state.
     fn rival_at_ns(&self, planned: &EventWithValues<'_>, known: &SharedRow) -> Option<i64> {
         let shown = known
             .payments
@@ -199,7 +202,8 @@ impl Slot<'_> {
 
 /// Returns whether an event has created a row, and none has deleted it.
 ///
-/// An entity assumes that its last event wrote all of its tables, even one that was mapped later. So that event's attempts decide.
+/// An entity assumes that its last event wrote all of its tables, even one that was mapped later.
+/// So that event's attempts decide.
 async fn was_written(
     conn: &mut Conn<'_>,
     sources: &Sources,

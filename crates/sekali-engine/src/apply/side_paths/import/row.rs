@@ -18,7 +18,8 @@ pub struct ComparedRow {
     pub table: String,
     /// The row.
     pub id: RowId,
-    /// Whether it is keyed by the event's entity, or is in one of its lists. Other entities may write any other row.
+    /// Whether it is keyed by the event's entity, or is in one of its lists.
+    /// Other entities may write any other row.
     pub is_own: bool,
     /// How good the event's state is, from 1, if the effect has `states`.
     pub merit: i64,
@@ -34,7 +35,8 @@ pub struct ComparedRow {
     pub names: Vec<String>,
     /// The columns that refer to an absent row, each with whether it may be null.
     pub dangling: Vec<(String, bool)>,
-    /// If a sent event of another entity gave it what differs, when that happened, in nanoseconds UTC.
+    /// If a sent event of another entity gave it what differs, when that happened, in nanoseconds
+    /// UTC.
     pub rival_at_ns: Option<i64>,
     /// The part of it that has no recorded origin, if the caller has asked for that.
     pub unrecorded: UnrecordedPart,
@@ -50,7 +52,8 @@ pub(super) struct Slot<'e> {
     pub(super) form: &'e ObjectForm,
     /// Its values. Lookups are resolved in place.
     pub(super) cells: Vec<Cell>,
-    /// Whether the effect has only incidental columns, as a soft delete has. They differ if they are null.
+    /// Whether the effect has only incidental columns, as a soft delete has.
+    /// They differ if they are null.
     pub(super) only_marks: bool,
     pub(super) row: ComparedRow,
 }
@@ -75,7 +78,8 @@ impl ComparedRow {
     }
 }
 
-/// Makes `mask` keep the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
+/// Makes `mask` keep the incidental columns of rows that exist.
+/// Otherwise a repair would replace `paid_at` with the time of the read.
 ///
 /// Each row comes with whether it needs all columns, because it has no values to keep.
 pub fn keep_incidental(mask: &mut ImportWriteMask, rows: &[(&ComparedRow, bool)]) {

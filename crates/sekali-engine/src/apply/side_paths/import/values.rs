@@ -1,4 +1,5 @@
-//! Reads the rows of a batch from the user's tables, with a few statements for each effect, and compares their values.
+//! Reads the rows of a batch from the user's tables, with a few statements for each effect, and
+//! compares their values.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use super::row::{ComparedRow, Slot};
 use crate::apply::load::EventWithValues;
 use crate::apply::load::lookups::{LookupResults, unresolved};
 
-/// Compares each slot with its table, and adds the rows that have left a list. `forms` has one form for each event.
+/// Compares each slot with its table, and adds the rows that have left a list.
+/// `forms` has one form for each event.
 pub(super) async fn compare<'e>(
     conn: &mut Conn<'_>,
     events: &[EventWithValues<'e>],
@@ -67,7 +69,8 @@ pub(super) async fn compare<'e>(
     Ok(())
 }
 
-/// Resolves lookups. A value whose row is absent becomes [`Cell::Default`]. Returns the tables that lack one, for each slot.
+/// Resolves lookups. A value whose row is absent becomes [`Cell::Default`].
+/// Returns the tables that lack one, for each slot.
 async fn look_up(
     conn: &mut Conn<'_>,
     source: &Source,
@@ -176,7 +179,8 @@ async fn read_rows(
 }
 
 impl Slot<'_> {
-    /// Names the row by each of its table's keys that the row or the event has values for. `stored` has the values of `columns`.
+    /// Names the row by each of its table's keys that the row or the event has values for.
+    /// `stored` has the values of `columns`.
     fn name_row(
         &mut self,
         keys: &BTreeSet<BTreeSet<&String>>,
@@ -205,7 +209,8 @@ impl Slot<'_> {
         }
     }
 
-    /// Compares one column with its stored text. The whole object is compared without the fields that differ between two reads.
+    /// Compares one column with its stored text.
+    /// The whole object is compared without the fields that differ between two reads.
     fn likeness(&self, row: &ConvertedRow<'_>, index: usize, stored: Option<&str>) -> Likeness {
         let mut values = self.effect.columns();
         let is_whole_object = values
@@ -341,7 +346,8 @@ async fn find_parents(
     Ok(())
 }
 
-/// The role may not be allowed to read any other table. The write then shows whether its row is there.
+/// The role may not be allowed to read any other table.
+/// The write then shows whether its row is there.
 fn is_written(source: &Source, table: &str) -> bool {
     source
         .ordered_table_names()

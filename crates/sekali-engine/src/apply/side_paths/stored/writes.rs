@@ -55,7 +55,8 @@ pub struct ComputedWrite {
     pub payment_update: Option<PaymentUpdate>,
 }
 
-/// A write whose values cannot be computed from the event, such as that of a statement or a handler. Only the table has them.
+/// A write whose values cannot be computed from the event, such as that of a statement or a
+/// handler. Only the table has them.
 #[derive(Clone)]
 pub struct OpaqueWrite {
     /// The rows that it may have written.
@@ -80,7 +81,8 @@ pub enum ChangedRows {
 }
 
 impl TableEvent {
-    /// Reads an event, with the type and entity that it would get today. Returns `None` if it or its body is gone.
+    /// Reads an event, with the type and entity that it would get today.
+    /// Returns `None` if it or its body is gone.
     pub async fn read(
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
@@ -128,7 +130,8 @@ impl TableEvent {
         Ok(Some(event))
     }
 
-    /// Adds what one effect writes to the table. `plan` has the effect's values, and `ordered` the rows that they go to.
+    /// Adds what one effect writes to the table.
+    /// `plan` has the effect's values, and `ordered` the rows that they go to.
     async fn add_plan(
         &mut self,
         conn: &mut Conn<'_>,
@@ -137,7 +140,8 @@ impl TableEvent {
         (effect, plan): (&Effect, &EffectPlan),
         ordered: &order::Plan<'_>,
     ) -> Result<()> {
-        // A delete in any table also concerns this table, if the deleted row is the parent of one of its lists.
+        // A delete in any table also concerns this table, if the deleted row is the parent of one
+        // of its lists.
         let row_change = plan.row().map(|row| row.effect.change());
         let statement_change = effect
             .statements()
@@ -276,7 +280,8 @@ impl TableEvent {
         planned: &PlannedStatements,
     ) -> Result<()> {
         for sql in planned.statements.all() {
-            // If it is not known what a statement changes, any mention of the table counts as a write to all of it.
+            // If it is not known what a statement changes, any mention of the table counts as a
+            // write to all of it.
             if sql.changes().is_none() && sql.names(name) {
                 self.opaque
                     .push(opaque(effect, ChangedRows::Table, TableWrite::ANYTHING));
@@ -311,8 +316,8 @@ impl TableEvent {
         Ok(())
     }
 
-    /// Adds the event's handlers. Each counts as writing the whole row, unless the event has an upsert or delete in this table,
-    /// which then says which columns it writes.
+    /// Adds the event's handlers. Each counts as writing the whole row, unless the event has an
+    /// upsert or delete in this table, which then says which columns it writes.
     fn add_handlers(&mut self, matched: &MatchedEvent) {
         if !self.rows.is_empty() {
             return;
@@ -348,7 +353,8 @@ fn opaque(effect: &Effect, reach: ChangedRows, write: TableWrite) -> OpaqueWrite
     }
 }
 
-/// Returns the row that a statement changes, if it has a parameter for each column of one of the table's keys.
+/// Returns the row that a statement changes, if it has a parameter for each column of one of the
+/// table's keys.
 async fn pinned_row(
     conn: &mut Conn<'_>,
     table: &WrittenTable,
@@ -367,7 +373,8 @@ async fn pinned_row(
                     .iter()
                     .find(|(column, _)| column.eq_ignore_ascii_case(name))?;
 
-                // The parameter gives the key's value only if both use the same lookup, or neither uses one.
+                // The parameter gives the key's value only if both use the same lookup, or neither
+                // uses one.
                 let parameter_lookup = &planned.statements.lookups[*parameter];
                 let key_shape = key_lookup.as_ref().map(|lookup| &lookup.shape);
                 let parameter_shape = parameter_lookup.as_ref().map(|lookup| &lookup.shape);

@@ -52,8 +52,8 @@ impl Applier {
 }
 
 impl Worker {
-    /// Stores the result of a route. The work is already done, so store failures are retried until the lease may have
-    /// expired.
+    /// Stores the result of a route. The work is already done, so store failures are retried until
+    /// the lease may have expired.
     async fn store_result(
         &self,
         waiting: &WaitingRequest,

@@ -1,8 +1,9 @@
 //! Decides when to refresh the low-water marks, and applies the results.
 //!
-//! An index keeps the entries of finished rows for as long as an old database snapshot can see them. Claims skip those entries
-//! by starting at a mark. Each source has one mark for chunks, by id, and one for scheduled rows, by due time. A periodic sweep
-//! resets the marks, so a wrong mark can only delay work.
+//! An index keeps the entries of finished rows for as long as an old database snapshot can see
+//! them. Claims skip those entries by starting at a mark. Each source has one mark for chunks, by
+//! id, and one for scheduled rows, by due time. A periodic sweep resets the marks, so a wrong mark
+//! can only delay work.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,11 +16,13 @@ use crate::store::{QueueBounds, QueueHead};
 
 /// The usual time between two refreshes.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
-/// The time between refreshes under load, if the database reports its open transactions. Only then can a mark advance this quickly.
+/// The time between refreshes under load, if the database reports its open transactions.
+/// Only then can a mark advance this quickly.
 const FAST_INTERVAL: Duration = Duration::from_millis(250);
 /// Skipping fewer dead rows than this is cheaper than a frequent refresh.
 const BUSY_ROWS: usize = 64;
-/// After this time an admission has committed, or the database has ended it. Until then it may commit a low chunk id.
+/// After this time an admission has committed, or the database has ended it.
+/// Until then it may commit a low chunk id.
 const MAX_ADMISSION_AGE: Duration = Duration::from_secs(30);
 /// After this time a transaction that schedules or wakes rows has ended. Long leases raise it.
 const MAX_WORK_AGE: Duration = Duration::from_secs(150);
@@ -55,7 +58,8 @@ impl SchedulingPolicy {
         self.refresh.claimed += rows;
     }
 
-    /// Returns each source's present marks if a refresh is due, and restarts the timer. The caller then reads the queue's bounds.
+    /// Returns each source's present marks if a refresh is due, and restarts the timer.
+    /// The caller then reads the queue's bounds.
     pub(crate) fn begin_refresh(&mut self, now: Instant) -> Option<Vec<(Arc<str>, QueueHead)>> {
         let timer = &mut self.refresh;
         let interval = if timer.claimed < BUSY_ROWS {
@@ -85,7 +89,8 @@ impl SchedulingPolicy {
         )
     }
 
-    /// Moves the marks by the `bounds` that were read for them. `heads` is what [`Self::begin_refresh`] returned.
+    /// Moves the marks by the `bounds` that were read for them.
+    /// `heads` is what [`Self::begin_refresh`] returned.
     pub(crate) fn finish_refresh(
         &mut self,
         heads: &[(Arc<str>, QueueHead)],

@@ -1,7 +1,8 @@
 //! Sizes claims and transactions by the measured cost of each source's events.
 //!
-//! A source with slow effects gets few events at a time. Its leases then do not expire, its transactions stay short,
-//! and the worker soon returns to other sources. Every `events` iterator here yields the source id of each event.
+//! A source with slow effects gets few events at a time. Its leases then do not expire, its
+//! transactions stay short, and the worker soon returns to other sources. Every `events` iterator
+//! here yields the source id of each event.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +12,14 @@ use super::{SchedulingPolicy, SourceState};
 
 /// The largest factor by which one measurement can increase a batch. Shrinking has no limit.
 const MAX_GROWTH: f64 = 4.0;
-/// The most events in a transaction that is likely to fail. Each may get a savepoint, and with more than 64 of them, PostgreSQL
-/// slows down every other session.
+/// The most events in a transaction that is likely to fail. Each may get a savepoint, and with more
+/// than 64 of them, PostgreSQL slows down every other session.
 pub(crate) const CAUTIOUS_LEN: usize = 64;
 /// How many time slices a claim should last.
 const SLICES_PER_CLAIM: f64 = 2.0;
 
-/// Returns how many seconds the effects of one transaction should take: well below the effect timeout and the lease.
+/// Returns how many seconds the effects of one transaction should take: well below the effect
+/// timeout and the lease.
 pub(super) fn time_slice(limits: &Limits) -> f64 {
     (limits.effect_timeout / 4)
         .min(limits.lease / 12)
@@ -28,7 +30,8 @@ pub(super) fn time_slice(limits: &Limits) -> f64 {
 impl SourceState {
     /// Returns how many of this source's events one claim may take.
     ///
-    /// Example: with a time slice of 250 ms and a weight of 1, a source whose events take 50 ms each gets 10 of them.
+    /// Example: with a time slice of 250 ms and a weight of 1, a source whose events take 50 ms
+    /// each gets 10 of them.
     pub(super) fn claim_len(&self, limits: &Limits) -> usize {
         // After a backoff, a source is probed with single events until it recovers.
         if self.backoff_until.is_some() {
@@ -54,10 +57,12 @@ impl SchedulingPolicy {
 
     /// Returns how many of the leading events fit into one time slice, and at least 1.
     ///
-    /// A failure rolls back every event in its transaction. So a source that failed recently is *isolated*: it shares no
-    /// transaction with other sources, and gets at most [`CAUTIOUS_LEN`] events in one.
+    /// A failure rolls back every event in its transaction. So a source that failed recently is
+    /// *isolated*: it shares no transaction with other sources, and gets at most [`CAUTIOUS_LEN`]
+    /// events in one.
     ///
-    /// Example: quick events of the sources `a, a, b, a` are waiting. If `b` is isolated, the transaction takes the first two.
+    /// Example: quick events of the sources `a, a, b, a` are waiting.
+    /// If `b` is isolated, the transaction takes the first two.
     pub(crate) fn transaction_len<'s>(
         &self,
         events: impl Iterator<Item = &'s str>,
@@ -136,7 +141,8 @@ impl SchedulingPolicy {
         }
     }
 
-    /// Sorts events so that the cheapest source comes first. The sort is stable, so each source's events stay in order.
+    /// Sorts events so that the cheapest source comes first.
+    /// The sort is stable, so each source's events stay in order.
     pub(crate) fn sort_by_cost<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
         events.sort_by(|a, b| {
             let source_a = source_of(a);

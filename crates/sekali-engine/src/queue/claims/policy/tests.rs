@@ -1,4 +1,5 @@
-//! Tests for the rules in `docs/understand/scheduler.md`. With the default limits a time slice is 250 ms.
+//! Tests for the rules in `docs/understand/scheduler.md`.
+//! With the default limits a time slice is 250 ms.
 
 use std::iter::{once, repeat, repeat_n};
 

@@ -1,13 +1,16 @@
 //! The fast path on MySQL and MariaDB: one new event is stored and committed in one round trip.
 //!
-//! A single event is the usual batch at low load. One packet inserts the event, its payload, its delivery and its chunk, and
-//! commits. MariaDB gets a short packet as one block, which has one answer. A member of a cluster does not use this path.
+//! A single event is the usual batch at low load. One packet inserts the event, its payload, its
+//! delivery and its chunk, and commits. MariaDB gets a short packet as one block, which has one
+//! answer. A member of a cluster does not use this path.
 //!
-//! The packet has no branches. The server stops at the first statement that fails, so every case but a new event is made to fail.
-//! The transaction is then rolled back, and the slow path handles the delivery.
+//! The packet has no branches. The server stops at the first statement that fails, so every case
+//! but a new event is made to fail. The transaction is then rolled back, and the slow path handles
+//! the delivery.
 //!
 //! - A known id or a replay violates a unique key of `webhook_inbox`.
-//! - An erasure mark or a stored former id makes the payload's `seq` null, which that column refuses.
+//! - An erasure mark or a stored former id makes the payload's `seq` null, which that column
+//!   refuses.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Value};
@@ -27,14 +30,16 @@ macro_rules! now {
     };
 }
 
-/// Expands to the mask of the parameter, given the erasure key's row `k`. It must agree with `ErasureKey::mask`.
+/// Expands to the mask of the parameter, given the erasure key's row `k`.
+/// It must agree with `ErasureKey::mask`.
 macro_rules! mask {
     () => {
         "concat('erased:', left(sha2(concat(k.secret, ?), 256), 32))"
     };
 }
 
-/// Expands to the insert of an event. `$lease` has the values for `attempts`, `lease_token`, `lease_until` and `next_attempt_at`.
+/// Expands to the insert of an event.
+/// `$lease` has the values for `attempts`, `lease_token`, `lease_until` and `next_attempt_at`.
 macro_rules! event {
     ($lease:expr) => {
         concat!(
@@ -52,7 +57,8 @@ macro_rules! event {
 const DUE_EVENT: &str = event!("0, null, null, null");
 const LEASED_EVENT: &str = event!(concat!("1, ?, ? + ", now!(), ", lease_until"));
 
-/// Expands to the insert of a payload. It fails if the event has an erasure mark, or if the condition `$or_exception` holds.
+/// Expands to the insert of a payload.
+/// It fails if the event has an erasure mark, or if the condition `$or_exception` holds.
 macro_rules! payload {
     ($or_exception:literal) => {
         concat!(
@@ -72,7 +78,8 @@ const PAYLOAD_UNLESS_FORMER: &str = payload!(
 const DELIVERY: &str = "insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash, \
     signature_valid, remote_address, duration_us) values (?, ?, last_insert_id(), 'accepted', ?, ?, ?, ?, ?)";
 
-/// By now `last_insert_id()` is the id of the delivery's row, so the event's `seq` is read from that row.
+/// By now `last_insert_id()` is the id of the delivery's row, so the event's `seq` is read from
+/// that row.
 const CHUNK: &str = concat!(
     "insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_token, lease_until) \
     values (?, (select inbox_seq from webhook_deliveries where id = last_insert_id()), 1, ?, ?, ?, ? + ",
@@ -114,7 +121,8 @@ pub(super) async fn admit(
     };
     let mut statements = vec![insert_event];
 
-    // The payload. The server computes three masks from these texts, which have a NUL before each part, as in `ErasureKey::mask`.
+    // The payload. The server computes three masks from these texts, which have a NUL before each
+    // part, as in `ErasureKey::mask`.
     let tenant = format!("\0{source}\0{}", event.scope);
     let entity = format!("{tenant}\0{}\0{}", event.entity_type, event.entity_id);
     let customer_id = event.customer_id.as_deref().unwrap_or_default();
@@ -123,7 +131,8 @@ pub(super) async fn admit(
     payload_row.extend(payloads::columns(event));
     payload_row.extend([&tenant, &entity, &customer].map(|parts| Value::Bytes(parts.as_bytes())));
 
-    // `$` follows `#` in ASCII, so this range has the former id and its accepted variants, which continue with `#`.
+    // `$` follows `#` in ASCII, so this range has the former id and its accepted variants, which
+    // continue with `#`.
     let former_ids = delivery.former_id().map(|id| (id, format!("{id}$")));
     match &former_ids {
         None => statements.push((PAYLOAD, payload_row)),
@@ -161,7 +170,8 @@ pub(super) async fn admit(
         statements.push((CHUNK, chunk_row));
     }
 
-    // These are the ids from the first and the last insert. On a member of a cluster nothing runs, and there are none.
+    // These are the ids from the first and the last insert.
+    // On a member of a cluster nothing runs, and there are none.
     let ids = conn.commit_at_once(&statements).await.step(ADMIT_STEP)?;
     let receipt = ids
         .first()

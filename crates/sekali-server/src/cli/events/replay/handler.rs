@@ -152,7 +152,8 @@ impl ReplayArgs {
             }
         }
 
-        // Put forwards first. A forward gets every event of its source, while a destination of the same name may get only some.
+        // Put forwards first. A forward gets every event of its source, while a destination of the
+        // same name may get only some.
         applications.sort_by_key(|application| application.id.forward_of.is_none());
         Ok(applications)
     }
@@ -228,9 +229,11 @@ fn explain(why: LeftOut) -> &'static str {
     }
 }
 
-/// Fails if a handler that has run for these events is gone, and the user has not said whether it was renamed or removed.
+/// Fails if a handler that has run for these events is gone, and the user has not said whether it
+/// was renamed or removed.
 ///
-/// If `handler` is just its new name, the replay would repeat its work, such as paying everybody again.
+/// If `handler` is just its new name, the replay would repeat its work, such as paying everybody
+/// again.
 fn check_gone(plan: &ReplayPlan, handler: &str) -> Result<(), Error> {
     let question = |(name, count): (&String, &usize)| {
         let (events, word) = (counted(count, "event"), shell_word(name));

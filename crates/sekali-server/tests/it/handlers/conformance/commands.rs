@@ -1,4 +1,5 @@
-//! The cases for `strict`, and for the requests of commands. They sign their own requests, to read the whole answer.
+//! The cases for `strict`, and for the requests of commands.
+//! They sign their own requests, to read the whole answer.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
@@ -84,7 +85,8 @@ impl Setup<'_> {
         assert_eq!(self.entries(&entry), if is_strict { "0" } else { "1" });
         drop(broken);
         if is_strict {
-            // Node takes the write into the transaction. The others refuse it, although the handler catches that.
+            // Node takes the write into the transaction.
+            // The others refuse it, although the handler catches that.
             let expected = if self.stack.0 == Language::Node {
                 ("done", "1")
             } else {

@@ -136,7 +136,8 @@ impl Setup<'_> {
         }
     }
 
-    /// Stripe's events 3, 1 and 2 have one second. Event 2 shows their order, so Sekali sends 1 and 3 again.
+    /// Stripe's events 3, 1 and 2 have one second.
+    /// Event 2 shows their order, so Sekali sends 1 and 3 again.
     fn a_resend_for_latest(&self) {
         let map = "unsigned = true\nmap = { event_id = \"/id\", event_type = \"/type\", entity_id = \"/entity\", occurred_at = \"/at\" }";
         let sekali = receiver(&config(self.app.port).replacen(map, STRIPE, 1)).serve();
@@ -199,7 +200,8 @@ impl Setup<'_> {
         assert_has(&self.done("unbilled"), "ran record, attach");
     }
 
-    /// Rails would swallow `ActiveRecord::Rollback`, and Go would answer a panic by closing the connection.
+    /// Rails would swallow `ActiveRecord::Rollback`, and Go would answer a panic by closing the
+    /// connection.
     pub(super) fn an_escape_from_a_handler(&self) {
         self.pay("escaped", "escape");
         attempt(&self.sekali, "escaped", "credit failed: ");
@@ -313,7 +315,8 @@ impl Setup<'_> {
         );
         assert_eq!(self.money("twins"), "10|1");
 
-        // The library's `keep` has a named group, so this looks for the position of the default group itself.
+        // The library's `keep` has a named group, so this looks for the position of the default
+        // group itself.
         let entity = hex::encode(Sha256::digest("shop\n\n\norder0"));
         let id = hex::encode(Sha256::digest(format!(
             "default\napp\nshop\nentity\n{entity}"

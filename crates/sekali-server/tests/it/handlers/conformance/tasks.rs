@@ -67,7 +67,8 @@ impl Setup<'_> {
         assert_eq!(self.database.query(with_arguments), "0");
     }
 
-    /// MySQL, MariaDB and the stack `dbapi` run at REPEATABLE READ, so a read before the lock would see the old balance.
+    /// MySQL, MariaDB and the stack `dbapi` run at REPEATABLE READ, so a read before the lock would
+    /// see the old balance.
     pub(super) fn a_lock_across_sources(&self) {
         ["locked", "unlocked"]
             .into_iter()
@@ -115,7 +116,8 @@ impl Setup<'_> {
         assert_eq!(self.amount("killed-lock"), "20");
     }
 
-    /// Two handlers name the same two keys in opposite orders. Only `bonus` has the key that protects every other event.
+    /// Two handlers name the same two keys in opposite orders.
+    /// Only `bonus` has the key that protects every other event.
     pub(super) fn crossed_locks(&self) {
         self.open_balance("crossed");
         let events = Vec::from_iter((0..6).map(|number| {

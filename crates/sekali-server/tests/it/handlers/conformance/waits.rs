@@ -33,7 +33,8 @@ impl Setup<'_> {
         });
         attempt(&self.sekali, "unbilled", "attach waits: ");
 
-        // The kill fails an attempt, and so ends the wait. The time still counts from the first `Wait`.
+        // The kill fails an attempt, and so ends the wait.
+        // The time still counts from the first `Wait`.
         self.app.kill();
         drop(held);
         assert_eq!(self.ledger_rows("unbilled"), "0");
@@ -68,7 +69,8 @@ impl Setup<'_> {
         assert_has(&self.done("slow"), "processed 1 ran refresh");
         assert_eq!(self.state("fetcher"), "pro");
 
-        // This one is overtaken twice, so it waits. The application is then killed while it holds the lock.
+        // This one is overtaken twice, so it waits.
+        // The application is then killed while it holds the lock.
         let first = self
             .app
             .hold("fetch1", "slower", || self.send(&refresh("slower")));

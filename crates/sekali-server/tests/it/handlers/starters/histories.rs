@@ -1,7 +1,9 @@
-//! Seeded histories of a subscription business, with the application that `init --app` writes for Stripe.
+//! Seeded histories of a subscription business, with the application that `init --app` writes for
+//! Stripe.
 //!
-//! Subscriptions overlap, customers return or are deleted, and webhooks are lost, old, late or doubled. Two nodes and the application
-//! are killed on the way. No command is run after the start, and every account must end as Stripe's stand-in says.
+//! Subscriptions overlap, customers return or are deleted, and webhooks are lost, old, late or
+//! doubled. Two nodes and the application are killed on the way. No command is run after the start,
+//! and every account must end as Stripe's stand-in says.
 
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -182,7 +184,8 @@ fn every_account_ends_as_stripe_says(framework: Framework, seed: u64) {
         objects: 0,
     };
 
-    // The time before the switch. Stripe may still retry its webhooks, and the old handler has left most accounts wrong.
+    // The time before the switch. Stripe may still retry its webhooks, and the old handler has left
+    // most accounts wrong.
     for number in 0..CUSTOMERS {
         let id = format!("cus_{number}");
         business

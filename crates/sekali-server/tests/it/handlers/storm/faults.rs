@@ -128,7 +128,8 @@ impl StormTarget {
         self.storm_with("shop", story, only, &[])
     }
 
-    /// Runs the case `rollback`, and checks whether the handlers have written to their second database.
+    /// Runs the case `rollback`, and checks whether the handlers have written to their second
+    /// database.
     fn storm_mirror(&self, source: &str, story: &[&str]) -> Ended {
         let reset = format!(
             "attach '{}' as shop; {}; delete from mirror; detach shop",

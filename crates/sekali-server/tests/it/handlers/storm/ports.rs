@@ -1,4 +1,5 @@
-//! Built-in scenarios find the faults of the ports in `storm/ports.py`, and pass the ports that follow the remedies.
+//! Built-in scenarios find the faults of the ports in `storm/ports.py`, and pass the ports that
+//! follow the remedies.
 
 use std::process::Stdio;
 
@@ -299,7 +300,8 @@ fn an_overtaken_prepare_of_any_case_is_not_blamed_on_a_later_attack() {
 fn rounds_with_payment_states_do_not_see_each_other(store: &TestStore) {
     let port = Port::start("payment_status", store);
 
-    // The stories are about one order, so each storm begins with the payments that the one before it has left.
+    // The stories are about one order, so each storm begins with the payments that the one before
+    // it has left.
     for (story, status) in [
         ("midtrans two-payments --only order", "settlement"),
         ("midtrans refund --only order-1 --only rollback", "refund"),

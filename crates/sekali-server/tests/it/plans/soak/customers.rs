@@ -3,7 +3,8 @@
 use crate::plans::{USER, config, to_count, touched};
 use crate::support::{Connection, Database, Kind, Start, counted};
 
-/// Events of which the oldest quarter has no stored customer, and the next belongs to one frequent customer.
+/// Events of which the oldest quarter has no stored customer, and the next belongs to one frequent
+/// customer.
 ///
 /// The long ids give the index of customers one more level than the index of event ids. Without
 /// statistics, PostgreSQL then prefers the latter if a query can use it.

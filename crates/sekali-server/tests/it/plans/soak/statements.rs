@@ -1,5 +1,5 @@
-//! Bounds the work of each statement per call and per row, whatever the planner's statistics say. This includes lease
-//! renewal and pruning.
+//! Bounds the work of each statement per call and per row, whatever the planner's statistics say.
+//! This includes lease renewal and pruning.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,11 +20,12 @@ const DONE_IN_CHUNKS: &str = "
         select 'orders', n, 1, 100, 0 from generate_series(1, 50000) n;
     delete from webhook_parcels;";
 
-/// Pages that a statement may touch per call, and per row found or changed. It always has to step over rows that have
-/// just finished.
+/// Pages that a statement may touch per call, and per row found or changed.
+/// It always has to step over rows that have just finished.
 const A_CALL: f64 = 300.0;
 const A_ROW: f64 = 60.0;
-/// A fragment of the poll. It has no low-water mark, so its cost beside an old snapshot has no bound. The rule "Slow polls" covers that.
+/// A fragment of the poll. It has no low-water mark, so its cost beside an old snapshot has no
+/// bound. The rule "Slow polls" covers that.
 const POLL: &str = "min(coalesce(lease_until";
 
 #[test]
@@ -81,8 +82,8 @@ fn each_statement_touches_few_pages_in_a_full_inbox() {
     }
 }
 
-/// Calls, pages, rows and text of each statement that the receiver ran. A statement with several changes reports no
-/// rows, so it counts as covering all events.
+/// Calls, pages, rows and text of each statement that the receiver ran.
+/// A statement with several changes reports no rows, so it counts as covering all events.
 const TOUCHED_EACH: &str = "select calls, shared_blks_hit + shared_blks_read, \
     case when query like 'with w0%' then 1200 else rows end, regexp_replace(query, '\\s+', ' ', 'g') \
     from pg_stat_statements s join pg_roles r on r.oid = s.userid where r.rolname <> 'postgres'";
@@ -103,8 +104,8 @@ const DONE_ON_MARIADB: &str = "
         select 'orders', '', concat('done-', seq), '', '', '', 0, '', '', 0, 'processing', 1700000000000 + seq from seq_1_to_50000;
     update webhook_inbox set processing_status = 'processed', next_attempt_at = null where source = 'orders';";
 
-/// Calls, rows examined, rows found or changed, and text of each statement except the test's own poll. MariaDB does not
-/// report prepared statements here. The per-event test covers those.
+/// Calls, rows examined, rows found or changed, and text of each statement except the test's own
+/// poll. MariaDB does not report prepared statements here. The per-event test covers those.
 const EXAMINED_EACH: &str = "select count_star, sum_rows_examined, sum_rows_sent + sum_rows_affected, digest_text \
     from performance_schema.events_statements_summary_by_digest where schema_name = 'receiver' \
     and digest_text not like 'SELECT COUNT ( * ) FROM `webhook_inbox` WHERE SOURCE = ? AND `processing_status` = ?%'";
@@ -179,7 +180,8 @@ fn apply_slowly(server: &Server, database: &Database) {
     eventually("it is applied", || database.count(applied) == 1);
 }
 
-/// Calls of the statements that renew leases, and the pages that they touched. One that takes a lease also writes its token.
+/// Calls of the statements that renew leases, and the pages that they touched.
+/// One that takes a lease also writes its token.
 const RENEWED: &str = "select coalesce(sum(calls), 0)::bigint, coalesce(sum(shared_blks_hit + shared_blks_read), 0)::bigint \
     from pg_stat_statements where query like '%set lease_until = v.c%' and query not like '%, lease_token = %'";
 

@@ -1,4 +1,5 @@
-//! Decides about a column that holds a few words, such as a state or a plan. It never decides what a word means.
+//! Decides about a column that holds a few words, such as a state or a plan.
+//! It never decides what a word means.
 //!
 //! | the column's words | example | result |
 //! | --- | --- | --- |
@@ -6,8 +7,9 @@
 //! | include one of the application's | `active`, `free` | not written; the question shows the table of words |
 //! | come from several fields | a checkout's `paid` and `expired` | the same, since a copy of either field would change a word |
 //!
-//! Example: the old handler has missed two cancellations, and no other row can be paired with a cancelled subscription. Every row
-//! for `canceled` then says `active`. A translation that follows the rows would make all cancelled customers active.
+//! Example: the old handler has missed two cancellations, and no other row can be paired with a
+//! cancelled subscription. Every row for `canceled` then says `active`. A translation that follows
+//! the rows would make all cancelled customers active.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -24,14 +26,16 @@ use crate::init::quoted;
 const ROWS_FOR_WORDS: usize = 50;
 
 impl ColumnCheck<'_> {
-    /// Proposes a copy of the field that has all of the column's words. `namesake` is the mapping that its name suggests.
+    /// Proposes a copy of the field that has all of the column's words.
+    /// `namesake` is the mapping that its name suggests.
     pub(super) fn copy_of_words(&self, namesake: Option<&MappedColumn>) -> Option<Question> {
         if !self.holds_text() {
             return None;
         }
         let is_namesake = |table: &WordTable| namesake.is_some_and(|own| own.from == table.path);
 
-        // Any field may have the same words by chance, so the column's name or its rows must point to it.
+        // Any field may have the same words by chance, so the column's name or its rows must point
+        // to it.
         let is_likely = |table: &WordTable, errors: usize| {
             let is_telling = self.ranked.iter().any(|other| other.path == table.path);
             let is_similar = self.matcher.likeness(self.column, &table.path).is_similar();
@@ -78,9 +82,11 @@ impl ColumnCheck<'_> {
         Some(Question::new(doubt).offering([copy].into_iter().chain(self.answers())))
     }
 
-    /// Finds the table of a state that the column is named after or mostly copies. The caller knows that no field has all its words.
+    /// Finds the table of a state that the column is named after or mostly copies.
+    /// The caller knows that no field has all its words.
     ///
-    /// A state has a fixed set of words, so one row with another word is enough. A price's id has not: such a row may have an old price.
+    /// A state has a fixed set of words, so one row with another word is enough.
+    /// A price's id has not: such a row may have an old price.
     pub(super) fn table_of_state(&self, namesake: Option<&MappedColumn>) -> Option<&WordTable> {
         if !self.holds_text() {
             return None;
@@ -101,7 +107,8 @@ impl ColumnCheck<'_> {
         })
     }
 
-    /// Finds the table of the field whose words tell the column's values best, if that is better than any copy.
+    /// Finds the table of the field whose words tell the column's values best, if that is better
+    /// than any copy.
     pub(super) fn table_of_followed_field(&self) -> Option<&WordTable> {
         let matcher = self.matcher;
         let object = matcher.object;
@@ -122,7 +129,8 @@ impl ColumnCheck<'_> {
         followed.min_by_key(|table| {
             let path = &table.path;
             let is_state = self.is_state(path);
-            // An event's type may go with the state in these rows, but a later event of that type can have any state.
+            // An event's type may go with the state in these rows, but a later event of that type
+            // can have any state.
             let is_event_type = object.type_path.as_ref() == Some(path) && !is_state;
             let likeness = matcher.likeness(self.column, path);
             (
@@ -137,7 +145,8 @@ impl ColumnCheck<'_> {
         })
     }
 
-    /// Leaves the column unwritten, and shows the user the table from which to write its translation.
+    /// Leaves the column unwritten, and shows the user the table from which to write its
+    /// translation.
     pub(super) fn ask_for_translation(
         &self,
         table: &WordTable,
@@ -152,7 +161,8 @@ impl ColumnCheck<'_> {
             question.word_table = self.lines_of(table);
         }
 
-        // A copy is right if the application only adds its words to the provider's, as a shop adds `shipped`.
+        // A copy is right if the application only adds its words to the provider's, as a shop adds
+        // `shipped`.
         let copy = namesake.map(|own| MappedColumn {
             default: default_word(self.column),
             ..own.clone()
@@ -209,8 +219,9 @@ impl ColumnCheck<'_> {
             return BTreeSet::new();
         }
 
-        // `expire*` is no pattern here, or it would take an application's `expired` for the provider's word.
-        // A state that joins two fields, such as `capture:challenge`, is no word of either.
+        // `expire*` is no pattern here, or it would take an application's `expired` for the
+        // provider's word. A state that joins two fields, such as `capture:challenge`, is no word
+        // of either.
         let states = self.matcher.object.states.iter();
         states
             .flat_map(|known| &known.order)

@@ -143,7 +143,8 @@ fn joined<'e>(cells: &[Option<&str>], fields: &Fields<'e>) -> Vec<(&'e str, Conv
 }
 
 impl Candidate {
-    /// Returns whether an effect with this mapping would leave `cell` in the column, after these events.
+    /// Returns whether an effect with this mapping would leave `cell` in the column, after these
+    /// events.
     pub(super) fn gives(
         &self,
         cell: Option<&str>,
@@ -166,7 +167,8 @@ impl Candidate {
             (Some(Some(value)), Some(cell)) => (value, cell),
             (Some(Some(_)), None) => return false,
             (_, None) => return true,
-            // A column keeps its default until an event has the field, and also gets it in place of a null that it refuses.
+            // A column keeps its default until an event has the field, and also gets it in place of
+            // a null that it refuses.
             (sent, Some(cell)) => {
                 let is_default = column.default.as_deref() == Some(cell)
                     || (column.is_required && matches!(cell, "" | "0"));
@@ -200,7 +202,8 @@ fn is_stored_as(value: &str, cell: &str, column: &ColumnType, time_offset: Optio
     let time = |text: &str, offset| parse_any(text, NumberUnit::Auto, offset);
 
     match column {
-        // The old handler may have cut off the fraction of a second. A time that is only close is the handler's own clock.
+        // The old handler may have cut off the fraction of a second.
+        // A time that is only close is the handler's own clock.
         ColumnType::Timestamp { .. } => {
             is_within_a_second(time(value, time_offset.or(UTC)), time(cell, UTC))
         }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// The values of one event, by their value sources. `None` is a JSON null. A list or an object is its JSON text.
+/// The values of one event, by their value sources. `None` is a JSON null.
+/// A list or an object is its JSON text.
 pub(crate) type EventValues = BTreeMap<String, Option<String>>;
 
 /// The events of one object, the oldest first. An object that was read from an API has one.
@@ -16,7 +17,8 @@ impl<'e> History<'e> {
             .flat_map(|event| event.keys().map(String::as_str))
     }
 
-    /// Returns what an effect with `missing = "keep"` leaves in a column: the value in the newest event that has the field.
+    /// Returns what an effect with `missing = "keep"` leaves in a column: the value in the newest
+    /// event that has the field.
     pub(crate) fn value(self, path: &str) -> Option<&'e str> {
         self.sent(path).flatten()
     }
@@ -36,7 +38,8 @@ impl<'e> History<'e> {
     }
 }
 
-/// Returns whether an absent field counts as null, as `/address/city` does in `{"address": null}`, and `/tags/0` in `{"tags": []}`.
+/// Returns whether an absent field counts as null, as `/address/city` does in `{"address": null}`,
+/// and `/tags/0` in `{"tags": []}`.
 fn is_below_nothing(event: &EventValues, path: &str) -> bool {
     let mut parents = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
     match parents.find_map(|parent| event.get(parent)) {

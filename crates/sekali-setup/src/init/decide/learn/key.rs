@@ -20,7 +20,8 @@ pub(crate) struct KeyMatch {
     pub(crate) found: usize,
 }
 
-/// Lists the fields that could name a row, each with its values in some objects. `id` is the path of the provider's own id.
+/// Lists the fields that could name a row, each with its values in some objects.
+/// `id` is the path of the provider's own id.
 ///
 /// Such a field has a value of its own for many objects. A currency or a plan does not.
 pub(crate) fn identifying_values<'e>(
@@ -52,8 +53,8 @@ fn may_be_id(value: &str) -> bool {
     !is_other_kind && value.len() <= 255 && parse_time(value).is_none()
 }
 
-/// Lists the pairs of a column and a field that find about as many rows as the best pair. `stored` has the values of `fields` that
-/// each column has.
+/// Lists the pairs of a column and a field that find about as many rows as the best pair.
+/// `stored` has the values of `fields` that each column has.
 pub(crate) fn find_keys(
     fields: &BTreeMap<&str, BTreeSet<&str>>,
     stored: &[(String, Vec<String>)],

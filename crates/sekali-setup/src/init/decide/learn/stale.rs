@@ -1,7 +1,8 @@
-//! Finds the rows that do not show their object's newest state, because the old handler has missed an event.
+//! Finds the rows that do not show their object's newest state, because the old handler has missed
+//! an event.
 //!
-//! The witnesses are the columns that some field explains in most rows. A row that disagrees with a witness is stale in one of
-//! three cases:
+//! The witnesses are the columns that some field explains in most rows.
+//! A row that disagrees with a witness is stale in one of three cases:
 //!
 //! | the row | example |
 //! | --- | --- |
@@ -9,7 +10,8 @@
 //! | is wrong in two witnesses | its status and its period are both out of date |
 //! | has no value in any optional witness | the application has created it, and no webhook has reached it |
 //!
-//! Any other row stays, and counts against the field. It may be the one row that shows the field to be wrong.
+//! Any other row stays, and counts against the field.
+//! It may be the one row that shows the field to be wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +63,8 @@ pub(super) fn find(
     (0..count).filter(is_stale).collect()
 }
 
-/// Returns whether a row still has the values that it was created with. One empty column is not enough to tell.
+/// Returns whether a row still has the values that it was created with.
+/// One empty column is not enough to tell.
 fn is_unreached(witnesses: &[(&ColumnValues, &Candidate)], row: usize) -> bool {
     let columns = witnesses.iter().map(|(column, _)| column);
     let optional: Vec<_> = columns.filter(|column| !column.is_required).collect();

@@ -98,7 +98,8 @@ fn each_conversion_is_found() {
 
 #[test]
 fn stale_rows_are_set_aside() {
-    // Row 0 has missed its second event, row 1 an event that the sample lacks, and row 2 all of its events.
+    // Row 0 has missed its second event, row 1 an event that the sample lacks, and row 2 all of its
+    // events.
     let seats = column("seats", TEXT, 120, |row| match row {
         0 => "old".into(),
         1 => "other".into(),

@@ -1,7 +1,8 @@
 //! Counts which of a column's words occur with which of a field's words.
 //!
-//! Such a table is no [`Conversion`], and no effect is made from it. Rows show which field a column copies, and not what a word
-//! means: the old handler may have ignored a state, or missed the events of the few objects that have it.
+//! Such a table is no [`Conversion`], and no effect is made from it. Rows show which field a column
+//! copies, and not what a word means: the old handler may have ignored a state, or missed the
+//! events of the few objects that have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +12,10 @@ use super::{ColumnValues, Conversion, History};
 use crate::init::read::names;
 
 const MAX_WORDS: usize = 12;
-/// Only the words of a state or a plan may be written into the config file. So a table is printed only if the field's name has one
-/// of these, and for a text column also the column's name. Otherwise a column `seller` with one person for each product would put
-/// people's names into the file.
+/// Only the words of a state or a plan may be written into the config file. So a table is printed
+/// only if the field's name has one of these, and for a text column also the column's name.
+/// Otherwise a column `seller` with one person for each product would put people's names into the
+/// file.
 const NAMES_OF_WORDS: [&str; 11] = [
     "status", "state", "type", "action", "plan", "tier", "level", "price", "product", "variant",
     "interval",
@@ -22,7 +24,8 @@ const NAMES_OF_WORDS: [&str; 11] = [
 /// The number of rows with each of a column's values. `None` is null.
 type RowCounts = BTreeMap<Option<String>, usize>;
 
-/// How the few values of a column go with the few values of a field. Stale rows count too, since they may have a word of their own.
+/// How the few values of a column go with the few values of a field.
+/// Stale rows count too, since they may have a word of their own.
 pub(crate) struct WordTable {
     /// A value source, or one of the preset's jq filters.
     pub(crate) path: String,
@@ -32,7 +35,8 @@ pub(crate) struct WordTable {
     pub(crate) sent: BTreeSet<String>,
 }
 
-/// Builds a table for each field with few values, if the column has few values and may hold a state or a plan.
+/// Builds a table for each field with few values, if the column has few values and may hold a state
+/// or a plan.
 pub(super) fn tables(column: &ColumnValues, histories: &[History<'_>]) -> Vec<WordTable> {
     let may_hold_words = match column.column_type {
         ColumnType::Enum(_)
@@ -115,7 +119,8 @@ impl WordTable {
             .sum()
     }
 
-    /// Returns the number of rows that lack the value which the column has most often with their word.
+    /// Returns the number of rows that lack the value which the column has most often with their
+    /// word.
     pub(crate) fn exceptions(&self) -> usize {
         let commonest = self
             .counts

@@ -1,10 +1,12 @@
 //! The files of the application that `init --app` writes.
 //!
-//! `templates/FRAMEWORK/LAYER` has each file under its path in the user's project. An application is `base`, then `shop` for a
-//! payment gateway, and then the layer of its provider or `skeleton`. `scripts/lint.sh` stacks them the same way. To add a
-//! file, list it in [`TEMPLATES`]. Only the source's id is filled in, also in the name of a mirror's table.
+//! `templates/FRAMEWORK/LAYER` has each file under its path in the user's project. An application
+//! is `base`, then `shop` for a payment gateway, and then the layer of its provider or `skeleton`.
+//! `scripts/lint.sh` stacks them the same way. To add a file, list it in [`TEMPLATES`]. Only the
+//! source's id is filled in, also in the name of a mirror's table.
 //!
-//! A project with Drizzle gets `drizzle/stripe` and the schema of its dialect, in place of its framework's layer for Stripe.
+//! A project with Drizzle gets `drizzle/stripe` and the schema of its dialect, in place of its
+//! framework's layer for Stripe.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -194,7 +196,8 @@ pub(super) struct AppFile {
     is_addition: bool,
 }
 
-/// Lists the files of an application or of the skeleton. With `has_handlers`, the user's project has those of another source.
+/// Lists the files of an application or of the skeleton.
+/// With `has_handlers`, the user's project has those of another source.
 pub(super) fn list(
     framework: Framework,
     application: Option<Application>,
@@ -292,7 +295,8 @@ impl AppFile {
         format!("==> {} <==\n{}", self.path, self.text)
     }
 
-    /// Creates the file in a project, or prints it if it cannot be created. Returns what is then left to do, if anything.
+    /// Creates the file in a project, or prints it if it cannot be created.
+    /// Returns what is then left to do, if anything.
     pub(super) fn write(&self, framework: Framework, project: &Path) -> Option<String> {
         let path = place(framework, project, self.path);
         let shown = path.display();

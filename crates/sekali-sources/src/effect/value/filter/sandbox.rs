@@ -1,7 +1,8 @@
 //! Runs filters in helper processes.
 //!
-//! The interpreter cannot be interrupted, and a failed allocation or a stack overflow ends its process. So limits can
-//! only be enforced in a separate process. Helpers are reused, and a run costs one round trip over a socket.
+//! The interpreter cannot be interrupted, and a failed allocation or a stack overflow ends its
+//! process. So limits can only be enforced in a separate process. Helpers are reused, and a run
+//! costs one round trip over a socket.
 
 use std::collections::HashMap;
 use std::io::{self, BufReader, ErrorKind, Read, Write as _};
@@ -33,8 +34,8 @@ static POOL: Mutex<HelperPool> = Mutex::new(HelperPool {
 });
 static FREED: Condvar = Condvar::new();
 
-/// Time and memory limits for jq filters. Until [`FilterSandbox::enable`] is called, filters run in this process
-/// without limits.
+/// Time and memory limits for jq filters.
+/// Until [`FilterSandbox::enable`] is called, filters run in this process without limits.
 ///
 /// ```no_run
 /// // The first line of `main`.
@@ -60,8 +61,8 @@ impl Default for FilterSandbox {
 }
 
 impl FilterSandbox {
-    /// Runs all further filters in helper processes, which are copies of this program. In a helper this call never
-    /// returns, so make it first in `main`. A later call changes the limits.
+    /// Runs all further filters in helper processes, which are copies of this program. In a helper
+    /// this call never returns, so make it first in `main`. A later call changes the limits.
     pub fn enable(self) {
         let mut arguments = std::env::args_os().skip(1);
         if arguments.next().is_some_and(|first| first == HELPER_FLAG) {
@@ -83,7 +84,8 @@ fn pool() -> MutexGuard<'static, HelperPool> {
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a filter and blocks until it ends. A multi-threaded runtime first moves this thread's other tasks elsewhere.
+/// Runs a filter and blocks until it ends.
+/// A multi-threaded runtime first moves this thread's other tasks elsewhere.
 pub(super) fn run(
     filter: &Filter,
     wanted: FilterOutput,
@@ -119,7 +121,8 @@ pub(super) fn run(
     }
 }
 
-/// Runs a filter in the `idle` helper, or in a new one. Returns the result, and the helper if it can be used again.
+/// Runs a filter in the `idle` helper, or in a new one.
+/// Returns the result, and the helper if it can be used again.
 fn run_in(
     mut idle: Option<HelperProcess>,
     limits: FilterSandbox,
@@ -146,7 +149,8 @@ fn run_in(
     let began = Instant::now();
     match helper.ask(&filter.text, wanted, body) {
         Ok(result) => {
-            // A first run also includes the start of the process, so its duration says nothing about the memory in use.
+            // A first run also includes the start of the process, so its duration says nothing
+            // about the memory in use.
             let is_reusable = is_new || began.elapsed() < REUSE_WITHIN;
             (
                 result.map_err(FilterError::Failed),
@@ -257,7 +261,8 @@ fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
     // The interpreter panics if a size overflows. Aborting reports that as out of memory too.
     std::panic::set_hook(Box::new(|_| std::process::abort()));
 
-    // The server passes its id, because it may have died before this line. A 0.1.1 server passes none.
+    // The server passes its id, because it may have died before this line.
+    // A 0.1.1 server passes none.
     let server = server.unwrap_or_else(|| parent_id().into());
     let started = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
@@ -294,7 +299,8 @@ fn answer_all() -> io::Result<()> {
             Ok(output) => [output, &[][..]],
             Err(problem) => [&[], problem.as_bytes()],
         }
-        // Truncate to one byte over the limit, so that the server still sees that the output is too large.
+        // Truncate to one byte over the limit, so that the server still sees that the output is too
+        // large.
         .map(|part| &part[..part.len().min(MAX_OUTPUT_BYTES + 1)]);
         send(&socket, [output, problem])?;
     }
