@@ -11,6 +11,7 @@ use crate::released::receiver_with_a_history;
 use crate::support::{ROOT, Server, Start};
 
 mod accepted;
+mod comments;
 mod links;
 
 /// Reads a file of the repository.
