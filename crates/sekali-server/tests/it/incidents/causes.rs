@@ -311,20 +311,30 @@ fn a_hang_is_blamed_on_the_handler_of_the_oldest_message() {
     send_order(&server, "orders", "stuck", "order.updated");
     send_order(&server, "orders", "behind", "customer.created");
     expect(&server, &["the handler add_credits does not finish"]);
+
+    // A message that is claimed just as a pause begins is released unsent. It keeps its error, but
+    // is `received` again.
+    server.start.succeeds(&["destinations", "pause", "app"]);
+    eventually("both have failed, and neither is being sent", || {
+        let resting = "select count(*) from webhook_outbox where destination = 'app' \
+            and error_message is not null and processing_status in ('failed', 'received')";
+        server.count(resting, &[]) == 2
+    });
+
     // The later message then has the last attempt.
     let first = "(select min(seq) from webhook_outbox where destination = 'app')";
-    server.start.succeeds(&["destinations", "pause", "app"]);
-    eventually("both have failed", || {
-        let failed = "select count(*) from webhook_outbox where processing_status = 'failed'";
-        server.count(failed, &[]) == 2
-    });
     server.edit(&format!(
         "delete from webhook_outbox_attempts where message_seq = {first}"
     ));
-    assert_has(
-        &printed(&server, &["status"]),
-        "the handler add_credits does not finish",
-    );
+    for status in ["failed", "received"] {
+        server.edit(&format!(
+            "update webhook_outbox set processing_status = '{status}' where seq = {first}"
+        ));
+        assert_has(
+            &printed(&server, &["status"]),
+            "the handler add_credits does not finish",
+        );
+    }
 }
 
 on_each_store! {
