@@ -211,7 +211,8 @@ struct OtherBody {
     changed_field: Option<(String, String)>,
 }
 
-/// Lists a body for each JSON field that can be changed, and then one with another form field.
+/// Lists a body for each of the first [`MAX_FIELDS`] JSON fields that can be changed, and then one
+/// with another form field.
 fn other_bodies(real_body: &[u8]) -> Vec<OtherBody> {
     let mut others = Vec::new();
     if let Ok(json) = Json::parse(real_body) {

@@ -54,26 +54,29 @@ pub(super) fn for_ending(aftermath: Aftermath, baseline: &Baseline, player: &Pla
     const ONE_HANDLER: &str =
         "set the order's status in one `latest` handler for all of the payment's types";
 
-    match aftermath {
-        Aftermath::Nothing => "handle that event too".to_owned(),
-        Aftermath::EarlierPurchaseEnds => format!(
+    if matches!(aftermath, Aftermath::Nothing) {
+        return "handle that event too".to_owned();
+    }
+    if matches!(aftermath, Aftermath::EarlierPurchaseEnds) {
+        return format!(
             "a user may have several orders or subscriptions, and the end of one must not take \
              away what another gives; {ROW_FOR_EACH}"
-        ),
-        _ if player.follows_states() => format!(
+        );
+    }
+
+    // The rest is about an order's payment attempts. The advice depends on what the endpoint is.
+    if player.follows_states() {
+        format!(
             "{ONE_HANDLER}. Or keep a row for each payment and refund in an `each` handler, and \
              derive the status from those rows"
-        ),
-        _ if baseline.has_handlers => {
-            format!("send the events as messages with follow_states = true, and {ONE_HANDLER}")
-        }
-        _ if player.sekali.is_some() => {
-            "give the effect `states`, so that a paid attempt wins against the order's \
-             other attempts"
-                .to_owned()
-        }
-        _ => "let a paid attempt win against the order's other attempts, whatever their times"
-            .to_owned(),
+        )
+    } else if baseline.has_handlers {
+        format!("send the events as messages with follow_states = true, and {ONE_HANDLER}")
+    } else if player.sekali.is_some() {
+        "give the effect `states`, so that a paid attempt wins against the order's other attempts"
+            .to_owned()
+    } else {
+        "let a paid attempt win against the order's other attempts, whatever their times".to_owned()
     }
 }
 

@@ -585,11 +585,12 @@ impl Round<'_, '_> {
         let accepted = genuine
             .clone()
             .filter(|request| request.exchange.answer.is_success());
-        let mut seen: BTreeSet<usize> = accepted.map(|request| request.event).collect();
+        let accepted: BTreeSet<usize> = accepted.map(|request| request.event).collect();
 
+        let mut listed = BTreeSet::new();
         let mut last = Vec::new();
         for request in genuine.rev() {
-            if seen.insert(request.event) {
+            if !accepted.contains(&request.event) && listed.insert(request.event) {
                 last.push(request);
             }
         }

@@ -307,10 +307,10 @@ impl Outcome {
             let has_unwritten_columns = is_skipped(effect) || effect.columns.is_some();
             // An effect with `states` remembers the later states of earlier rounds, which no time
             // overrules.
-            let has_lost_by_time = effect
+            let is_for_other_reason = effect
                 .reason
                 .is_some_and(|reason| reason != Reason::EarlierInSequence);
-            has_unwritten_columns && has_lost_by_time
+            has_unwritten_columns && is_for_other_reason
         };
         Self {
             has_run: !decisions.iter().all(is_skipped),

@@ -55,6 +55,7 @@ pub(super) struct SearchResult {
 
 /// Two orders of the same events that end differently.
 pub(super) struct DifferingOrders {
+    /// The natural order, and then the one that ends differently.
     pub(super) runs: [OrderResult; 2],
     pub(super) has_duplicates: bool,
 }

@@ -177,16 +177,25 @@ impl Noise {
                     .offsets(second)
                     .find(|offset| self.offsets.contains(offset))
             });
-            let needed = match known_offset {
-                Some((_, 0)) => MaskUnit::Present,
-                Some((_, minutes)) if self.unit < MaskUnit::Times => {
-                    return Some(format!("<varies {minutes:+} min>"));
-                }
-                _ if time.is_some() => MaskUnit::Times,
-                _ if word.len() >= SHORTEST_TOKEN => MaskUnit::Tokens,
-                _ => MaskUnit::Words,
-            };
+            let offset_minutes = known_offset.map(|(_, minutes)| minutes);
 
+            // A time such as "30 minutes after the run" keeps its distance, unless all times vary.
+            if let Some(minutes) = offset_minutes
+                && minutes != 0
+                && self.unit < MaskUnit::Times
+            {
+                return Some(format!("<varies {minutes:+} min>"));
+            }
+
+            let needed = if offset_minutes == Some(0) {
+                MaskUnit::Present
+            } else if time.is_some() {
+                MaskUnit::Times
+            } else if word.len() >= SHORTEST_TOKEN {
+                MaskUnit::Tokens
+            } else {
+                MaskUnit::Words
+            };
             if self.unit < needed {
                 return None;
             }

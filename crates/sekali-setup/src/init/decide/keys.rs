@@ -281,7 +281,12 @@ impl Matcher<'_> {
             .map(|(_, column)| column)
     }
 
-    /// Returns the best reason that a column has to be the key.
+    /// Returns the best reason that a column has to be the key. The first arm that fits is the
+    /// column's reason, and the order of [`KeyKind`] then compares the columns.
+    ///
+    /// Example: a table of Stripe's customers has the primary key `id`, and the columns `stripe_id`
+    /// and `external_id`, which is unique. `stripe_id` is a `ProviderId` and `external_id` a
+    /// `UniqueId`, so `stripe_id` becomes the key.
     fn key_kind(&self, column: &TableColumn) -> Option<KeyKind> {
         let object = self.object;
         let is_unique = self

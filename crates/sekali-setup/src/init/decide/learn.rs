@@ -209,9 +209,9 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
                 .iter()
                 .zip(&cells)
                 .map(|(history, cell)| candidate.gives(*cell, *history, column, rows.time_offset));
-            if let Some([in_values, in_nulls]) = count_errors(&cells, agreements) {
-                candidate.errors = in_values + in_nulls;
-                candidate.errors_in_nulls = in_nulls;
+            if let Some(errors) = count_errors(&cells, agreements) {
+                candidate.errors = errors.in_values + errors.in_nulls;
+                candidate.errors_in_nulls = errors.in_nulls;
                 found.candidates.push(candidate);
             }
         }
@@ -220,15 +220,20 @@ fn compare(rows: &PairedRows<'_>, indexes: &[usize]) -> BTreeMap<String, ColumnF
     findings
 }
 
-/// Counts the cells with a value that disagree, and the null cells that do.
-/// Gives up once more than half of the former disagree.
+/// How many cells of a column disagree with a field.
+struct CellErrors {
+    in_values: usize,
+    in_nulls: usize,
+}
+
+/// Counts the cells that disagree. Gives up once more than half of those with a value do.
 ///
 /// Null cells do not count towards that.
 /// A column that was added last month is null in all older rows.
 fn count_errors(
     cells: &[Option<&str>],
     agreements: impl Iterator<Item = bool>,
-) -> Option<[usize; 2]> {
+) -> Option<CellErrors> {
     let allowed = cells.iter().flatten().count() / 2;
     let mut in_values = 0;
     let mut in_nulls = 0;
@@ -239,7 +244,10 @@ fn count_errors(
             None => in_nulls += 1,
         }
     }
-    Some([in_values, in_nulls])
+    Some(CellErrors {
+        in_values,
+        in_nulls,
+    })
 }
 
 impl ColumnFindings {

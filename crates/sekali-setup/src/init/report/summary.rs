@@ -110,8 +110,10 @@ impl InitPlan {
         }
 
         for limit in finder.preset.iter().flat_map(|preset| self.limits(preset)) {
+            // Presets begin each limit of an old revision with these words.
             // A new file has the newest revision.
-            if finder.init.add || !limit.starts_with("without revision") {
+            let is_of_old_revision = limit.starts_with("without revision");
+            if finder.init.add || !is_of_old_revision {
                 let _ = writeln!(text, "limit: {limit}");
             }
         }
