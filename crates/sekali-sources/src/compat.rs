@@ -1,8 +1,7 @@
 //! The settings types and method names of earlier releases, which this crate no longer uses.
 //!
 //! Only the crate that defines a type can give it methods. So these methods, and the types that
-//! they take or return, cannot live in the facade crate `sekali`. They only convert and delegate,
-//! and only the facade imports them.
+//! they take or return, cannot live in the facade crate `sekali`. They only convert and delegate.
 
 mod effect;
 mod predecessor;

@@ -408,11 +408,7 @@ impl Effect {
     /// Like [`Self::row`], but for a list, returns the upsert of each element.
     #[doc(hidden)]
     pub fn any_row(&self) -> Option<&Arc<RowEffect>> {
-        if let EffectAction::Row(row) = &self.act {
-            Some(row)
-        } else {
-            Some(self.list()?.row())
-        }
+        self.act.row()
     }
 
     /// Returns the list of an upsert with `each`.

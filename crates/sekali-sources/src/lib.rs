@@ -1,8 +1,9 @@
 //! The language in which a user describes a source, and what that description makes of an event.
 //!
 //! A *source* is one configured sender. Its *mapping* says where a payload has the event's id,
-//! entity and version. Its *effects* say what the event does to the user's tables. Nothing here
-//! starts a task or decides the order of events. `sekali_engine` and `sekali_order` do.
+//! entity and version. Its *effects* say what the event does to the user's tables. This crate
+//! starts no task and opens no connection, but it reads through the connections that it is given,
+//! and runs jq filters in helper processes. `sekali_order` decides the order of events.
 //!
 //! | step | from | to | by |
 //! | --- | --- | --- | --- |
@@ -17,7 +18,8 @@
 //!
 //! let definition: SourceDefinition = toml::from_str(r#"
 //!     id = "shop"
-//!     unsigned = true
+//!     scheme = "body-hmac"
+//!     secrets = ["env:SHOP_SECRET"]
 //!     map = { event_id = "/id", event_type = "/type", entity_id = "/order", version = "/version" }
 //!
 //!     [[effect]]
@@ -27,14 +29,16 @@
 //!     key = { id = "/order" }
 //!     columns = { status = "/status" }
 //! "#)?;
-//! let source = Source::without_secrets(definition)?;
+//! let read_secret = |_: &str| Ok(b"fake-0f3a9c51d7e24b68a1c5e97d3b20".to_vec());
+//! let source = Source::from_definition(definition, &read_secret)?;
 //!
 //! let effects: Vec<_> = source.effects_for("order.paid").map(|effect| effect.name()).collect();
 //! assert_eq!(effects, ["upsert orders"]);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The list below is the whole interface. `effect/kind.rs` says how to add a kind of effect.
+//! The list below has all that other crates may name.
+//! `effect/kind.rs` says how to add a kind of effect.
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may
 //! change any item. Programs depend on `sekali`. If that crate exports a type, then the members
@@ -51,7 +55,7 @@ pub mod handler;
 pub mod objects;
 pub mod outbox;
 
-// Only for the facade.
+// The types and names of earlier releases.
 pub mod compat;
 
 // What the config file says.

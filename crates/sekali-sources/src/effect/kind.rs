@@ -1,20 +1,22 @@
-//! The kinds of effect. This file lists them, and each has one file below it.
+//! The kinds of effect. This file lists them, and the files below it describe them. An upsert, an
+//! update and a delete share [`row`], and an upsert with `each` is a [`list`].
 //!
-//! An effect has three forms: the [name](EffectKindName) of its kind in the config file, the
-//! validated [`EffectAction`], and an [`EffectPlan`] with the values of one event. Code that only
-//! needs to know *about* a kind asks its [`KindDescription`], and does not list the kinds again.
+//! The config file [names](EffectKindName) a kind. Validation turns the effect into an
+//! [`EffectAction`], and the values of one event turn that into an [`EffectPlan`]. Code that only
+//! needs to know *about* a kind asks its [`KindDescription`], through a method of `Effect`.
 //!
 //! # How to add a kind
 //!
 //! 1. Write its file, like [`message`]: the settings with their `take`, the validated action with
 //!    its `plan`, and a [`KindDescription`].
-//! 2. Add it to the three enums here, and its new keys to `effect_definition!`.
-//! 3. Follow the compiler. It asks for the nearest released kind in `compat`, and in the engine's
-//!    `apply` for how the plan is ordered, run and rebuilt. `PlanAction::Run` is enough for a kind
-//!    that names no row, so that `sekali_order` does not change.
+//! 2. Add it to the three enums here, and its new keys to the macro in `definition.rs`.
+//! 3. Follow the compiler. In `compat`, it asks which variant of the released `EffectKind` is the
+//!    most similar. In the engine's `apply`, it asks how the plan is ordered, run and rebuilt. For
+//!    a kind that names no row, `sekali_order::PlanAction::Run` is enough, so that crate does not
+//!    change.
 //!
-//! A kind that writes one row needs less. It is a [`RowEffect`] with a new `WriteKind`, whose
-//! statements are in `sekali_db`.
+//! A kind that writes one row needs only its name here, and a new `WriteKind`. The compiler asks
+//! for its keys in [`row`], and for its statements in `sekali_db`.
 //!
 //! The compiler cannot ask for the rest: the kind in `docs/reference/effects.md`, its keys in
 //! `crates/sekali/tests/it/effect_settings.rs`, and its default name in `wrote_table` of
@@ -67,8 +69,8 @@ pub(crate) trait KindDescription {
 
 /// How an effect behaves. It has no default, so that each kind has to answer every question.
 pub(crate) struct KindFacts {
-    /// The value of `order` if the config file has none. Only effects that write rows skip what a
-    /// newer event has written.
+    /// The value of `order` if the config file has none. Only upserts, updates and deletes
+    /// skip what a newer event has written.
     pub(crate) default_order: EffectOrder,
     /// Whether running the effect twice is harmless, as writing a row or reaching a state is.
     pub(crate) is_safe_to_repeat: bool,
@@ -168,6 +170,16 @@ impl EffectAction {
             Self::Transition(transition) => &**transition,
             Self::Message(message) => &**message,
             Self::Handler(handler) => handler,
+        }
+    }
+
+    /// Returns the row that the action upserts, updates or deletes. For a list, that is the upsert
+    /// of each element.
+    pub(super) fn row(&self) -> Option<&Arc<RowEffect>> {
+        match self {
+            Self::Row(row) => Some(row),
+            Self::List(list) => Some(list.row()),
+            Self::Statements(_) | Self::Transition(_) | Self::Message(_) | Self::Handler(_) => None,
         }
     }
 
