@@ -8,7 +8,7 @@ use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::PlannedEvent;
 use sekali_engine::store::read_event;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_sources::{Effect, EffectPlan, RowEffect, Source, Sources};
+use sekali_sources::{Effect, RowEffect, Source, Sources};
 
 /// How many events an effect needs before its columns are checked.
 const MIN_EVENTS: usize = 100;
@@ -182,15 +182,12 @@ impl Transaction for ReadTallies {
             };
 
             for (index, plan) in event.plans() {
-                let (effect, rows, is_cut_short) = match plan {
-                    EffectPlan::Row(row) => (&row.effect, std::slice::from_ref(&row.cells), false),
-                    EffectPlan::List(list) => {
-                        (list.effect.row(), &list.rows[..], list.is_cut_short)
-                    }
-                    EffectPlan::Statements(_)
-                    | EffectPlan::Transition(_)
-                    | EffectPlan::Message(_)
-                    | EffectPlan::Handler(_) => continue,
+                let (effect, rows, is_cut_short) = if let Some(row) = plan.row() {
+                    (&row.effect, std::slice::from_ref(&row.cells), false)
+                } else if let Some(list) = plan.list() {
+                    (list.effect.row(), &list.rows[..], list.is_cut_short)
+                } else {
+                    continue;
                 };
 
                 let tally = tallies.entry(index).or_default();
