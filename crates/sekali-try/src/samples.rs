@@ -319,7 +319,7 @@ struct SampleEnvelope {
     payload_hash: Option<serde::de::IgnoredAny>,
 }
 
-/// Takes the headers and the body out of a [`SampleEnvelope`]. Any other text is the body itself.
+/// Takes the headers and the body out of a `SampleEnvelope`. Any other text is the body itself.
 pub fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     const KEYS: [&str; 5] = ["method", "url", "headers", "body", "body_base64"];
     let has_only_known_keys = || {

@@ -16,7 +16,7 @@
 //! A released scenario never changes, because users' expected files hold its values.
 //! Put a fuller story into a new one.
 //!
-//! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
+//! A provider of payments also has `[payments]`, which `samples::payments` turns into scenarios.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::OnceLock;
