@@ -15,8 +15,7 @@ export class Reject extends Error {
 }
 
 /** The payload of a handler that declares no type for it. */
-// biome-ignore lint/suspicious/noExplicitAny: as for JSON.parse, only the caller knows the
-// payload's type
+// biome-ignore lint/suspicious/noExplicitAny: as for JSON.parse, only the caller knows the type
 export type AnyPayload = any;
 
 /**

@@ -11,7 +11,8 @@ let shown = currentAddress();
 let wanted = "";
 /**
  * The field whose typing has added the last entry to the history.
- * More typing there replaces that entry. @type {Element | null}
+ * More typing there replaces that entry.
+ * @type {Element | null}
  */
 let typedField = null;
 /** @type {ReturnType<typeof setTimeout> | undefined} */

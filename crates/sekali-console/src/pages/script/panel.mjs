@@ -38,8 +38,8 @@ export const panelAddress = () => (panel.isConnected ? pageLink.pathname : "");
 const eventLinks = (root) => [...(root?.querySelectorAll("a") ?? [])].filter((link) => EVENT_PATH.test(link.pathname) && !link.hash);
 
 /**
- * Returns the links of the page's list of events, or else those of its other tables. @type {() =>
- * HTMLAnchorElement[]}
+ * Returns the links of the page's list of events, or else those of its other tables.
+ * @type {() => HTMLAnchorElement[]}
  */
 const listedLinks = () => {
   const links = all("main table").flatMap(eventLinks);
@@ -47,8 +47,8 @@ const listedLinks = () => {
 };
 
 /**
- * Returns the nearest link to another event in the same table. @type {(offset: number) =>
- * HTMLAnchorElement | undefined}
+ * Returns the nearest link to another event in the same table.
+ * @type {(offset: number) => HTMLAnchorElement | undefined}
  */
 const neighbour = (offset) => {
   const links = eventLinks(current?.closest("table"));
@@ -58,7 +58,8 @@ const neighbour = (offset) => {
 
 /**
  * Returns the link to the next page of the list.
- * It is in the element after the table. @type {() => HTMLAnchorElement | undefined}
+ * It is in the element after the table.
+ * @type {() => HTMLAnchorElement | undefined}
  */
 const nextPage = () => {
   const link = current?.closest(".scroll")?.nextElementSibling?.querySelector("a[rel=next]");
@@ -141,8 +142,8 @@ const moveTo = (link) => {
 };
 
 /**
- * Returns the listed event that has the focus, or else the first one on the screen. @type {() =>
- * HTMLAnchorElement | undefined}
+ * Returns the listed event that has the focus, or else the first one on the screen.
+ * @type {() => HTMLAnchorElement | undefined}
  */
 const startingLink = () => {
   const links = listedLinks();
@@ -210,8 +211,8 @@ const followUrl = () => {
 };
 
 /**
- * Returns the link to the event that a click means: the link itself, or its row's. @type {(target:
- * Element) => HTMLAnchorElement | undefined}
+ * Returns the link to the event that a click means: the link itself, or its row's.
+ * @type {(target: Element) => HTMLAnchorElement | undefined}
  */
 const clickedLink = (target) => {
   const control = target.closest("a, button, input, label");
