@@ -30,16 +30,24 @@ SECRETS = {
     "ORDERS_SECRET": "orders-secret-not-for-production-1",
     "APPLICATION_SECRET": "whsec_ZmFrZS1zZWNyZXQtZm9yLXRlc3RzLW9ubHktMDAwMDE=",
 }
+PAID_INVOICE = {"object": "invoice", "status": "paid", "total": 1999, "currency": "usd", "livemode": True}
 
 
 class StandIn(BaseHTTPRequestHandler):
-    """Is the provider's log for GET, and the application for POST."""
+    """Is the provider's API for GET, and the application for POST."""
 
     log: ClassVar[list[object]] = []
+    invoices: ClassVar[dict[str, dict[str, Any]]] = {}
     status: ClassVar[int] = 200
 
     def do_GET(self) -> None:
-        self.answer(200, {"data": [] if "starting_after" in self.path else self.log, "has_more": False})
+        if SECRETS["ORDERS_SECRET"] not in self.headers["Authorization"]:
+            self.answer(403, {})
+            return
+        path = urlsplit(self.path).path
+        items = {"/v1/events": self.log, "/v1/invoices": list(self.invoices.values())}.get(path, [])
+        page = {"data": [] if "starting_after" in self.path else items, "has_more": False}
+        self.answer(200, self.invoices.get(path.removeprefix("/v1/invoices/"), page))
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
@@ -123,6 +131,20 @@ class Release:
         signed = {"X-Webhook-Id": event_id, "X-Webhook-Timestamp": now, "X-Webhook-Signature": f"v1={signature}"}
         unsigned = {"Content-Type": "application/json", "X-Title": f"title of {event_id}"}
         request(self.port, "POST", f"/hooks/{source}", body, signed | unsigned)
+
+    def send_from_stripe(self, path: str, event: object) -> None:
+        body, now = json.dumps(event), str(int(time.time()))
+        signature = hmac.new(SECRETS["ORDERS_SECRET"].encode(), f"{now}.{body}".encode(), "sha256").hexdigest()
+        request(self.port, "POST", path, body, {"Stripe-Signature": f"t={now},v1={signature}"})
+
+    def wait_for_text(self, pattern: str) -> None:
+        """Waits until any row of the database matches a regular expression."""
+
+        def text() -> str:
+            # A dump of MySQL has keys in hexadecimal.
+            return re.sub(r"0x((?:[0-9A-F]{2})+)", lambda key: str(bytes.fromhex(key[1])), dump(self.url))
+
+        wait_until(f"the database has {pattern}", lambda: bool(re.search(pattern, text())))
 
     def apply(self, source: str, event_id: str, **fields: object) -> None:
         self.send(source, event_id, id=event_id, **fields)
@@ -223,6 +245,44 @@ def write_tenants_event(release: Release) -> None:
     release.wait_for("platform", 1)
 
 
+def stripe_event(event_id: str, event_type: str, seconds_ago: int, **fields: object) -> dict[str, object]:
+    created = int(time.time()) - seconds_ago
+    return {"id": event_id, "type": event_type, "created": created, "livemode": True, "data": {"object": fields}}
+
+
+def write_first_imports(release: Release) -> None:
+    """Leaves one first import due, with a held message, and completes another, which finds a lost payment."""
+    customer = stripe_event("evt_held", "customer.updated", 0, id="cus_9", object="customer", email="a@example.com")
+    release.send_from_stripe("/hooks/mirror", customer)
+    release.wait_for_text("held until the first import")
+    release.wait_for_text("mirror/first_import")
+
+    for invoice, seconds_ago in (("in_lost", 90 * 86400), ("in_1", 3600)):
+        paid_at = int(time.time()) - seconds_ago
+        times = {"created": paid_at, "status_transitions": {"paid_at": paid_at}}
+        StandIn.invoices[invoice] = {"id": invoice, **PAID_INVOICE, **times}
+    paid = stripe_event("evt_paid", "invoice.paid", 3600, **StandIn.invoices["in_1"])
+    StandIn.log.append(paid)
+    release.send_from_stripe("/hooks/invoices", paid)
+    release.wait_for_text(r"invoices/import.*checked_at\W+\d")
+
+
+def write_problems(release: Release) -> None:
+    """Leaves two missing events, of which one has a new type, two incidents and an ignored live event."""
+    StandIn.log[:0] = [
+        stripe_event("evt_new_type", "invoice.voided", 600, id="in_2", object="invoice"),
+        stripe_event("evt_missing", "invoice.paid", 700, id="in_3", object="invoice"),
+    ]
+    release.run("reconcile", "invoices")
+
+    release.send_from_stripe("/stray", stripe_event("evt_stray", "customer.updated", 0, id="cus_9"))
+    release.wait_for_text("/stray")
+    release.wait_for_text("invoices.total")
+
+    release.send_from_stripe("/hooks/staging", stripe_event("evt_live", "customer.updated", 0, id="cus_9"))
+    release.wait_for("staging", 1, "--status", "ignored_unmatched")
+
+
 def write_unfinished_rows(release: Release) -> None:
     release.send("books", "waiting", id="waiting", type="book", entity="b-1", author="a-2", pages=1)
     release.wait_for("books", 1, "--reason", "waiting_for_row")
@@ -245,6 +305,10 @@ def write_rows(release: Release) -> None:
         write_order_of_rows(release)
         write_imported_rows(release)
         write_tenants_event(release)
+        logged, StandIn.log = StandIn.log, []
+        write_first_imports(release)
+        write_problems(release)
+        StandIn.log = logged
         write_unfinished_rows(release)
     with release.serving(workers=0):
         for number in (3, 4):
