@@ -2,7 +2,7 @@
 
 Gem::Specification.new do |spec|
   spec.name = "sekali-app"
-  spec.version = "0.1.5"
+  spec.version = "0.2.0"
   spec.summary = "Webhook handlers that run once for each event, in order, in a transaction of Active Record"
   spec.authors = ["Sekali maintainers"]
   spec.licenses = %w[Apache-2.0 MIT]
