@@ -46,6 +46,7 @@ mod references;
 mod reload;
 mod retention;
 mod schema;
+mod secret_values;
 mod shared_settings;
 mod store;
 pub mod template;
@@ -273,8 +274,12 @@ impl Config {
     pub fn parse(text: &str, path: impl AsRef<Path>) -> anyhow::Result<Self> {
         let name = path.as_ref().display().to_string();
         let folder = path.as_ref().parent().unwrap_or(Path::new(""));
-        let mut config =
-            Self::from_toml(text).map_err(|error| anyhow::anyhow!(explain(&error, text, &name)))?;
+        let mut config = Self::from_toml(text).map_err(|error| {
+            anyhow::anyhow!(
+                "{name}{}",
+                secret_values::hide(&explain(&error, text), text)
+            )
+        })?;
 
         config.file = (name, text.to_owned());
         config.digest = digest_of(text);
@@ -338,7 +343,7 @@ impl Config {
         (self, needs_restart)
     }
 
-    /// Adds the file name and line number to an error about a setting.
+    /// Adds the file name and line number to an error about a setting, and hides its secrets.
     pub fn placed(&self, error: Error) -> Error {
         match error {
             Error::Config { field, problem } => {
@@ -351,10 +356,16 @@ impl Config {
                 let location = self
                     .place_of(&field)
                     .map_or_else(String::new, |place| format!("{place}: "));
-                Error::config(format!("{location}{field}"), problem)
+                let field = self.without_secrets(&field);
+                Error::config(format!("{location}{field}"), self.without_secrets(&problem))
             }
             other => other,
         }
+    }
+
+    /// Hides each value of the file that may be a secret, wherever a message quotes it.
+    pub(crate) fn without_secrets(&self, message: &str) -> String {
+        secret_values::hide(message, &self.file.1)
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -599,8 +610,7 @@ mod tests {
         );
         let text = format!("{start}[source.effect.parameters]\nid = \"/id\"\nat = 5\n");
         assert!(
-            problem(&text)
-                .starts_with("sekali.toml:8: invalid type: integer `5`, expected a field"),
+            problem(&text).starts_with("sekali.toml:8: invalid type: integer, expected a field"),
             "{}",
             problem(&text)
         );
@@ -609,6 +619,88 @@ mod tests {
             config.sources().unwrap_err().to_string(),
             "sekali.toml:4: source.a.effect[0]: to does not apply to kind = \"sql\""
         );
+    }
+
+    #[test]
+    fn a_pasted_character_is_blamed_only_if_it_is_the_cause() {
+        let start = "[[source]]\nid = 'a'\n[[source.effect]]\nkind = 'message'\n";
+        for (line, blamed) in [
+            ("nmae = \"Ann’s\"", "the key `nmae` is unknown"),
+            ("when = \"Ann’s\u{a0}shop\"", "expected a sequence"),
+            ("order = \"Ann’s\"", "the value `Ann’s` is unknown"),
+            ("name = \"Ann’s\" shop", "expected newline"),
+            ("name = \"Ann’s”", "column 14 has a typographic quote"),
+            ("name = “Ann’s”", "column 8 has a typographic quote"),
+            ("name = \"#1\"\u{a0}", "column 12 has a non-breaking space"),
+            ("order = \"none\u{200b}\"", "column 14 has an invisible"),
+        ] {
+            let problem = problem(&format!("{start}{line}\n"));
+            assert!(problem.starts_with("sekali.toml:5: "), "{line}: {problem}");
+            assert!(problem.contains(blamed), "{line}: {problem}");
+        }
+    }
+
+    /// Returns the first error that `check` would find without a database.
+    fn first_error(text: &str) -> Option<String> {
+        let validate = || {
+            let config = Config::parse(text, "sekali.toml")?;
+            config.tls()?;
+            config.sources()?;
+            anyhow::Ok(())
+        };
+        validate().err().map(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn no_error_quotes_a_secret_whichever_key_has_it() {
+        let values = [
+            "'whsec_fake_LEAK'",
+            "['sk_test_fake_LEAK']",
+            "{ from = 'Bearer LEAK' }",
+            "'postgres://shop:LEAK@127.0.0.1:x/shop'",
+            "'file:fake0123456789LEAK'",
+            "\"-----BEGIN PRIVATE KEY-----\\nLEAK\"",
+        ];
+        let mut errors = 0;
+        let mut table = "";
+        for line in uncommented(TEMPLATE).lines() {
+            if line.starts_with('[') {
+                table = line;
+            }
+            let Some((key, _)) = line.split_once(" = ").filter(|_| !line.starts_with('#')) else {
+                continue;
+            };
+            let start = match table {
+                _ if table.starts_with("[[source]]") => "[[source]]\nid = 'a'\n".to_owned(),
+                _ if table.starts_with("[tls]") => "[tls]\ncertificate = 'a'\n".to_owned(),
+                _ if table.contains("source.") => format!("[[source]]\nid = 'a'\n{table}\n"),
+                _ => format!("{table}\n"),
+            };
+            for value in values {
+                let error = first_error(&format!("{start}{key} = {value}"));
+                errors += usize::from(error.is_some());
+                assert!(!format!("{error:?}").contains("LEAK"), "{key}: {error:?}");
+            }
+        }
+        assert!(errors > 1000, "{errors}");
+    }
+
+    #[test]
+    fn a_value_of_the_wrong_type_is_never_quoted() {
+        for line in [
+            "secrets = 'plain words'",
+            "secrets = 4711",
+            "api = 'plain, expected words'",
+            "forward = { headers = 'plain words' }",
+            "store_headers = 'plain words'",
+        ] {
+            let problem = problem(&format!("[[source]]\nid = 'a'\n{line}\n"));
+            assert!(problem.starts_with("sekali.toml:3: "), "{problem}");
+            assert!(
+                !problem.contains("words") && !problem.contains("4711"),
+                "{problem}"
+            );
+        }
     }
 
     #[test]
@@ -646,7 +738,7 @@ mod tests {
         ));
     }
 
-    fn assert_every_key_is_read(template: &str) {
+    fn uncommented(template: &str) -> String {
         let is_setting =
             |line: &str| line.starts_with("# ") && line.contains(" = ") && !line.contains("{ from");
         let text: Vec<&str> = template
@@ -659,7 +751,11 @@ mod tests {
                 }
             })
             .collect();
-        let config = Config::parse(&text.join("\n"), "template").unwrap();
+        text.join("\n")
+    }
+
+    fn assert_every_key_is_read(template: &str) {
+        let config = Config::parse(&uncommented(template), "template").unwrap();
         assert_eq!(config.source.len(), 1);
         assert_eq!(
             config.retention.payloads,

@@ -11,7 +11,7 @@ use anyhow::anyhow;
 use toml::Value;
 
 use super::env_file::{self, EnvEntries};
-use super::environment;
+use super::{environment, secret_values};
 use crate::files;
 
 /// The files in which people expect a variable to be found.
@@ -88,7 +88,7 @@ impl Resolver {
             };
         }
 
-        if looks_like_secret(name) {
+        if secret_values::is_unlike_variable(name) {
             return Err(PASTED_SECRET.to_owned());
         }
         Err(problem + &self.hint(name).unwrap_or_default())
@@ -152,21 +152,6 @@ impl Resolver {
             .unwrap_or(Path::new(""))
             .join(written)
     }
-}
-
-/// Returns whether someone has probably pasted a secret in place of its variable's name.
-/// Errors end up in logs and tickets.
-fn looks_like_secret(name: &str) -> bool {
-    const KEY_PREFIXES: [&str; 4] = ["whsec_", "k_live_", "k_test_", "Mid-server-"];
-    let has_key_prefix = KEY_PREFIXES.iter().any(|prefix| name.contains(prefix));
-    let is_url_or_base64 = name.contains([':', '/', '+', '=']);
-
-    // A name is made of words, and a key has a long run of random characters.
-    let is_random =
-        |word: &str| word.len() >= 20 || (word.len() >= 12 && word.contains(char::is_numeric));
-    let has_random_part = name.split(['_', '-', '.']).any(is_random);
-
-    has_key_prefix || is_url_or_base64 || has_random_part
 }
 
 fn read_missing(path: &Path, document: &Value) -> io::Result<EnvEntries> {

@@ -24,7 +24,9 @@ impl Config {
         let open = |tls: &TlsConfig| {
             let [certificate, key] =
                 [&tls.certificate, &tls.key].map(|path| self.resolver.path(path));
+            // People paste a key where its path belongs.
             Tls::open(certificate, key)
+                .map_err(|error| anyhow::anyhow!(self.without_secrets(&format!("{error:#}"))))
         };
         self.tls.as_ref().map(open).transpose()
     }

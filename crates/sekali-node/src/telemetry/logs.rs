@@ -21,8 +21,7 @@ use crate::config::{LogConfig, LogFormat};
 /// Parses `log.level`.
 pub fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
     let level = config.level.as_deref().unwrap_or("info");
-    EnvFilter::try_new(level)
-        .with_context(|| format!("log.level: {level} is not a valid level or filter"))
+    EnvFilter::try_new(level).context("log.level: it is not a valid level or filter")
 }
 
 /// Starts writing log lines to standard error.
