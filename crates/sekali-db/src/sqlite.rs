@@ -389,6 +389,7 @@ pub(crate) fn guard_with(db: &Connection, guard: Arc<StatementGuard>) -> Result<
 }
 
 fn open_writer(path: &Path) -> Result<Connection, DbError> {
+    file::create_if_missing(path);
     let db = Connection::open(path)?;
     db.busy_timeout(BUSY_TIMEOUT)?;
     db.set_prepared_statement_cache_capacity(128);

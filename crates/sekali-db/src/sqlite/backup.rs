@@ -145,7 +145,11 @@ impl VerifiedCopy {
 
         // Only the owner may read the copy, because it holds bodies and the hashes of tokens.
         let mut options = File::options();
-        options.write(true).create(true).truncate(true).mode(0o600);
+        options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(super::file::OWNER_ONLY);
         options.open(&path).map_err(failed_at(&path))?;
         let mut copy = Self {
             path,

@@ -2,7 +2,7 @@
 //! serves that file.
 
 use std::fs::{File, TryLockError};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,6 +14,9 @@ use crate::error::{DbError, Error, Result};
 /// The suffixes of the write-ahead log, and of the file that the serving process locks.
 pub(super) const LOG: &str = "-wal";
 pub(super) const SERVE_LOCK: &str = "-serve.lock";
+
+/// The mode of each new file.
+pub(super) const OWNER_ONLY: u32 = 0o600;
 
 /// The database and its log as they were opened: each path with its device and inode.
 pub(super) struct OpenFiles(Vec<(PathBuf, (u64, u64))>);
@@ -72,12 +75,30 @@ pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
+/// Creates a missing database file for its owner alone, because it will hold bodies.
+/// SQLite would use the umask. It gives its log and its shared memory the mode of this file.
+///
+/// An error is left to SQLite, which meets it too when it opens the file.
+pub(super) fn create_if_missing(path: &Path) {
+    // An existing file must not be opened. Closing it would drop this process's locks on it.
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(OWNER_ONLY);
+    let _ = options.open(beside(path, ""));
+}
+
 /// Takes the lock of the serving process.
 pub(super) fn lock(path: &Path) -> Result<File> {
     let name = beside(path, SERVE_LOCK);
     let problem = |what: String| Error::Conflict { problem: what };
-    let file =
-        File::create(&name).map_err(|error| problem(format!("{}: {error}", name.display())))?;
+    let mut options = File::options();
+    options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(OWNER_ONLY);
+    let file = options
+        .open(&name)
+        .map_err(|error| problem(format!("{}: {error}", name.display())))?;
 
     // Try for a short while, because `is_served` in another process holds the lock for a moment.
     let is_held =

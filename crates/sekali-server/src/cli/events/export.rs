@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
@@ -92,7 +93,10 @@ impl ExportArgs {
         let path = self.output.as_deref();
         let mut out: BufWriter<Box<dyn Write + Send>> = BufWriter::new(match path {
             Some(path) => {
-                let file = File::create(path);
+                // It has the bodies, so a new file is for its owner alone.
+                let mut options = File::options();
+                options.write(true).create(true).truncate(true).mode(0o600);
+                let file = options.open(path);
                 Box::new(file.with_context(|| format!("could not write {}", path.display()))?)
             }
             None => Box::new(std::io::stdout()),

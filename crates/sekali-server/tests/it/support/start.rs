@@ -109,6 +109,12 @@ impl Start {
         self
     }
 
+    /// Sets the binary's umask.
+    pub(crate) fn with_umask(mut self, umask: &str) -> Self {
+        self.prelude = Some(format!("umask {umask}"));
+        self
+    }
+
     /// Leaves a variable out of the environment.
     pub(crate) fn without_env(mut self, name: &str) -> Self {
         self.env.retain(|(known, _)| known != name);
