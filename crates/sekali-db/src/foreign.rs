@@ -19,6 +19,7 @@ use tokio::sync::mpsc::Sender;
 use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::network::driver::Driver;
+use crate::network::tls;
 
 /// A row, keyed by its column names in lower case.
 /// A value is in its text form, unless it is binary.
@@ -26,18 +27,21 @@ pub type TextRow = HashMap<String, Option<Vec<u8>>>;
 
 /// Runs a read-only query, and sends its rows until they end or the channel is closed.
 pub async fn query_foreign(database: Database, sql: String, rows: Sender<TextRow>) -> Result<()> {
-    match database {
+    match &database {
         Database::Sqlite(path) => {
+            let path = path.clone();
             tokio::task::spawn_blocking(move || from_sqlite(&path, &sql, &rows))
                 .await
                 .map_err(|_| Error::Closed)?
         }
         Database::Postgres(url) => {
-            from_server::<Postgres>(&url, "begin read only", sql, rows, postgres_value).await
+            from_server::<Postgres>(url, &database, "begin read only", sql, rows, postgres_value)
+                .await
         }
         Database::MySql(url) => {
             from_server::<MySql>(
-                &url,
+                url,
+                &database,
                 "set session transaction read only",
                 sql,
                 rows,
@@ -73,6 +77,7 @@ fn from_sqlite(path: &Path, sql: &str, rows: &Sender<TextRow>) -> Result<(), DbE
 
 async fn from_server<DB: Driver>(
     url: &str,
+    database: &Database,
     read_only: &'static str,
     sql: String,
     rows: Sender<TextRow>,
@@ -81,7 +86,9 @@ async fn from_server<DB: Driver>(
 where
     for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
 {
-    let options = DB::read_url(url)?;
+    let (url, _) = tls::normalize(url, database)
+        .map_err(|problem| sqlx::Error::Configuration(problem.into()))?;
+    let options = DB::read_url(&url)?;
     let mut db = match DB::Connection::connect_with(&options).await {
         Ok(db) => db,
         Err(error) => {

@@ -55,7 +55,7 @@ mod pool;
 mod pooler;
 mod postgres;
 pub(crate) mod reach;
-mod tls;
+pub(crate) mod tls;
 
 use driver::{BeginReply, Driver};
 use pool::{ConnectionPool, PooledConnection};

@@ -55,7 +55,7 @@ pub(crate) async fn reach<DB: Driver>(
             Ok(Err(error)) if tls::is_handshake_error(&error) => {
                 let problem = format!(
                     "TLS with the database {database} failed: {error}. In the URL, sslrootcert=FILE names a private authority, \
-                     sslmode=require skips the check of the certificate, and sslmode=disable turns TLS off"
+                     sslmode=require without it skips the check of the certificate, and sslmode=disable turns TLS off"
                 );
                 return Err(Error::Unreachable { problem });
             }

@@ -1,94 +1,158 @@
 //! The TLS parameters of a database URL.
 //!
 //! URLs are copied from consoles and from other clients, each with its own parameter names. The
-//! driver knows one set per database and ignores the rest. This module translates the modes, and
-//! warns about parameters that have no effect.
+//! driver knows one set per database and ignores the rest. This module translates what it can, and
+//! refuses the rest, so that no connection is less protected than its URL says.
 
 use sekali_model::warning::{Warning, WarningCode};
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::database::Database;
 
-/// Each mode's name in PostgreSQL and in MySQL. The last two check the certificate.
-const MODES: [[&str; 2]; 6] = [
-    ["disable", "disabled"],
-    ["prefer", "preferred"],
-    ["allow", "preferred"],
-    ["require", "required"],
-    ["verify-ca", "verify_ca"],
-    ["verify-full", "verify_identity"],
-];
-
-/// Rewrites a URL with the parameter names and values that the driver knows.
-pub(super) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<Warning>), String> {
-    let Some((address, query)) = url.split_once('?') else {
-        return Ok((url.to_owned(), Vec::new()));
-    };
-
-    // The index of this database's names in `MODES`.
-    let dialect = usize::from(matches!(database, Database::MySql(_)));
-    let strictest = MODES[MODES.len() - 1][dialect];
-
-    let mut parameters = Vec::new();
-    let mut ineffective = Vec::new();
-    let mut mode = None;
-    for parameter in query.split('&') {
-        let (key, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-        match key {
-            "sslmode" | "ssl-mode" => mode = Some(translate(value, dialect)?),
-            // libpq's word for the public authorities, which the driver always trusts.
-            "sslrootcert" if value == "system" => ineffective.push(key),
-            "sslrootcert" | "ssl-root-cert" | "sslca" | "ssl-ca" => {
-                parameters.push(format!("ssl-ca={value}"));
-                ineffective.push(key);
-            }
-            "sslcert" | "ssl-cert" | "sslkey" | "ssl-key" => parameters.push(parameter.to_owned()),
-            _ if asks_for_tls(key, value) => ineffective.push(key),
-            _ => parameters.push(parameter.to_owned()),
-        }
-    }
-
-    // If the certificate is checked, the other TLS parameters promise nothing that is missing.
-    if mode.is_some_and(|mode| mode.starts_with("verify")) {
-        ineffective.clear();
-    }
-    parameters.extend(mode.map(|mode| format!("sslmode={mode}")));
-
-    let warnings = ineffective.into_iter().map(|key| {
-        let message = format!(
-            "{key} in the database URL has no effect, and the server's certificate is not \
-             checked; write sslmode={strictest}"
-        );
-        Warning::new(WarningCode::DatabaseTls, message)
-    });
-    Ok((
-        format!("{address}?{}", parameters.join("&")),
-        warnings.collect(),
-    ))
+/// How a connection is protected, weakest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum TlsMode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
 }
 
-/// Translates a TLS mode of either database into this database's name for it.
-fn translate(word: &str, dialect: usize) -> Result<&'static str, String> {
-    let plain = |word: &str| word.to_ascii_lowercase().replace('_', "-");
-    MODES
-        .iter()
-        .find(|mode| mode.iter().any(|known| plain(known) == plain(word)))
-        .map(|mode| mode[dialect])
-        .ok_or_else(|| {
-            let mut known = MODES.map(|mode| mode[dialect]).to_vec();
+/// Each mode with its names in PostgreSQL and in MySQL, in the order of [`TlsMode`].
+const MODES: [(TlsMode, [&str; 2]); 6] = [
+    (TlsMode::Disable, ["disable", "disabled"]),
+    (TlsMode::Allow, ["allow", "preferred"]),
+    (TlsMode::Prefer, ["prefer", "preferred"]),
+    (TlsMode::Require, ["require", "required"]),
+    (TlsMode::VerifyCa, ["verify-ca", "verify_ca"]),
+    (TlsMode::VerifyFull, ["verify-full", "verify_identity"]),
+];
+
+impl TlsMode {
+    /// Reads a mode by its name in either database.
+    fn parse(word: &str, database: &Database) -> Result<Self, String> {
+        let plain = |word: &str| word.to_ascii_lowercase().replace('_', "-");
+        let is_named = |names: &[&str; 2]| names.iter().any(|name| plain(name) == plain(word));
+        let found = MODES.iter().rfind(|(_, names)| is_named(names));
+        found.map(|(mode, _)| *mode).ok_or_else(|| {
+            let mut known = MODES.map(|(mode, _)| mode.name(database)).to_vec();
             known.dedup();
             format!(
                 "sslmode={word} is unknown; write one of {}",
                 known.join(", ")
             )
         })
+    }
+
+    fn name(self, database: &Database) -> &'static str {
+        let (_, [postgres, mysql]) = MODES[self as usize];
+        match database {
+            Database::MySql(_) => mysql,
+            Database::Postgres(_) | Database::Sqlite(_) => postgres,
+        }
+    }
+
+    /// Returns the mode of a URL that names none. For PostgreSQL, the driver reads `PGSSLMODE`.
+    fn default_of(database: &Database) -> Self {
+        let Database::Postgres(_) = database else {
+            return Self::Prefer;
+        };
+        match PgConnectOptions::new_without_pgpass().get_ssl_mode() {
+            PgSslMode::Disable => Self::Disable,
+            PgSslMode::Allow => Self::Allow,
+            PgSslMode::Prefer => Self::Prefer,
+            PgSslMode::Require => Self::Require,
+            PgSslMode::VerifyCa => Self::VerifyCa,
+            PgSslMode::VerifyFull => Self::VerifyFull,
+        }
+    }
 }
 
-/// Recognises other clients' parameters, such as `ssl=true`, `useSSL=true` and `sslaccept=strict`.
-fn asks_for_tls(key: &str, value: &str) -> bool {
+/// Rewrites a URL with the parameter names and values that the driver knows.
+///
+/// The mode is the strictest that any parameter needs. For example, `sslmode=require` with
+/// `sslrootcert` becomes `verify-ca`, as it does in libpq.
+///
+/// The driver cannot be told to forget the public authorities. So a file adds to them, and only
+/// `verify-full` keeps out a server that has a public certificate for another name.
+pub(crate) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<Warning>), String> {
+    let Some((address, query)) = url.split_once('?') else {
+        return Ok((url.to_owned(), Vec::new()));
+    };
+    let strictest = TlsMode::VerifyFull.name(database);
+
+    let mut parameters = Vec::new();
+    let mut written = None;
+    // The parameters that work only with TLS, each with the weakest mode that it needs.
+    let mut needs = Vec::new();
+    for parameter in query.split('&') {
+        let (key, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+        match (key, &*value.to_ascii_lowercase()) {
+            ("sslmode" | "ssl-mode", _) => written = Some(TlsMode::parse(value, database)?),
+            ("ssl", "true" | "1" | "require") | ("channel_binding", "require") => {
+                needs.push((key, TlsMode::Require));
+            }
+            ("channel_binding", "prefer") => {}
+            // libpq's word for the public authorities.
+            ("sslrootcert", "system") => needs.push((key, TlsMode::VerifyFull)),
+            ("sslrootcert" | "ssl-root-cert" | "sslca" | "ssl-ca", _) => {
+                parameters.push(format!("ssl-ca={value}"));
+                needs.push((key, TlsMode::VerifyCa));
+            }
+            ("sslcert" | "ssl-cert" | "sslkey" | "ssl-key", _) => {
+                parameters.push(parameter.to_owned());
+                needs.push((key, TlsMode::Require));
+            }
+            // A protection that is switched off asks for nothing.
+            (_, "false" | "0" | "disable" | "disabled") if is_about_tls(key) => {}
+            _ if is_about_tls(key) => {
+                return Err(format!(
+                    "Sekali would ignore the URL's TLS parameter {key}; remove it, and write \
+                     sslmode={strictest}. For a private authority, add sslrootcert=FILE"
+                ));
+            }
+            _ => parameters.push(parameter.to_owned()),
+        }
+    }
+
+    if let (Some(TlsMode::Disable), Some((key, _))) = (written, needs.first()) {
+        return Err(format!(
+            "the URL's {key} needs TLS, but its sslmode turns TLS off; remove one of them"
+        ));
+    }
+    let chosen = written.unwrap_or_else(|| TlsMode::default_of(database));
+    let mode = needs.iter().map(|(_, mode)| *mode).fold(chosen, Ord::max);
+    parameters.push(format!("sslmode={}", mode.name(database)));
+
+    // The driver has no channel binding, but Neon puts it into every URL. A checked certificate
+    // protects against the same attack.
+    let mut warnings = Vec::new();
+    let wants_binding = needs.iter().any(|(key, _)| *key == "channel_binding");
+    if wants_binding && mode < TlsMode::VerifyCa {
+        let message = format!(
+            "channel_binding in the database URL has no effect, and the server's certificate is \
+             not checked; write sslmode={strictest}"
+        );
+        warnings.push(Warning::new(WarningCode::DatabaseTls, message));
+    }
+    Ok((format!("{address}?{}", parameters.join("&")), warnings))
+}
+
+/// Recognises other clients' parameters, such as `useSSL`, `sslaccept` and
+/// `verifyServerCertificate`.
+fn is_about_tls(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    let is_about_tls = key.contains("ssl") || key.contains("tls") || key == "channel_binding";
-    is_about_tls
-        && !["false", "0", "disable", "disabled"].contains(&value.to_ascii_lowercase().as_str())
+    let words = [
+        "ssl",
+        "tls",
+        "certificate",
+        "encrypt",
+        "channel_binding",
+        "channelbinding",
+    ];
+    words.iter().any(|word| key.contains(word))
 }
 
 /// Returns whether connecting failed in the TLS handshake. rustls reports most of its errors as
@@ -149,20 +213,60 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_that_protects_nothing_is_named() {
+    fn the_mode_is_the_strictest_that_a_parameter_needs() {
+        for (url, mode) in [
+            (
+                "postgres://h/a?sslmode=require&sslrootcert=a.pem",
+                "verify-ca",
+            ),
+            ("postgres://h/a?sslrootcert=a.pem", "verify-ca"),
+            ("postgres://h/a?sslrootcert=system", "verify-full"),
+            ("postgres://h/a?ssl=true", "require"),
+            ("postgres://h/a?ssl=true&sslmode=verify-full", "verify-full"),
+            ("postgres://h/a?channel_binding=require", "require"),
+            ("mysql://h/a?ssl-ca=a.pem", "verify_ca"),
+            ("mysql://h/a?ssl=True", "required"),
+            ("mysql://h/a?useSSL=false", "preferred"),
+        ] {
+            let (normalized, _) = read(url).unwrap();
+            assert!(
+                normalized.ends_with(&format!("sslmode={mode}")),
+                "{normalized}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_parameter_that_would_be_ignored_is_refused_by_its_name() {
         for (url, key) in [
             ("mysql://h/a?sslaccept=strict", "sslaccept"),
             ("mysql://h/a?sslMode=REQUIRED", "sslMode"),
+            ("mysql://h/a?ssl={\"rejectUnauthorized\":true}", "ssl"),
             (
-                "postgres://h/a?sslmode=require&sslrootcert=a.pem",
+                "mysql://h/a?verifyServerCertificate=true",
+                "verifyServerCertificate",
+            ),
+            ("postgres://h/a?sslmode=verify-full&sslcrl=a.crl", "sslcrl"),
+            ("postgres://h/a?sslpassword=fake", "sslpassword"),
+            (
+                "postgres://h/a?sslmode=disable&sslrootcert=a.pem",
                 "sslrootcert",
             ),
-            (
-                "postgres://h/a?sslmode=require&channel_binding=require",
-                "channel_binding",
-            ),
         ] {
-            assert!(read(url).unwrap().1[0].message.starts_with(key), "{url}");
+            let problem = read(url).unwrap_err();
+            assert!(
+                problem.contains(key) && !problem.contains("fake"),
+                "{problem}"
+            );
         }
+    }
+
+    #[test]
+    fn channel_binding_is_a_warning_unless_the_certificate_is_checked() {
+        let warnings = |mode| {
+            let url = format!("postgres://h/a?sslmode={mode}&channel_binding=require");
+            read(&url).unwrap().1.len()
+        };
+        assert_eq!([warnings("require"), warnings("verify-full")], [1, 0]);
     }
 }

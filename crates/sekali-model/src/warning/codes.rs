@@ -56,13 +56,12 @@ warnings! {
     /// The connection to the database is less protected than its URL suggests.
     DatabaseTls {
         strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "The database connection is less secure than its URL suggests. Either a TLS \
-            parameter in the URL has no effect, or TLS failed and Sekali connected without \
+        meaning: "The database connection is less secure than its URL suggests. Either the URL has \
+            `channel_binding`, which has no effect, or TLS failed and Sekali connected without \
             encryption.",
         remedy: "Write `sslmode=verify-full` in the database URL, which encrypts the connection \
             and checks the server's [certificate](databases.md#tls). For a private certificate \
-            authority, add `sslrootcert=FILE`. Remove the parameters of other clients, such as \
-            `ssl=true`.\n\n\
+            authority, add `sslrootcert=FILE`.\n\n\
             With `sslmode=require`, Sekali encrypts the connection but checks no certificate. With \
             the default, `prefer`, it may connect without encryption.",
     }

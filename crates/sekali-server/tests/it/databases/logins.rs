@@ -5,7 +5,7 @@ use std::process::Command;
 use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::Postgres;
 
-use crate::support::{Start, assert_has};
+use crate::support::{ORDERS, Start, assert_has};
 
 const TLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/tls");
 
@@ -49,6 +49,8 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
         &with("require").fails(&["check"]),
         "server does not support TLS",
     );
+    let encrypted = receiver(&url.replace("sslmode=disable", "ssl=true"), "");
+    assert_has(&encrypted.fails(&["check"]), "server does not support TLS");
 
     let (folder, port) = server.stop("INT");
     let install = format!(
@@ -66,6 +68,8 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
         "prefer",
         "require",
         &format!("verify-ca&sslrootcert={TLS}/ca.pem"),
+        &format!("require&sslrootcert={TLS}/ca.pem"),
+        "require&channel_binding=require",
     ] {
         with(mode).succeeds(&["check"]);
     }
@@ -77,6 +81,28 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
     ] {
         with(mode).fails(&["check"]);
     }
+
+    // A file with another authority refuses the server, also for the query of `import-keys`.
+    let other = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
+    let other = format!(
+        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+        base64::Engine::encode(&base64::prelude::BASE64_STANDARD, other.cert.der())
+    );
+    let distrusted = "require&sslrootcert=other.pem";
+    let refused = with(distrusted).file("other.pem", &other).fails(&["check"]);
+    assert_has(&refused, "certificate");
+    let importer = Start::new(ORDERS).file("other.pem", other);
+    importer.succeeds(&["migrate"]);
+    let from = url.replace("disable", distrusted);
+    let import = [
+        "import-keys",
+        "orders",
+        "--from",
+        &from,
+        "--query",
+        "select 'a' as event_id",
+    ];
+    assert_has(&importer.fails(&import), "certificate");
 
     // A server with which rustls shares no cipher.
     let (folder, port) = server.stop("INT");

@@ -92,7 +92,7 @@ fn of_tables_and_grants_on_postgres() {
     let separator = if as_receiver.contains('?') { '&' } else { '?' };
     transcript.edit_config(
         &store.url,
-        &format!("{as_receiver}{separator}sslrootcert=system"),
+        &format!("{as_receiver}{separator}channel_binding=require"),
     );
     transcript.run_both("check");
     strict_checks(&mut transcript);
