@@ -28,6 +28,7 @@ columns = { note = '/note' }
 const STATEMENT: &str = "
 [[source.effect]]
 kind = 'sql'
+order = 'none'
 when = ['noted']
 statements = ['insert into notes (note) values (:note)']
 parameters.note = '/note'
@@ -192,7 +193,7 @@ fn an_altered_column_converts_by_its_new_type_for_every_kind_of_effect(kind: Kin
         [[source.effect]]\nkind = 'delete'\nwhen = ['gone']\ntable = 'places'\nkey.zip = '/note'
         [[source.effect]]\nkind = 'transition'\nwhen = ['closed']\nstate = '/type'\ninitial = 'open'\ntransitions.open = ['closed']
         table = 'places'\nkey.zip = '/note'\ncolumn = 'state'
-        [[source.effect]]\nkind = 'sql'\nwhen = ['closed']\nparameters.n = { from = '/v', type = 'integer' }
+        [[source.effect]]\nkind = 'sql'\norder = 'none'\nwhen = ['closed']\nparameters.n = { from = '/v', type = 'integer' }
         statements = ['insert into counts (n) values (:n * 1000000000)']
     ";
     let store = TestStore::on(kind);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 use crate::forwarded::APPLICATION_SECRET;
+use crate::released::databases::upgraded_config;
 use crate::released::released;
 use crate::support::{Application, CA, Start, TestStore, eventually, hook, on_each_store};
 
@@ -20,7 +21,7 @@ on_each_store! {
 /// Prepares a receiver with the configuration of the recorded databases of 0.1.1.
 fn receiver(store: &TestStore, application: &Application) -> Start {
     let port = format!(":{}", application.port());
-    let config = released("0.1.1", "databases/sekali.toml")
+    let config = upgraded_config("0.1.1")
         .replace(":8000", &port)
         .replace(":8443", &port);
     store

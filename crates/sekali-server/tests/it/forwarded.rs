@@ -164,7 +164,7 @@ fn only_final_answers_of_an_application_are_kept() {
         answer("200 OK", "done").replace("Length: 4", "Length: 9"),
     ]);
     let server = start_with(port, PATIENT, |config| {
-        config.replace("edition = 2", "") + "idempotency_key = 'scoped'"
+        config.replace("# final = [422]", "final = [422]")
     });
     let event = &event("evt_1");
     for _ in 0..2 {

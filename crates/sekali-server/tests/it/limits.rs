@@ -22,6 +22,8 @@ replay_guard = false
 retry = { base = "10ms", cap = "10ms" }
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 condition = 'def deep: 1 + deep; if .slow then any(range(1e15); false) elif .deep then deep else "x" * (.times // 1) end'
 statements = ["delete from orders where 1 = 0"]
 "#;

@@ -305,8 +305,8 @@ fn health_is_shown_on_both_listeners() {
 }
 
 #[test]
-fn drift_can_be_kept_from_going_negative() {
-    for (setting, is_negative) in [("", true), ("[metrics]\nnegative_buckets = false", false)] {
+fn drift_is_negative_only_on_request() {
+    for (setting, is_negative) in [("", false), ("[metrics]\nnegative_buckets = true", true)] {
         let server = Server::start(&format!("{ORDERS}\n{setting}"));
         hook("e", order("o", 1, "paid"))
             .timestamp(now() + 100)

@@ -195,6 +195,8 @@ fn released_events_keep_their_place(kind: Kind) {
     const STATEMENT: &str = "
 [[source.effect]]
 kind = 'sql'
+order = 'none'
+no_row = 'skip'
 statements = ['update runs set runs = runs where event_id = :id']
 parameters = { id = 'event:id' }
 ";

@@ -52,6 +52,7 @@ create table if not exists latest (id varchar(200) primary key, event_id varchar
 const RECORD: &str = "
 [[source.effect]]
 kind = 'sql'
+order = 'none'
 statements = ['insert into applied (event_id) values (:id)']
 parameters.id = 'event:id'
 ";

@@ -6,6 +6,7 @@ use crate::support::{ORDERS, Server, Start, assert_has, eventually, hook, order}
 const COUNTS: &str = r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
 statements = ["insert into applied (id) values (:id)"]
 parameters = { id = "event:id" }
 "#;

@@ -30,11 +30,14 @@ key = { id = '/id' }
 columns = { last_event = '/event' }
 [[source.effect]]
 kind = 'sql'
+order = 'none'
+no_row = 'skip'
 when = ['visit']
 statements = ['update customers set visits = visits + 1 where id = :id']
 parameters = { id = 'literal:regular' }
 [[source.effect]]
 kind = 'sql'
+order = 'none'
 when = ['login']
 statements = ['insert into logins (id) values (:id)']
 parameters = { id = '/id' }

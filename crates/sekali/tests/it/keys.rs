@@ -176,6 +176,8 @@ async fn a_long_number_in_a_statement_finds_only_its_row() {
                 effects += &format!(
                     "[[source.effect]]
                     kind = 'sql'
+order = 'none'
+no_row = 'skip'
                     statements = ['update orders set {column} = {column} + 1 where {condition}']
                     parameters = {{ id = {{ from = '/id', type = '{kind}' }} }}
                     "
@@ -202,6 +204,8 @@ async fn a_long_number_in_a_statement_finds_only_its_row() {
 async fn a_long_number_in_a_list_finds_only_the_row_with_that_number() {
     let effect = "[[source.effect]]
         kind = 'sql'
+order = 'none'
+no_row = 'skip'
         statements = ['delete from orders where id in (:id, :id)']
         parameters = { id = { from = '/id', type = 'integer' } }";
     let rig = rig(effect, "id decimal(20,0)", &[LONG, NEIGHBOUR]).await;

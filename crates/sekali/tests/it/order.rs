@@ -271,7 +271,11 @@ async fn a_row_that_conflicts_on_another_unique_key_is_not_touched() {
             create unique index docs_version on docs (version);",
         ..super::support::Options::default()
     };
-    let rig = Rig::with(super::support::sources(&docs("")), options).await;
+    let rig = Rig::with(
+        super::support::sources(&docs("wait_for_row = '0s'")),
+        options,
+    )
+    .await;
     in_order(&rig, &[update("a", "one", 1)]).await;
     // These two are written together, and the first conflicts with another entity's row.
     rig.accept("docs", update("b", "two", 1)).await;

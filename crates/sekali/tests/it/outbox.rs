@@ -156,7 +156,7 @@ async fn an_event_is_delivered_once_it_is_applied() {
 async fn an_event_that_is_not_applied_is_not_delivered() {
     let publisher = FakePublisher::new(accept_all);
     let text = format!(
-        "{}[[source.effect]]\nkind = \"sql\"\nstatements = [\"insert into docs (entity) values ('d')\"]\n",
+        "{}[[source.effect]]\nkind = \"sql\"\norder = \"none\"\nstatements = [\"insert into docs (entity) values ('d')\"]\n",
         delivering_source("")
     );
     let rig = rig(&text, vec![destination("there", publisher.clone())]).await;

@@ -23,6 +23,7 @@ map = { event_id = "/id", event_type = "/type", entity_id = "/entity", version =
 const VIEWS: &str = r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
 when = ["doc.viewed"]
 statements = ["insert into writes (event) values ('viewed')"]
 "#;
@@ -248,7 +249,7 @@ async fn the_version_guards_partial_and_late_writes() {
 #[tokio::test]
 async fn an_older_event_does_not_undo_what_a_statement_or_an_unordered_effect_did() {
     for effect in [
-        "kind = 'sql'\nstatements = ['delete from contacts']",
+        "kind = 'sql'\norder = 'none'\nno_row = 'skip'\nstatements = ['delete from contacts']",
         "kind = 'delete'\norder = 'none'\ntable = 'contacts'\nkey.entity = '/entity'",
     ] {
         let rig = start(

@@ -30,6 +30,8 @@ entity_id = "/order"
 const STATEMENTS: &str = r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 when = ["payment.*"]
 statements = [
     "update orders set status = 'PAID', total = :total, paid_at = :at where id = :order and status <> 'PAID'",
@@ -384,6 +386,7 @@ async fn amounts_are_stored_exactly_or_refused() {
     let effect = r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
 statements = ["insert into amounts (id, amount) values (:id, :amount)"]
 parameters = { id = "event:id", amount = { from = "/amount", type = "decimal" } }
 "#;

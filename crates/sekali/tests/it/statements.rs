@@ -61,6 +61,7 @@ async fn each_event_sees_what_the_ones_before_it_did() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
 statements = [
     "insert into places (id, place) select :id, count(*) from places",
     "update stock set n = n + (select place from places where id = :id) where id = 'all'",
@@ -81,12 +82,15 @@ async fn a_failing_event_does_not_fail_others() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 when = ["sold"]
 statements = ["update stock set n = n - 1 where id = 'all'", "insert into told (id) values (:id)"]
 parameters.id = "/id"
 
 [[source.effect]]
 kind = "sql"
+order = "none"
 when = ["counted"]
 statements = ["insert into places (id, place) select :id, count(*) from places"]
 parameters.id = "/id"
@@ -107,6 +111,8 @@ async fn each_event_gets_its_own_outcome() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 only_if_changed = true
 statements = ["update stock set n = n - 1 where id = 'all' and n > 0", "insert into told (id) values (:id)"]
 parameters.id = "/id"
@@ -132,6 +138,8 @@ async fn a_failing_event_does_not_change_the_outcomes_of_others() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 when = ["sold"]
 only_if_changed = true
 statements = ["update stock set n = n - 1 where id = 'all' and n > 0", "insert into told (id) values (:id)"]
@@ -139,6 +147,8 @@ parameters.id = "/id"
 
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 when = ["broken"]
 statements = ["update stock set n = -1 where id = 'all'"]
 "#)
@@ -160,6 +170,7 @@ async fn a_statement_may_return_rows() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
 statements = ["select n from stock -- :id", "insert into told (id) values (:id)"]
 parameters.id = "/id"
 "#)
@@ -198,12 +209,14 @@ async fn different_effects_in_a_batch_run_in_event_order() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
 when = ["made"]
 statements = ["insert into places (id, place) select :id, count(*) from places"]
 parameters.id = "/id"
 
 [[source.effect]]
 kind = "sql"
+order = "none"
 when = ["counted"]
 statements = ["insert into told (id) select concat(:id, '-', count(*)) from places"]
 parameters.id = "/id"

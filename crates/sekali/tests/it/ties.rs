@@ -126,7 +126,7 @@ async fn ties_are_also_broken_within_one_batch() {
 
 #[tokio::test]
 async fn linked_updates_of_one_second_end_right_in_every_order_of_arrival() {
-    let logs = "[[source.effect]]\nkind = 'sql'\nstatements = [\"insert into writes (entity) values ('once')\"]";
+    let logs = "[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = [\"insert into writes (entity) values ('once')\"]";
     let rig = Rig::start(&(subscriptions("") + logs)).await;
     let mut sent = 0;
     for len in [3_usize, 4] {

@@ -101,7 +101,7 @@ fn doctor_stores_no_event_at_an_unsigned_source() {
 #[test]
 fn strict_all_also_fails_for_newer_warnings_unless_they_are_accepted() {
     let config = format!(
-        "{ORDERS}[[source.effect]]\nkind = 'sql'\nstatements = [\"insert into order_writes values ('a', 'b')\"]\n"
+        "{ORDERS}[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = [\"insert into order_writes values ('a', 'b')\"]\n"
     );
     let start = Start::new(&config);
     alone(&start, &["check", "--strict"]).assert(0, "[implicit_order]");

@@ -170,7 +170,7 @@ fn an_event_has_retry_on_top_and_refreshes_while_it_is_pending() {
 fn an_event_that_changed_no_row_is_not_shown_as_applied() {
     let store = TestStore::sqlite();
     let updating = PEOPLE[..PEOPLE.find("kind =").unwrap()].to_owned()
-        + "kind = 'sql'\nstatements = ['update people set name = null']\n";
+        + "kind = 'sql'\norder = 'none'\nno_row = 'skip'\nstatements = ['update people set name = null']\n";
     let server = store.receiver(&format!("{updating}{ADMIN}"), TABLE).serve();
     let console = Console {
         address: server.admin_address(),

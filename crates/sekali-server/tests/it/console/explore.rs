@@ -16,6 +16,7 @@ on_each_store! {
 const PEOPLE: &str = r#"
 [[source]]
 id = "orders"
+wait_for_row = "0s"
 scheme = "timestamped"
 secrets = ["env:ORDERS_SECRET"]
 retry = { base = "10ms", cap = "10ms", max_attempts = 1 }

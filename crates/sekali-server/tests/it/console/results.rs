@@ -274,7 +274,7 @@ fn a_refusal_is_a_failure_that_no_filter_by_result_retries() {
     let application = Application::answering(0, |_| 422);
     let config = format!(
         "[[source]]\nid = 'shop'\nmode = 'sync'\n{SOURCE}\n\
-         [source.forward]\n url = 'http://127.0.0.1:{}/'\nsecret = 'env:APP_SECRET'\n",
+         [source.forward]\n url = 'http://127.0.0.1:{}/'\nsecret = 'env:APP_SECRET'\nfinal = [422]\n",
         application.port()
     );
     let console = Console::start_with(&config, &[("APP_SECRET", APPLICATION_SECRET)]);

@@ -24,6 +24,8 @@ key = { id = '/order' }
 columns = { state = '/type' }
 [[source.effect]]
 kind = 'sql'
+order = 'none'
+no_row = 'skip'
 when = ['payment.paid']
 statements = ['update carts set state = :state where id = :order']
 parameters = { order = '/order', state = '/type' }
@@ -378,7 +380,7 @@ fn a_private_field_is_hidden_in_previous_attributes_and_warned_of_in_an_id() {
     );
 
     let start = crate::support::Start::new(&config(", entity_id = '{/id}:{/data/object/email}'"));
-    assert_has(&start.succeeds(&["check", "--strict"]), "[private_in_id]");
+    assert_has(&start.fails(&["check", "--strict"]), "[private_in_id]");
     assert_has(
         &start.succeeds(&["providers", "stripe"]),
         "\"/data/object/email\"",

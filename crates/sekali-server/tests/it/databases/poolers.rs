@@ -100,7 +100,7 @@ fn a_wait_for_a_row_is_recognised_and_uses_up_no_attempt() {
         unsigned = true
         map = { event_id = "/id" }
         retry = { max_attempts = 1 }
-        effect = [{ kind = "sql", statements = ["update counter set seen = seen + 1"] }]"#;
+        effect = [{ kind = "sql", order = "none", no_row = "skip", statements = ["update counter set seen = seen + 1"] }]"#;
     let database = Postgres::start(&[]);
     let (pooler, url) = (
         PgBouncer::start(&database, &[TRANSACTIONS]),
@@ -139,7 +139,7 @@ fn a_slow_effect_is_stopped_without_ending_a_session_by_its_pid() {
         unsigned = true
         map = { event_id = "/id" }
         retry = { max_attempts = 1 }
-        effect = [{ kind = "sql", statements = ["select pg_sleep(600)"] }]"#;
+        effect = [{ kind = "sql", order = "none", statements = ["select pg_sleep(600)"] }]"#;
     let database = Postgres::start(&["log_statement=all"]);
     let (pooler, url) = (
         PgBouncer::start(&database, &[TRANSACTIONS]),

@@ -15,7 +15,7 @@ const SOURCE: &str = r#"
     map = { event_id = "/id", entity_id = "/id", version = "/version" }
     effect = [
         { kind = "upsert", table = "orders", key = { id = "/id" } },
-        { kind = "sql", statements = ["insert into runs values (current_schema())"] },
+        { kind = "sql", order = "none", statements = ["insert into runs values (current_schema())"] },
     ]"#;
 
 fn node(store: &TestStore, key: &str) -> Start {

@@ -72,7 +72,7 @@ fn run(server: &Server, mut now_and_then: impl FnMut()) {
 /// Compares the order of the received message ids with the outbox.
 fn assert_in_order(server: &Server, taken: impl IntoIterator<Item = String>, given_up: usize) {
     let db = server.db();
-    let sql = "select 'msg_' || seq || '_' || nonce, order_key from webhook_outbox \
+    let sql = "select message_id, order_key from webhook_outbox \
                where processing_status = 'processed' order by seq";
     let mut statement = db.prepare(sql).unwrap();
     let keys: Vec<(String, i64)> = statement

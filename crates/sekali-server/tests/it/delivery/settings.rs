@@ -152,20 +152,15 @@ fn an_application_may_have_a_private_authority() {
 }
 
 #[test]
-fn header_values_are_percent_encoded_on_request() {
+fn header_values_are_percent_encoded_by_default() {
     for (setting, sent) in [
-        ("", "Müller 5%"),
-        ("header_encoding = 'percent'", "M%C3%BCller%205%25"),
+        ("header_encoding = 'utf8'", "Müller 5%"),
+        ("", "M%C3%BCller%205%25"),
     ] {
         let application = Application::start(Duration::ZERO);
         let server = start(&format!("{}\n{setting}", http(application.port())));
         hook("e", order("Müller 5%", 1, "paid")).send(&server);
         wait_sent(&server, 1);
         assert_eq!(application.asked()[0]["x-sekali-entity-id"], sent);
-        let said = server.start.succeeds(&["check"]);
-        assert_eq!(
-            said.contains("[implicit_header_encoding]"),
-            setting.is_empty()
-        );
     }
 }

@@ -9,7 +9,7 @@ use super::{APPLICATION_SECRET, event};
 use crate::support::{Application, Start, eventually, hook};
 
 const SCOPED: &str = "forward.idempotency_key = 'scoped'\n";
-const PERCENT: &str = "forward.header_encoding = 'percent'\n";
+const BY_ID: &str = "forward.idempotency_key = 'event_id'\n";
 const TENANTS: &str = "map.scope = '/tenant'\n";
 
 pub(super) fn scoped(scope: &str, id: &str) -> String {
@@ -53,13 +53,13 @@ fn tenants_with_the_same_id_get_different_keys() {
 #[test]
 fn check_warns_if_keys_can_collide() {
     let beside =
-        |port, settings| source(1, "") + &source(port, settings).replace("gateway", "other");
+        |port, settings| source(1, BY_ID) + &source(port, settings).replace("gateway", "other");
     for (config, warns) in [
-        (source(1, ""), false),
-        (source(1, TENANTS), true),
-        (source(1, &[SCOPED, TENANTS].concat()), false),
-        (beside(1, ""), true),
-        (beside(2, ""), false),
+        (source(1, BY_ID), false),
+        (source(1, &[BY_ID, TENANTS].concat()), true),
+        (source(1, TENANTS), false),
+        (beside(1, BY_ID), true),
+        (beside(2, BY_ID), false),
         (beside(1, SCOPED), false),
     ] {
         let said = receiver(&config).succeeds(&["check"]);
@@ -69,11 +69,12 @@ fn check_warns_if_keys_can_collide() {
 
 #[test]
 fn an_event_keeps_its_key_through_a_crash_and_other_settings() {
+    let plain = &*format!("{BY_ID}forward.header_encoding = 'utf8'\n");
     for (before, after, key) in [
-        ("", SCOPED, "ü"),
-        (SCOPED, "", &scoped("", "ü")),
-        ("", PERCENT, "ü"),
-        (PERCENT, "", "%C3%BC"),
+        (plain, "", "ü"),
+        ("", plain, &scoped("", "ü")),
+        (plain, BY_ID, "ü"),
+        (BY_ID, plain, "%C3%BC"),
     ] {
         let gate = Arc::new(Mutex::new(()));
         let (closed, waiting) = (gate.lock().unwrap(), gate.clone());

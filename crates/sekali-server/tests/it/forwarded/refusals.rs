@@ -18,12 +18,7 @@ fn serve(store: &TestStore, port: u16, finals: &str) -> Server {
             &format!(" url = \"http://127.0.0.1:{port}"),
         )
         .replace("mode = \"sync\"", &format!("mode = \"sync\"\n{PATIENT}"))
-        .replace("# final = [422]", finals)
-        // Only a file without an edition has final statuses that it does not list.
-        .replace(
-            "edition = 2",
-            if finals.is_empty() { "" } else { "edition = 2" },
-        );
+        .replace("# final = [422]", finals);
     store
         .receiver(
             &(config + EFFECT),
@@ -73,7 +68,6 @@ fn only_listed_refusals_are_final_and_those_can_be_redriven(store: &TestStore) {
 fn a_success_is_kept_although_effects_fail(store: &TestStore) {
     let (port, application) = scripted(vec![answer("200 OK", "first"), answer("200 OK", "second")]);
     let server = serve(store, port, "");
-    assert_has(&server.start.succeeds(&["check"]), "[implicit_final]");
     store.run("insert into ledger values ('e')");
     assert_eq!(send(&server, &event("e")).outcome(), "dead_letter");
     store.run("delete from ledger");

@@ -419,7 +419,7 @@ fn an_old_revision_is_a_warning() {
     let check = |config: &str| Start::new(config).succeeds(&["check", "--json"]);
     assert!(!check(&config).contains("handlers_on_old_revision"));
     assert_has(
-        &check(&config.replace("edition = 2\n", "")),
+        &check(&config.replace("preset =", "revision = 1\npreset =")),
         "handlers_on_old_revision",
     );
 }

@@ -190,7 +190,7 @@ fn each_column_comes_from_the_best_type_that_writes_it() {
 #[test]
 fn a_statement_that_acts_on_a_change_still_finds_it() {
     let store = TestStore::sqlite();
-    let guarded = "[[source.effect]]\nkind = 'sql'\norder = 'none'\nonly_if_changed = true\nparameters.name = '/data/object/name'\n\
+    let guarded = "[[source.effect]]\nkind = 'sql'\nno_row = 'skip'\norder = 'none'\nonly_if_changed = true\nparameters.name = '/data/object/name'\n\
         statements = ['update customers set name = :name where name <> :name', 'insert into ledger values (:name)']\n";
     let shop = StripeShop::start(&store, 1, &[guarded, CUSTOMERS]);
     shop.import("--yes", &["1 written"]);

@@ -3,7 +3,7 @@
 use super::{send, with_preset};
 use crate::support::{Server, assert_has};
 
-const LEDGER: &str = "[[source.effect]]\nkind = 'sql'\nstatements = ['insert into ledger values (:id)']\nparameters.id = 'event:id'";
+const LEDGER: &str = "[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = ['insert into ledger values (:id)']\nparameters.id = 'event:id'";
 
 fn serve(preset: &str, tables: &str) -> Server {
     with_preset(preset, LEDGER)

@@ -24,7 +24,7 @@ fn push(server: &Server) -> String {
 }
 
 fn a_push_may_be_as_large_as_github_sends_it(store: &TestStore) {
-    let effect = "effect = [{ kind = 'sql', statements = ['insert into pushes values (:id)'], parameters.id = '/after' }]";
+    let effect = "effect = [{ kind = 'sql', order = 'none', statements = ['insert into pushes values (:id)'], parameters.id = '/after' }]";
     let server = with_preset("github", effect)
         .store(&store.settings)
         .file("schema.sql", "create table pushes (id text)")

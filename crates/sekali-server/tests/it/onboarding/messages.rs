@@ -45,7 +45,7 @@ fn a_mistake_in_the_configuration_is_named() {
         ),
         (
             ORDERS.replace("[\"order.deleted\"]", "\"x\""),
-            "as in when = [\"x\"]",
+            "write a list, in square brackets",
         ),
         (
             ORDERS.replace("order.deleted", "order.deleted\u{a0}")

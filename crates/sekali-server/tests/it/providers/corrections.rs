@@ -75,11 +75,12 @@ fn configurations_and_databases_of_the_release_keep_working() {
         let [mut config, rows] = ["toml", "sql"].map(|extension| {
             fs::read_to_string(recording(&fixture, extension)).expect(fixture.name)
         });
-        for case in cases.iter().filter(|case| case.revision.is_some()) {
+        for case in &cases {
             let id = format!("\nid = '{}'\n", case.id());
-            config = config.replace(&id, &format!("{id}revision = 2\n"));
+            let revision = if case.revision.is_some() { 2 } else { 1 };
+            config = config.replace(&id, &format!("{id}revision = {revision}\n"));
         }
-        let start = fixture.start(&(config + KEEP_ALL), &cases);
+        let start = fixture.start(&format!("edition = 2\n{config}{KEEP_ALL}"), &cases);
         Connection::open(start.folder.path().join("sekali.db"))
             .unwrap()
             .execute_batch(&(schema.join("\n") + &start.read("schema.sql") + &rows))
@@ -161,7 +162,7 @@ fn record() {
         cases(true).filter(|(fixture, _)| !fs::exists(recording(fixture, "sql")).unwrap())
     {
         cases.iter_mut().for_each(|case| case.revision = None);
-        let config = fixture.config(&cases);
+        let config = fixture.config(&cases).replace("revision = 1\n", "");
         let mut start = fixture.start(&config, &cases);
         start.program.clone_from(&released);
         let server = start.serve();

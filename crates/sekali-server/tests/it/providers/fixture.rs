@@ -107,9 +107,8 @@ impl Fixture {
             "\n[[source]]\nid = '{id}'\npreset = '{}'\nsecrets = ['env:SECRET']\n",
             self.name
         );
-        if let Some(revision) = revision {
-            writeln!(text, "revision = {revision}").unwrap();
-        }
+        // A case that names no revision is about the first.
+        writeln!(text, "revision = {}", revision.unwrap_or(1)).unwrap();
         for (name, value) in settings(self.preset()) {
             writeln!(text, "settings.{name} = '{value}'").unwrap();
         }

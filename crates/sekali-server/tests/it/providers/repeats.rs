@@ -36,7 +36,7 @@ fn the_security_page_lists_every_such_type() {
 fn check_warns_of_an_effect_that_must_not_run_twice() {
     for (when, warns) in [("membership", true), ("*.added", true), ("issues.*", false)] {
         let effect = format!(
-            "[[source.effect]]\nkind = 'sql'\nwhen = ['{when}']\nstatements = ['delete from orders']"
+            "[[source.effect]]\nkind = 'sql'\norder = 'none'\nno_row = 'skip'\nwhen = ['{when}']\nstatements = ['delete from orders']"
         );
         let printed = start(&[preset("github")], &effect).succeeds(&["check"]);
         assert_has(&printed, "can be used");
@@ -50,7 +50,7 @@ fn check_warns_of_an_effect_that_must_not_run_twice() {
 
 #[test]
 fn an_effect_for_uninstalls_gets_a_warning_and_still_passes_strict() {
-    let effect = "revision = 4\n[[source.effect]]\nkind = 'sql'\nwhen = ['app/uninstalled']\n\
+    let effect = "revision = 4\n[[source.effect]]\nkind = 'sql'\nno_row = 'skip'\nwhen = ['app/uninstalled']\n\
         order = 'none'\nstatements = ['delete from orders']";
     let printed = start(&[preset("shopify")], effect).succeeds(&["check", "--strict"]);
     assert_has(&printed, "may run twice for app/uninstalled");

@@ -99,19 +99,6 @@ fn rebuild_rereads_types_and_does_not_swap_if_they_match_no_effect() {
 }
 
 #[test]
-fn check_recommends_the_revision_and_says_what_changes() {
-    let fixture = Fixture::of("jira");
-    let with = |revision| fixture.start(&fixture.source("jira", revision), &[]);
-    assert_has(
-        &with(None).succeeds(&["check"]),
-        "revision = 2 of its preset is recommended: comments are separate entities",
-    );
-    with(Some(1)).succeeds(&["check", "--strict"]);
-    with(Some(2)).succeeds(&["check", "--strict"]);
-    assert_has(&with(Some(5)).fails(&["check"]), "there is no revision 5");
-}
-
-#[test]
 fn after_the_switch_rebuild_writes_what_was_dropped_as_overtaken() {
     let fixture = Fixture::of("jira");
     let revised = fixture

@@ -19,6 +19,8 @@ reconcile.types = ['customer.*']
 
 [[source.effect]]
 kind = 'sql'
+order = 'none'
+no_row = 'skip'
 statements = ['update balances set amount = amount + :amount, events = events + 1 where id = 1']
 parameters.amount = { from = '/data/object/balance', type = 'integer' }
 

@@ -181,10 +181,22 @@ fn a_restore_warns_of_the_next_migration_and_a_new_database_has_none() {
     assert_has(&start.refusal(), "from schema 19 to ");
 }
 
+/// Returns the file with which a release wrote its databases, after the upgrade step.
+pub(crate) fn upgraded_config(release: &str) -> String {
+    let config = released(release, "databases/sekali.toml");
+    if config.contains("edition = 2") {
+        return config;
+    }
+    let kept = config
+        .replace("preset = ", "revision = 1\npreset = ")
+        .replace("kind = \"sql\"\n", "kind = \"sql\"\norder = \"none\"\n");
+    format!("edition = 2\n{kept}")
+}
+
 /// Returns a release's configuration with other forms of keys, so that only the stored events know
 /// theirs.
 fn config(release: &str, application: &Application) -> String {
-    released(release, "databases/sekali.toml")
+    upgraded_config(release)
         .replace("key = \"scoped\"", "key = \"event_id\"")
         .replace("encoding = \"percent\"", "encoding = \"utf8\"")
         .replace(":8000", &format!(":{}", application.port()))

@@ -14,6 +14,8 @@ map = { event_id = '/id', entity_id = '/entity' }
 retry = { max_attempts = 1 }
 [[source.effect]]
 kind = 'sql'
+order = 'none'
+no_row = 'skip'
 statements = ['update counter set total = total + :n']
 parameters = { n = { from = '/n', type = 'integer' } }
 ";

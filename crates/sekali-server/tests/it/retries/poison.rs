@@ -66,7 +66,7 @@ fn a_row_that_the_database_refuses_fails_alone_and_at_once() {
 fn an_event_that_fails_every_time_is_given_up_after_its_last_attempt() {
     let mut server = received();
     // Only the poison has a timeout that it can reach.
-    let endless = "[[source.effect]]\nkind = 'sql'\ntimeout = '100ms'\ncondition = '.entity_id == \"poison\"'\n\
+    let endless = "[[source.effect]]\nkind = 'sql'\norder = 'none'\ntimeout = '100ms'\ncondition = '.entity_id == \"poison\"'\n\
         statements = ['''insert into order_writes select 'never', 'never' where (with recursive n(i) as \
         (select 1 union all select i + 1 from n) select max(i) from n) = 0''']";
     assert_only_poison_fails(&mut server, endless);

@@ -136,6 +136,6 @@ fn a_header_that_is_written_as_text_is_not_quoted() {
     let config =
         format!("[[destination]]\nid = 'shop'\nkind = 'app'\nheaders = 'Authorization: {TOKEN}'");
     let printed = start(&config).fails(&["check"]);
-    assert_has(&printed, "expected a table");
+    assert_has(&printed, "write a table");
     assert!(!printed.contains(TOKEN), "{printed}");
 }

@@ -27,7 +27,7 @@ fn marked_body(id: &str, body: &str) -> Hook {
 
 fn start() -> Server {
     let settings = "store_headers = [\"Authorization\", \"Cookie\", \"X-Custom-Key\"]\n\
-        retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 2 }";
+        wait_for_row = \"0s\"\nretry = { base = \"10ms\", cap = \"10ms\", max_attempts = 2 }";
     let config = format!(
         "{}\n[log]\nformat = \"json\"\nlevel = \"trace\"\n[server]\nmax_body = \"4KiB\"\n",
         orders_with(settings)

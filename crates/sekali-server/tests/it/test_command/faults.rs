@@ -19,6 +19,8 @@ key = { name = "/id" }
 const CREDIT: &str = r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 when = ["paid"]
 statements = ["update users set credits = credits + :amount where name = :user"]
 parameters = { user = "/user", amount = { from = "/amount", type = "integer" } }
@@ -26,6 +28,8 @@ parameters = { user = "/user", amount = { from = "/amount", type = "integer" } }
 const SET_STATUS: &str = r#"
 [[source.effect]]
 kind = "sql"
+order = "none"
+no_row = "skip"
 when = ["subscription"]
 statements = ["update users set status = :status where name = :user"]
 parameters = { user = "/user", status = "/status" }
@@ -84,6 +88,8 @@ fn a_credit_before_its_customer_is_lost(store: &TestStore) {
 #[test]
 fn each_kind_of_disorder_gets_its_remedy() {
     const ITEMS: &str = r#"kind = "sql"
+order = "none"
+no_row = "skip"
         statements = ["delete from t where owner = :id", "insert into t select value, :id, null from json_each(:items)"]
         parameters = { id = "/id", items = { from = "/items", type = "json" } }"#;
     const UPSERT: &str = "kind = 'upsert'\ntable = 't'\nkey = { id = '/id' }\n";
@@ -138,54 +144,6 @@ fn each_kind_of_disorder_gets_its_remedy() {
         );
         bench.test(&[]).expect(1, &["FAULT orders", remedy]);
     }
-}
-
-#[test]
-fn a_late_event_that_skips_statements_is_found_in_the_old_edition() {
-    let config = r#"
-        [[source]]
-        id = "shopify"
-        preset = "shopify"
-        [[source.effect]]
-        kind = "upsert"
-        table = "orders"
-        key = { id = "/id" }
-        columns.status = "/financial_status"
-        [[source.effect]]
-        kind = "sql"
-        when = ["orders/create"]
-        order = "latest_wins"
-        statements = ["insert into items values (:id)"]
-        parameters.id = "/id"
-    "#;
-    let event = |topic: &str, second: u8, status: &str| {
-        let headers = serde_json::json!({ "X-Shopify-Topic": topic, "X-Shopify-Triggered-At": format!("2026-01-01T00:00:0{second}Z") });
-        format!(
-            "{}\n",
-            serde_json::json!({ "headers": headers, "body": { "id": 3, "financial_status": status } })
-        )
-    };
-    let (store, all) = (
-        TestStore::sqlite(),
-        event("orders/create", 1, "pending") + &event("orders/paid", 2, "paid"),
-    );
-    let bench = Bench::new(
-        &store,
-        "create table orders (id integer primary key, status text); create table items (id integer)",
-        config,
-        &all,
-    );
-    bench.test(&[]).expect(
-        1,
-        &[
-            "items (id = 3): this row exists only after A",
-            "remedy: write edition = 2",
-        ],
-    );
-    bench
-        .file("sekali.toml", format!("edition = 2\n{config}"))
-        .test(&[])
-        .expect(0, &[]);
 }
 
 #[test]
@@ -320,7 +278,7 @@ fn a_trigger_and_a_key_from_before_are_not_overlooked() {
 #[test]
 fn a_duplicate_that_becomes_a_dead_letter_is_a_fault() {
     let config = format!(
-        "{SOURCE}[[source.effect]]\nkind = 'sql'\nstatements = ['insert into users (name) values (:id)']\nparameters.id = '/id'"
+        "{SOURCE}[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = ['insert into users (name) values (:id)']\nparameters.id = '/id'"
     );
     let store = TestStore::sqlite();
     let bench = Bench::new(

@@ -428,10 +428,12 @@ async fn an_effect_that_commits_fails_its_event_and_no_other_on_mariadb() {
     let effects = r#"
         [[effect]]
         kind = "sql"
+order = "none"
         condition = '.id == "bad"'
         statements = ["call ends()"]
         [[effect]]
         kind = "sql"
+order = "none"
         statements = ["insert into pairs values (:id)"]
         parameters = { id = "/id" }
     "#;

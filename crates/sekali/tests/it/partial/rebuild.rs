@@ -112,7 +112,7 @@ async fn an_accepted_variant_counts_although_equal_versions_are_ignored() {
 #[tokio::test]
 async fn an_older_value_does_not_return_after_a_statement_or_another_key_replaced_it() {
     for effect in [
-        "kind = 'sql'\nstatements = [\"update contacts set email = 'new'\"]",
+        "kind = 'sql'\norder = 'none'\nno_row = 'skip'\nstatements = [\"update contacts set email = 'new'\"]",
         "kind = 'upsert'\ntable = 'contacts'\nkey.name = 'literal:A'\ncolumns.email = 'literal:new'",
     ] {
         let config = format!(

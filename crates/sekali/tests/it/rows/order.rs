@@ -249,21 +249,16 @@ async fn two_partial_events_do_not_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn a_unique_value_waits_until_its_old_row_is_gone_but_only_in_edition_2() {
+async fn a_unique_value_waits_until_its_old_row_is_gone() {
     let effects = "kind = 'upsert', when = ['user'], table = 'users', key.customer = '/id', columns.email = '/email'
         kind = 'delete', when = ['user.deleted'], table = 'users', key.customer = '/id'";
-    for (edition, meanwhile, users) in [
-        ("edition = 2", "received waiting_for_row", "new"),
-        ("", "dead_letter constraint", ""),
-    ] {
-        let shop = Shop::with(USERS, || sources(&config(edition, effects))).await;
-        shop.send(1, "user", "old", json!({ "email": "a" })).await;
-        let again = shop.send(3, "user", "new", json!({ "email": "a" })).await;
-        assert_eq!(shop.state(&again).await, meanwhile);
-        shop.send(2, "user.deleted", "old", json!({})).await;
-        shop.retry().await;
-        assert_eq!(shop.rows("select customer from users").await, users);
-    }
+    let shop = Shop::with(USERS, || app(effects)).await;
+    shop.send(1, "user", "old", json!({ "email": "a" })).await;
+    let again = shop.send(3, "user", "new", json!({ "email": "a" })).await;
+    assert_eq!(shop.state(&again).await, "received waiting_for_row");
+    shop.send(2, "user.deleted", "old", json!({})).await;
+    shop.retry().await;
+    assert_eq!(shop.rows("select customer from users").await, "new");
 }
 
 #[tokio::test]

@@ -51,8 +51,8 @@ async fn a_paid_order_stays_paid() {
 
 #[tokio::test]
 async fn what_newer_statements_did_stays() {
-    let statements = r#"kind = 'sql', when = ['deleted'], statements = ['delete from orders where id = :id'], parameters.id = '/id'
-        kind = 'sql', when = ['refunded'], statements = ["update orders set status = 'refunded' where id = :id"], parameters.id = '/id'"#;
+    let statements = r#"kind = 'sql', order = 'none', no_row = 'skip', when = ['deleted'], statements = ['delete from orders where id = :id'], parameters.id = '/id'
+        kind = 'sql', order = 'none', no_row = 'skip', when = ['refunded'], statements = ["update orders set status = 'refunded' where id = :id"], parameters.id = '/id'"#;
     let shop = Shop::with(TABLES, || {
         sources(&config("", &format!("{ORDER}{statements}")))
     })

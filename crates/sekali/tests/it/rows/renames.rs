@@ -76,27 +76,6 @@ async fn after_an_effect_gets_an_order() {
 }
 
 #[tokio::test]
-async fn after_a_new_edition() {
-    let effect = "kind = 'sql', order = 'latest_wins', no_row = 'skip', statements = ['update plans set tier = :tier where id = :id'], parameters = { id = '/id', tier = '/tier' }";
-    for editions in [["", "edition = 2"], ["edition = 2", ""]] {
-        let [before, after] = editions.map(|edition| move || sources(&config(edition, effect)));
-        let shop = Shop::with(TABLES, before).await;
-        shop.rig
-            .script("insert into plans values ('p', 'none')")
-            .await
-            .unwrap();
-        shop.plan(2, "new").await;
-        let shop = shop.reconfigure(after).await;
-        shop.plan(1, "old").await;
-        assert_eq!(
-            shop.rows("select tier from plans").await,
-            "new",
-            "{editions:?}"
-        );
-    }
-}
-
-#[tokio::test]
 async fn but_not_in_an_effect_that_they_did_not_have() {
     let before = PLAN.replacen("kind", "when = ['other'], kind", 1);
     let shop = Shop::open(TABLES, &before).await;

@@ -53,8 +53,8 @@ async fn a_guard_that_changes_no_row_does_not_wait() {
 }
 
 #[tokio::test]
-async fn the_number_of_changed_rows_is_recorded_in_every_edition() {
-    let effect = "kind = 'sql', statements = ['update orders set status = :id where id = :id'], parameters.id = '/id'";
+async fn the_number_of_changed_rows_is_recorded() {
+    let effect = "kind = 'sql', order = 'none', no_row = 'skip', statements = ['update orders set status = :id where id = :id'], parameters.id = '/id'";
     let shop = Shop::with(TABLES, || sources(&config("", effect))).await;
     shop.rig
         .script("insert into orders (id) values ('there')")
@@ -105,7 +105,7 @@ async fn a_statement_that_names_its_row_is_ordered_across_entities() {
 
 #[tokio::test]
 async fn reading_a_table_is_not_writing_it() {
-    let reads = "kind = 'sql', when = ['paid'], statements = ['update totals set amount = (select count(*) from orders)']";
+    let reads = "kind = 'sql', order = 'none', no_row = 'skip', when = ['paid'], statements = ['update totals set amount = (select count(*) from orders)']";
     let shop = Shop::with(TABLES, || sources(&config("", &format!("{ORDER}{reads}")))).await;
     shop.send(1, "order", "o", json!({ "address": "old" }))
         .await;

@@ -72,7 +72,7 @@ pub(crate) fn sources(text: &str) -> Vec<Source> {
     let file: File = toml::from_str(text).unwrap();
     let resolve = |_: &str| Ok(b"a-secret-of-this-test".to_vec());
     let build = |mut config: SourceDefinition| {
-        config.edition = config.edition.or(file.edition);
+        config.edition = config.edition.or(file.edition).or(Some(Edition::Second));
         Source::from_definition(config, &resolve).unwrap()
     };
     file.source.into_iter().map(build).collect()
