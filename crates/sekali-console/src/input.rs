@@ -202,6 +202,7 @@ impl EventQuery {
     fn common_filter(&self) -> Result<EventFilter, Problem> {
         Ok(EventFilter {
             source: self.source.clone(),
+            tenant: None,
             status: parsed("status", &self.status, |code| {
                 Status::from_code(code).ok_or(format!("unknown status {code}"))
             })?,

@@ -149,7 +149,6 @@ impl Conn<'_> {
     }
 
     /// Returns the query for the server's time, or `None` for SQLite and for a manual clock.
-    #[doc(hidden)]
     pub fn clock_query(&self) -> Option<&'static str> {
         match self {
             _ if self.manual_time().is_some() => None,
@@ -160,7 +159,6 @@ impl Conn<'_> {
     }
 
     /// Returns the time of the manual clock, if a test uses one.
-    #[doc(hidden)]
     pub fn manual_time(&self) -> Option<i64> {
         let clock = match self {
             Self::Sqlite { clock, .. } => clock,
@@ -170,14 +168,12 @@ impl Conn<'_> {
     }
 
     /// Returns the id of the oldest open write transaction. Only PostgreSQL reports it.
-    #[doc(hidden)]
     pub async fn oldest_transaction(&mut self) -> Result<Option<i64>, DbError> {
         self.fetch_transaction_id(postgres::OLDEST_TRANSACTION_ID)
             .await
     }
 
     /// Returns a transaction id higher than all earlier ones. Only PostgreSQL reports it.
-    #[doc(hidden)]
     pub async fn next_transaction(&mut self) -> Result<Option<i64>, DbError> {
         self.fetch_transaction_id(postgres::NEXT_TRANSACTION_ID)
             .await
@@ -262,7 +258,6 @@ impl Conn<'_> {
     }
 
     /// Runs a query and maps its rows, which are read by name.
-    #[doc(hidden)]
     pub async fn query<T: Send>(
         &mut self,
         sql: &str,
@@ -274,7 +269,6 @@ impl Conn<'_> {
     }
 
     /// Runs a query and maps its first row, which is read by name.
-    #[doc(hidden)]
     pub async fn query_one<T: Send>(
         &mut self,
         sql: &str,
@@ -286,7 +280,6 @@ impl Conn<'_> {
 
     /// Runs a query that has one column, and returns its value in each row.
     /// The column needs no name.
-    #[doc(hidden)]
     pub async fn query_column<T: FromColumn + Send>(
         &mut self,
         sql: &str,
@@ -297,7 +290,6 @@ impl Conn<'_> {
     }
 
     /// Runs a query that has one column, and returns its value in the first row.
-    #[doc(hidden)]
     pub async fn query_value<T: FromColumn + Send>(
         &mut self,
         sql: &str,
@@ -336,7 +328,6 @@ impl Conn<'_> {
     }
 
     /// Sets a savepoint and releases the previous one.
-    #[doc(hidden)]
     pub async fn savepoint(&mut self, is_first: bool) -> Result<(), DbError> {
         // MySQL replaces a savepoint of the same name.
         // A release would also drop all later savepoints.
@@ -349,7 +340,6 @@ impl Conn<'_> {
     }
 
     /// Rolls back to the last savepoint. Fails if the work before the savepoint is lost too.
-    #[doc(hidden)]
     pub async fn roll_back_to_savepoint(&mut self) -> Result<(), DbError> {
         self.script("rollback to savepoint sekali_part").await?;
         self.expect_open().await

@@ -55,7 +55,6 @@ impl Database {
     }
 
     /// Returns whether the address is one of Neon's, whose databases sleep while they get no query.
-    #[doc(hidden)]
     pub fn is_at_neon(&self) -> bool {
         let Self::Postgres(url) = self else {
             return false;
@@ -69,7 +68,6 @@ impl Database {
 
     /// Lists the URL's parameters with which libpq makes demands on a server.
     /// The driver skips them.
-    #[doc(hidden)]
     pub fn unenforced_demands(&self) -> Vec<&str> {
         let (Self::Postgres(url) | Self::MySql(url)) = self else {
             return Vec::new();

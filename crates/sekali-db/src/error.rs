@@ -89,25 +89,27 @@ pub enum Error {
 
 impl Error {
     /// Returns whether the database role lacks a privilege.
-    #[doc(hidden)]
     pub fn is_forbidden(&self) -> bool {
         matches!(self, Self::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
     }
 
     /// Creates the error for a stored order that cannot be decoded.
-    #[doc(hidden)]
     pub fn undecodable_order(problem: String) -> Self {
-        let cause = Box::new(database::UndecodableOrder(problem));
         Self::Store {
             step: "read the order of events",
-            source: DbError::Network(sqlx::Error::Decode(cause)),
+            source: DbError::UndecodableOrder(problem),
         }
     }
 
     /// Returns whether a stored order cannot be decoded.
-    #[doc(hidden)]
     pub fn is_undecodable_order(&self) -> bool {
-        matches!(self, Self::Store { source, .. } if source.is_undecodable_order())
+        matches!(
+            self,
+            Self::Store {
+                source: DbError::UndecodableOrder(_),
+                ..
+            }
+        )
     }
 
     /// Creates a configuration error.

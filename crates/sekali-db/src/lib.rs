@@ -108,7 +108,6 @@ pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row};
 pub use convert::{Cell, ColumnType, Likeness, is_same_document_without, shift_decimal};
 pub use database::Database;
 pub use direct::DirectConnection;
-#[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
 pub use locks::{ForeignLock, LockScope, ReadTableLocks, UsedTable};
@@ -124,7 +123,6 @@ pub use sql::{ChangeKind, ParameterKind, RowChoice, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
 pub use statement_batch::StatementBatch;
-#[doc(hidden)]
 pub use steps::StepListener;
 pub use store::Store;
 pub use store::sandbox::{Sandbox, TableName};

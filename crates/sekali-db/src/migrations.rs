@@ -33,7 +33,7 @@
 //! - If admission compares it, add it to `BY_ID` in the engine's `store/inbox/known.rs`.
 //! - If workers read it, add it to `ClaimedEvent`, and to its query in `store/leases.rs`.
 //! - If operators see it, add it to `EventRow` and its query in
-//!   `sekali-status/src/reports/history.rs`, and to the JSON of the facade's `EventRow`.
+//!   `sekali-status/src/reports/history.rs`.
 
 use std::sync::LazyLock;
 

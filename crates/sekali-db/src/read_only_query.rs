@@ -63,7 +63,6 @@ pub enum QueryFailure {
 impl Store {
     /// Runs a query on a connection that serves only such queries.
     /// It neither waits for a worker nor delays admission.
-    #[doc(hidden)]
     pub async fn query_read_only(
         &self,
         query: &ReadOnlyQuery,

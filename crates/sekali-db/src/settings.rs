@@ -10,9 +10,8 @@ use serde::Deserialize;
 use crate::database::Database;
 use crate::steps::StepListener;
 
-/// How a store is opened. Start from [`Self::serving`] or [`Self::beside`], then set fields.
+/// How a store is opened. Start from [`Self::serving`] or [`Self::beside`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct StoreSettings {
     /// The database.
     pub database: Database,
@@ -42,10 +41,8 @@ pub struct StoreSettings {
     /// By default, the role's search path decides.
     pub postgres_schema: Option<String>,
     /// What to do if Sekali's tables are in another PostgreSQL schema.
-    #[doc(hidden)]
     pub other_tables: OtherTables,
     /// Is told of each transaction. Only tests set this.
-    #[doc(hidden)]
     pub step_listener: Option<Arc<dyn StepListener>>,
 }
 

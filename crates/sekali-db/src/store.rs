@@ -49,8 +49,7 @@ enum Backend {
 impl Store {
     /// Opens the database. Depending on the settings, also migrates the schema and takes SQLite's
     /// serving lock.
-    pub async fn open(settings: impl Into<StoreSettings>) -> Result<Self> {
-        let options = settings.into();
+    pub async fn open(options: StoreSettings) -> Result<Self> {
         if options.pooler == Pooler::Transaction
             && !matches!(options.database, Database::Postgres(_))
         {
@@ -82,13 +81,11 @@ impl Store {
     }
 
     /// Returns the clock that the store was opened with.
-    #[doc(hidden)]
     pub fn clock(&self) -> &Clock {
         &self.inner.options.clock
     }
 
     /// Returns how the bodies of new events are stored.
-    #[doc(hidden)]
     pub fn compression(&self) -> Compression {
         match &self.inner.backend {
             Backend::Sqlite(_) | Backend::Sandbox(_) => self.inner.options.compression,
@@ -115,7 +112,6 @@ impl Store {
     ///
     /// A long wait is one of about a second for a table, or any wait that ends in a timeout.
     /// Locks on Sekali's own tables do not count.
-    #[doc(hidden)]
     pub async fn write_unless_locked<T: Transaction>(
         &self,
         transaction: T,
@@ -130,7 +126,6 @@ impl Store {
     }
 
     /// Runs a write transaction with admission's priority.
-    #[doc(hidden)]
     pub async fn write_with_priority<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         let boxed = BoxedTransaction::new(transaction);
         self.run_boxed(boxed, Priority::Admission, CommitMode::Atomic)
@@ -139,7 +134,6 @@ impl Store {
     }
 
     /// Runs a write that commits by itself in one round trip, with admission's priority.
-    #[doc(hidden)]
     pub async fn write_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         let boxed = BoxedTransaction::new(transaction);
         self.run_boxed(boxed, Priority::Admission, CommitMode::Autocommit)
@@ -148,7 +142,6 @@ impl Store {
     }
 
     /// Runs a node's report. It does not wait for a worker's connection, and interrupts no effect.
-    #[doc(hidden)]
     pub async fn report<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         let boxed = BoxedTransaction::new(transaction);
         self.run_boxed(boxed, Priority::Report, CommitMode::Atomic)
@@ -157,7 +150,6 @@ impl Store {
     }
 
     /// Runs a report that is a single statement, in autocommit mode.
-    #[doc(hidden)]
     pub async fn report_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         let boxed = BoxedTransaction::new(transaction);
         self.run_boxed(boxed, Priority::Report, CommitMode::Autocommit)
@@ -203,32 +195,27 @@ impl Store {
     }
 
     /// Returns whether the database supports [native statements](crate::rows::NativeStatement).
-    #[doc(hidden)]
     pub fn has_native_statements(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))
     }
 
     /// Returns whether [`Conn::commit_at_once`](crate::Conn::commit_at_once) can work.
-    #[doc(hidden)]
     pub fn can_commit_at_once(&self) -> bool {
         matches!(&self.inner.backend, Backend::MySql(store) if !store.is_cluster)
     }
 
     /// Returns whether this node can notify other nodes.
     /// That also works behind a pooler, and reaches nodes that connect directly.
-    #[doc(hidden)]
     pub fn can_notify(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))
     }
 
     /// Returns whether notifications can reach this node.
-    #[doc(hidden)]
     pub fn can_listen(&self) -> bool {
         matches!(&self.inner.backend, Backend::Postgres(store) if !store.is_pooled())
     }
 
     /// Notifies the other nodes that events are due.
-    #[doc(hidden)]
     pub async fn notify_nodes(&self, sender: u64) -> Result<()> {
         match &self.inner.backend {
             Backend::Postgres(store) => store.notify_nodes(sender).await,
@@ -238,7 +225,6 @@ impl Store {
 
     /// Calls `on_event` for each notification.
     /// Returns immediately if the database has no notifications.
-    #[doc(hidden)]
     pub async fn listen(&self, on_event: impl FnMut(ListenerEvent) + Send) {
         if let Backend::Postgres(store) = &self.inner.backend {
             store.listen(on_event).await;
@@ -256,7 +242,6 @@ impl Store {
     }
 
     /// Returns the migration that opening the store has run, if any.
-    #[doc(hidden)]
     pub fn migration(&self) -> Option<Migration> {
         match &self.inner.backend {
             Backend::Sqlite(store) => store.migration,
@@ -286,7 +271,6 @@ impl Store {
     }
 
     /// Marks the store as used by an engine. Returns `true` only for the first call.
-    #[doc(hidden)]
     pub fn mark_used(&self) -> bool {
         !self.inner.is_used.swap(true, Ordering::Relaxed)
     }

@@ -368,7 +368,6 @@ impl TableWriter {
 impl Table {
     /// Returns whether a list's rows are unique only together with their parent's columns, which
     /// `with_parent` has in its key.
-    #[doc(hidden)]
     pub fn needs_parent_in_key(&self, plain: &TableWriter, with_parent: &TableWriter) -> bool {
         !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)
     }

@@ -34,7 +34,6 @@ pub trait Transaction: Send + Sync + 'static {
     /// On a MySQL server that is not in a cluster, such a transaction cannot end unnoticed. It
     /// therefore skips the savepoint that detects an early end, and takes fewer statements to begin
     /// and to commit.
-    #[doc(hidden)]
     fn runs_only_own_statements(&self) -> bool {
         false
     }
@@ -42,13 +41,6 @@ pub trait Transaction: Send + Sync + 'static {
     /// Returns the user's statement batches that the transaction runs, so that the session can
     /// install them first.
     fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
-        #[expect(deprecated, reason = "an older program may override it")]
-        self.routines()
-    }
-
-    /// The former name of [`Self::statement_batches`].
-    #[deprecated(note = "use `statement_batches`")]
-    fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         std::iter::empty()
     }
 

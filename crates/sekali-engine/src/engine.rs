@@ -124,7 +124,6 @@ impl Engine {
     }
 
     /// Starts an engine whose sources may have `fetch = true`, with the fetchers for those sources.
-    #[doc(hidden)]
     pub async fn start_fetching(
         store: Store,
         options: EngineOptions,

@@ -11,8 +11,8 @@
 //!
 //! # Layers
 //!
-//! A module uses only modules on lower lines. A test compares the imports with this list. `compat`,
-//! which holds released names, is exempt. The files of `apply` have no import cycle either.
+//! A module uses only modules on lower lines. A test compares the imports with this list.
+//! The files of `apply` have no import cycle either.
 //!
 //! ```text
 //! engine
@@ -24,7 +24,6 @@
 
 pub mod admit;
 pub mod apply;
-pub mod compat;
 pub mod deliver;
 pub mod engine;
 pub mod queue;

@@ -115,9 +115,9 @@ pub use redrive::{
     read_state,
 };
 pub use rejected::KeepRejected;
-pub use replays::{ChangeReplay, ListReplays, ReadReplayTenant, ReplayRow, StoredFilter};
+pub use replays::{ChangeReplay, ListReplays, ReplayRow};
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
-pub use scan::{EventFilter, FindSpan, NextEvents, NextOfTenant, WhereClause};
+pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
 pub use sekali_order::{EntityState, EventSummary, PastAttempt};
 pub(crate) use settle::{
     AttemptResults, EncodedAnswer, FailedAttempt, RecordFailures, StatusUpdate, settle,

@@ -267,7 +267,6 @@ impl Receiver {
     }
 
     /// Returns the tenants of the sources that have a `secrets_query`.
-    #[doc(hidden)]
     pub fn tenants(&self) -> &Tenants {
         &self.state.tenants
     }
@@ -278,7 +277,6 @@ impl Receiver {
     }
 
     /// Like [`Self::unknown`], but tells the observer if the request is a source's webhook.
-    #[doc(hidden)]
     pub async fn answer_unknown(&self, request: axum::extract::Request) -> Response {
         stray::answer(&self.state, request).await
     }

@@ -33,7 +33,6 @@ pub struct Answers {
 
 impl Answers {
     /// Takes the answers from the configuration, then from the preset.
-    #[doc(hidden)]
     pub fn of(config: &AnswerRules, preset: &AnswerRules) -> Self {
         let status = config.status.or(preset.status);
 
@@ -59,7 +58,6 @@ impl Answers {
     }
 
     /// Returns whether every status code is allowed for its outcome.
-    #[doc(hidden)]
     pub fn are_allowed(&self) -> bool {
         matches!(self.accepted, 200..=202 | 204)
             && (self.inconsistent == self.known || matches!(self.inconsistent, 200 | 409))
@@ -149,7 +147,6 @@ impl StoredAnswer {
     const EARLY: &[u8] = b"early ";
 
     /// Returns whether the status is a 2xx.
-    #[doc(hidden)]
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -220,7 +217,6 @@ impl StoredAnswer {
     }
 
     /// Encodes the answer for storage.
-    #[doc(hidden)]
     pub fn to_bytes(&self) -> Vec<u8> {
         let text = std::str::from_utf8(&self.body).ok();
         let stored = StoredAnswerHead {
@@ -236,19 +232,16 @@ impl StoredAnswer {
     ///
     /// An answer in the usual form says that the effects have run. So this form has a prefix that
     /// [`Self::from_bytes`] cannot read, and an older node asks the application again.
-    #[doc(hidden)]
     pub fn to_early_bytes(&self) -> Vec<u8> {
         [Self::EARLY, &self.to_bytes()].concat()
     }
 
     /// Decodes what [`Self::to_early_bytes`] wrote.
-    #[doc(hidden)]
     pub fn from_early_bytes(bytes: &[u8]) -> Option<Self> {
         Self::from_bytes(bytes.strip_prefix(Self::EARLY)?)
     }
 
     /// Decodes a stored answer.
-    #[doc(hidden)]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let stored: StoredAnswerHead = serde_json::from_slice(bytes).ok()?;
         let body = match (stored.text, stored.base64) {

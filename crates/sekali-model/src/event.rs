@@ -179,14 +179,15 @@ pub struct Sender {
     /// The source's HTTP answers.
     pub answers: Answers,
     /// Computes the fingerprints of its events.
-    #[doc(hidden)]
     pub fingerprinter: Fingerprinter,
     /// The rules of its preset that change ids or relax the replay guard.
-    #[doc(hidden)]
     pub id_rules: Vec<MapRule>,
     /// Whether events may also come from its provider's API.
-    #[doc(hidden)]
     pub has_api: bool,
+    /// Set if the source's event ids end in `:CODE`, and one event can have different codes, as in
+    /// its webhook and in the provider's API. It lists the exceptions: the event types for which
+    /// another code means another event.
+    pub coded_types: Option<Vec<String>>,
 }
 
 impl Sender {
@@ -196,9 +197,8 @@ impl Sender {
     /// Example: `tx:expire:202@suffix` has the code `202`, and its parts are `tx:expire` and
     /// `@suffix`. Ids with equal parts name the same event. Returns `None` if the source's ids have
     /// no codes, or if the code tells events of this type apart.
-    #[doc(hidden)]
     pub fn around_code<'i>(&self, event_type: &str, id: &'i str) -> Option<(&'i str, &'i str)> {
-        let coded_types = self.fingerprinter.coded_types.as_ref()?;
+        let coded_types = self.coded_types.as_ref()?;
         let (main, suffix) = id.split_at(id.find(['@', '#']).unwrap_or(id.len()));
         let (stem, _) = main.rsplit_once(':')?;
 
@@ -354,7 +354,6 @@ pub struct ClaimedEvent {
     pub stored_answer: Option<StoredAnswer>,
     /// The application's final refusal, if it was stored while the event's effects were still to
     /// run.
-    #[doc(hidden)]
     pub early_refusal: Option<StoredAnswer>,
     /// Whether an answer is stored that cannot be decoded.
     pub has_damaged_answer: bool,
@@ -414,7 +413,6 @@ impl ClaimedEvent {
 
     /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and
     /// not erased it.
-    #[doc(hidden)]
     pub fn accepted(delivery: &Delivery, receipt: &Receipt) -> Option<Self> {
         let seq = receipt.seq?;
         let is_erased = receipt.reason == Some(Reason::ErasedByOperator);
@@ -471,7 +469,6 @@ pub struct Receipt {
 
 impl Receipt {
     /// Creates a receipt without a lease or a stored answer.
-    #[doc(hidden)]
     pub fn new(outcome: Outcome, reason: Option<Reason>, seq: Option<i64>) -> Self {
         Self {
             outcome,

@@ -9,7 +9,6 @@ macro_rules! column_codes {
     ($name:ident { $usual:ident, $($variant:ident = $code:literal),+ }) => {
         impl $name {
             /// Returns the value of its column, which is null for the usual value.
-            #[doc(hidden)]
             pub fn column(self) -> Option<&'static str> {
                 match self {
                     Self::$usual => None,
@@ -18,7 +17,6 @@ macro_rules! column_codes {
             }
 
             /// Parses the value of its column.
-            #[doc(hidden)]
             pub fn from_column(code: &str) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)+

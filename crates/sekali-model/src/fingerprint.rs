@@ -77,13 +77,6 @@ pub struct Fingerprinter {
     rule: FingerprintRule,
     volatile: Vec<Pointer>,
     revision: [u8; 4],
-    /// Set if the source's event ids end in `:CODE`, and one event can have different codes, as in
-    /// its webhook and in the provider's API. It lists the exceptions: the event types for which
-    /// another code means another event.
-    ///
-    /// This belongs to `Sender`, but that type is released and cannot get another field.
-    #[doc(hidden)]
-    pub coded_types: Option<Vec<String>>,
 }
 
 impl Fingerprinter {
@@ -98,7 +91,6 @@ impl Fingerprinter {
             rule,
             volatile,
             revision,
-            coded_types: None,
         }
     }
 

@@ -18,7 +18,7 @@ pub struct KeptHeaders {
 }
 
 impl KeptHeaders {
-    #[doc(hidden)]
+    /// Creates the list of the headers that are stored.
     pub fn new(mut names: Vec<HeaderName>) -> Self {
         names.sort_by(|a, b| a.as_str().cmp(b.as_str()));
         names.dedup();
@@ -32,13 +32,11 @@ impl KeptHeaders {
     }
 
     /// Returns whether a header is stored.
-    #[doc(hidden)]
     pub fn has(&self, name: &HeaderName) -> bool {
         self.names.iter().any(|(known, _)| known == name)
     }
 
     /// Encodes the allowed headers of a delivery as a JSON object.
-    #[doc(hidden)]
     pub fn write(&self, headers: &HeaderMap) -> String {
         let mut text = Vec::with_capacity(512);
         text.push(b'{');
@@ -67,7 +65,6 @@ impl KeptHeaders {
 
     /// Decodes stored headers like [`decode`], with fewer allocations: the names of the kept
     /// headers are shared, not copied.
-    #[doc(hidden)]
     pub fn decode(&self, text: &str) -> Option<HeaderMap> {
         let bytes = Bytes::copy_from_slice(text.as_bytes());
         let Ok(Json::Object(kept)) = Json::parse(&bytes) else {

@@ -109,7 +109,6 @@ pub trait Observer: Send + Sync {
     /// The argument is `source` or `method`.
     fn unknown(&self, _what: &'static str) {}
     /// A request to an unknown path had the valid signature of a source.
-    #[doc(hidden)]
     fn strayed(&self, _source: &str, _path: &str) {}
     /// A worker claimed an event that had been due for this many seconds.
     fn claimed(&self, _source: &str, _waited_seconds: f64) {}
@@ -118,7 +117,6 @@ pub trait Observer: Send + Sync {
     /// An attempt to deliver a message ended.
     fn handed_on(&self, _handed_on: DeliveryAttempt<'_>) {}
     /// A request to an application's handlers ended.
-    #[doc(hidden)]
     fn handled(&self, _handled: HandlerResults<'_>) {}
     /// An admission transaction committed this many deliveries.
     fn admitted_batch(&self, _len: usize) {}

@@ -25,13 +25,11 @@ pub struct Position {
 
 impl Position {
     /// Returns whether the event is an imported object, which no sender has sent.
-    #[doc(hidden)]
     pub fn is_import(&self) -> bool {
         self.event_id.starts_with(IMPORT_PREFIX)
     }
 
     /// Returns whether the event has a version or a time to be ordered by.
-    #[doc(hidden)]
     pub fn is_placed(&self) -> bool {
         self.version.is_some() || self.occurred_at.is_some()
     }
@@ -41,7 +39,6 @@ impl Position {
     ///
     /// Example: an update has the time 10:00. Then a deletion arrives that has no time.
     /// The entity's position stays at 10:00, so a late update of 09:59 is still older.
-    #[doc(hidden)]
     pub fn behind(&self, last: &Self) -> Self {
         Self {
             version: last.version,

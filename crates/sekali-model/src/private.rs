@@ -49,7 +49,6 @@ fn steps_of(paths: &[Pointer]) -> Vec<Steps<'_>> {
 ///
 /// For the path `/data/object/email`, those are `/data/previous_attributes/email` and
 /// `/data/object/old_email`, among others.
-#[doc(hidden)]
 pub fn at_each_and_former<'j>(
     json: &mut Json<'j>,
     paths: &[Pointer],
@@ -104,7 +103,6 @@ fn visit_former_values<'j>(
 }
 
 /// Returns whether providers use a member of this name for the values before a change.
-#[doc(hidden)]
 pub fn holds_former_values(name: &str) -> bool {
     matches!(name, "changes" | "updatedFrom" | "before" | "old" | "prev")
         || ["previous", "prev_", "old_"]
@@ -114,7 +112,6 @@ pub fn holds_former_values(name: &str) -> bool {
 
 /// Hides the values at private paths and their former values.
 /// If such a value is a distinctive string, its copies elsewhere are hidden too.
-#[doc(hidden)]
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
     const PLACEHOLDER: Json<'static> = Json::String(Text::Borrowed(HIDDEN));
     let paths = steps_of(paths);
@@ -164,7 +161,6 @@ fn walk<'j>(json: &mut Json<'j>, visit: &mut impl FnMut(Option<&str>, &mut Json<
 
 /// Returns a body without the secret that its sender put into a JSON member or a form field with
 /// one of these names.
-#[doc(hidden)]
 pub fn without_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
     if names.is_empty() {
         return Cow::Borrowed(body);
@@ -173,7 +169,6 @@ pub fn without_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
 }
 
 /// Like [`without_secrets`], but returns a body that has none of the fields unchanged.
-#[doc(hidden)]
 pub fn without_secrets_if_present<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
     let mut found = BTreeSet::new();
     let hidden = take_secrets(body, names, &mut found);
@@ -293,13 +288,11 @@ impl Private {
 
     /// Returns whether a value contains a private string. An effect may read such a value from a
     /// field that is not private, as when `/receipt/email` repeats `/data/email`.
-    #[doc(hidden)]
     pub fn is_repeated_in(&self, value: &str) -> bool {
         self.distinctive.iter().any(|text| value.contains(text))
     }
 
     /// Adds the secret that the sender put into the body. See [`without_secrets`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_secrets(mut self, body: &[u8], names: &[String]) -> Self {
         if !names.is_empty() {
@@ -310,7 +303,6 @@ impl Private {
     }
 
     /// Redacts and truncates an error message, so that it can be stored with the event.
-    #[doc(hidden)]
     pub fn to_stored(&self, message: &str) -> String {
         crate::error::storable(&self.left_out_of(message))
     }

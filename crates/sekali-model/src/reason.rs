@@ -46,7 +46,6 @@ macro_rules! codes {
             }
 
             /// Returns what a user can do about it, in Markdown. It is empty if none is declared.
-            #[doc(hidden)]
             pub fn advice(self) -> &'static str {
                 match self { $(Self::$variant => concat!($($advice)?),)+ }
             }
@@ -251,13 +250,11 @@ impl Status {
 
     /// Returns whether the last attempt failed and another follows.
     /// That includes an event that is held until its effect matches its table again.
-    #[doc(hidden)]
     pub fn awaits_retry(self, reason: Option<Reason>) -> bool {
         self == Self::Failed || (self == Self::Received && reason == Some(Reason::EffectFailed))
     }
 
     /// Returns whether a worker has finished the event, even if it changed nothing.
-    #[doc(hidden)]
     pub fn is_applied(self) -> bool {
         !self.is_pending() && !matches!(self, Self::DeadLetter | Self::Discarded)
     }
@@ -935,7 +932,6 @@ codes! {
 
 impl Reason {
     /// Returns whether a request was refused because its signature is wrong or missing.
-    #[doc(hidden)]
     pub fn is_about_signature(self) -> bool {
         matches!(
             self,
@@ -948,7 +944,6 @@ impl Reason {
     }
 
     /// Returns whether the effect was interrupted before it could succeed or fail.
-    #[doc(hidden)]
     pub fn is_interruption(self) -> bool {
         matches!(self, Self::EffectTimeout | Self::Preempted)
     }
@@ -957,7 +952,6 @@ impl Reason {
     ///
     /// Leaving a reason out of this list only slows down searches for it.
     /// They still find every event.
-    #[doc(hidden)]
     pub fn is_only_for_unfinished(self) -> bool {
         matches!(
             self,

@@ -68,7 +68,6 @@ impl Warning {
     }
 
     /// Prefixes the message with the id of a source.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_source(self, id: &str) -> Self {
         Self {
@@ -87,13 +86,11 @@ impl fmt::Display for Warning {
 impl WarningCode {
     /// Returns whether `check.accept` has to name the effect.
     /// Accepting the code alone would also hide the next effect's warning.
-    #[doc(hidden)]
     pub fn is_accepted_by_effect(self) -> bool {
         self == Self::UncheckedTenant
     }
 
     /// Returns whether `check --strict` fails on this warning.
-    #[doc(hidden)]
     pub fn is_strict(self, edition: Edition) -> bool {
         match self.spec().strict {
             Strictness::Always => true,

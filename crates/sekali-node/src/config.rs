@@ -403,7 +403,7 @@ impl Config {
     pub fn sources(&self) -> anyhow::Result<Sources> {
         let resolve = |reference: &str| self.resolver.secret(reference);
         let sources = self.source.iter().map(|source| {
-            let source = Source::from_definition(self.with_variables(source)?, &resolve)?
+            let source = Source::new(self.with_variables(source)?, &resolve)?
                 .hiding(self.private().to_vec());
             Ok(if self.server.max_body.is_some() {
                 source
@@ -462,7 +462,7 @@ impl Config {
         }
         let resolve = |reference: &str| self.resolver.secret(reference);
         self.with_variables(&source)
-            .and_then(|source| Source::from_definition(source, &resolve))
+            .and_then(|source| Source::new(source, &resolve))
             .map_err(|error| self.placed(error).into())
     }
 

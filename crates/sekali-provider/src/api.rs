@@ -147,9 +147,9 @@ impl ProviderApi {
         Ok(api)
     }
 
-    pub(crate) fn new<E>(
+    pub(crate) fn new(
         source: &Source,
-        config: &SourceDefinition<E>,
+        config: &SourceDefinition,
         access: ApiAccess,
         read_secret: ReadSecret,
     ) -> Result<Self> {
@@ -283,8 +283,8 @@ fn is_loopback(uri: &Uri) -> bool {
 }
 
 /// Adds `api.settings` to the source's own settings.
-fn template_values<E>(
-    config: &SourceDefinition<E>,
+fn template_values(
+    config: &SourceDefinition,
     settings: &ApiSettings,
     mut values: Settings,
 ) -> Result<Settings> {
@@ -310,8 +310,8 @@ fn template_values<E>(
 }
 
 /// Fails if a template needs a setting that has no value.
-pub(crate) fn require_settings<'t, E>(
-    config: &SourceDefinition<E>,
+pub(crate) fn require_settings<'t>(
+    config: &SourceDefinition,
     templates: impl Iterator<Item = &'t str>,
     values: &Settings,
 ) -> Result<()> {

@@ -25,7 +25,6 @@
 //! change any item. Programs depend on `sekali`.
 
 pub mod api;
-mod compat;
 pub mod endpoint;
 pub mod fetch;
 pub mod import;

@@ -173,7 +173,6 @@ impl Reconciler {
     }
 
     /// Returns the least number of requests that a run takes: one for each tenant.
-    #[doc(hidden)]
     pub async fn least_requests(&self, store: &Store) -> Result<u64> {
         Ok(tenants(&self.provider, &self.settings.tenants, store)
             .await?

@@ -155,7 +155,6 @@ impl Rebuild {
 
     /// Like [`Self::new`], but writes only what `scope` says.
     /// Only [`RebuildScope::Rows`] can write into another table.
-    #[doc(hidden)]
     pub async fn of(
         store: &Store,
         sources: &Sources,
@@ -280,7 +279,6 @@ impl Rebuild {
 
     /// Changes nothing, and notes in the [report](Self::report) what a pass would do to the table
     /// that it writes.
-    #[doc(hidden)]
     #[must_use]
     pub fn dry_run(mut self) -> Self {
         self.job.mode = RebuildMode::DryRun;
@@ -290,7 +288,6 @@ impl Rebuild {
 
     /// Continues with what another rebuild of the same table has read, so that its events are not
     /// read again.
-    #[doc(hidden)]
     #[must_use]
     pub fn after(self, other: &Self) -> Self {
         self.progress().index = other.progress().index.clone();
@@ -308,14 +305,12 @@ impl Rebuild {
     }
 
     /// Returns what the last pass has found.
-    #[doc(hidden)]
     pub fn report(&self) -> RebuildReport {
         self.progress().report.clone()
     }
 
     /// Finds the rows that belong to the parent of a list, although neither the stored list nor any
     /// event's list contains them.
-    #[doc(hidden)]
     pub async fn unknown_rows(&self) -> Result<Vec<UnknownRows>> {
         let index = self.progress().index.clone();
         unknown_rows::find_all(&self.job, index).await
@@ -323,7 +318,6 @@ impl Rebuild {
 
     /// Returns how many of the events so far have statements, transitions or handlers that write
     /// the table.
-    #[doc(hidden)]
     pub fn opaque_events(&self) -> u64 {
         self.progress().index.opaque_events
     }
@@ -332,7 +326,6 @@ impl Rebuild {
     ///
     /// Such a statement may have changed any row, so the rebuild writes no older event's value to
     /// those columns.
-    #[doc(hidden)]
     pub fn effects_of_unknown_rows(&self) -> Vec<String> {
         if self.job.scope == RebuildScope::Order {
             return Vec::new();
@@ -374,7 +367,6 @@ impl Rebuild {
     }
 
     /// Like [`Self::pass`], but leaves the refused rows to the report.
-    #[doc(hidden)]
     pub async fn write_all(
         &self,
         since_ms: Option<i64>,

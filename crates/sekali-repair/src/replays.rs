@@ -2,7 +2,7 @@
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::{EventFilter, FindSpan, StoredFilter};
+use sekali_engine::store::{EventFilter, FindSpan};
 
 /// Starts a replay.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ impl Transaction for StartReplay {
     const STEP: &'static str = "start a replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.start(conn, i64::MAX, None).await
+        self.start(conn, i64::MAX).await
     }
 }
 
@@ -46,21 +46,7 @@ impl Transaction for StartReplayBelow {
     const STEP: &'static str = StartReplay::STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.0.start(conn, self.1, None).await
-    }
-}
-
-/// Starts a replay of one tenant's events, if it has a tenant.
-#[derive(Clone, Debug)]
-pub struct StartReplayOfTenant(pub StartReplay, pub Option<String>);
-
-impl Transaction for StartReplayOfTenant {
-    /// The replay's id.
-    type Output = String;
-    const STEP: &'static str = StartReplay::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.0.start(conn, i64::MAX, self.1.clone()).await
+        self.0.start(conn, self.1).await
     }
 }
 
@@ -71,20 +57,14 @@ impl StartReplay {
         StartReplayBelow(self, end_seq)
     }
 
-    async fn start(
-        &self,
-        conn: &mut Conn<'_>,
-        end_seq: i64,
-        tenant: Option<String>,
-    ) -> Result<String> {
+    async fn start(&self, conn: &mut Conn<'_>, end_seq: i64) -> Result<String> {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let filter = self.filter.clone();
         let (begin, end) = FindSpan { filter }.run(conn).await?;
 
         let id = format!("{:08x}", fastrand::u32(..));
-        let filter = self.filter.clone();
-        let filter = StoredFilter { filter, tenant }.to_column();
+        let filter = serde_json::json!(self.filter).to_string();
         let values = [
             Value::Text(&id),
             Value::Text(&self.started_by),

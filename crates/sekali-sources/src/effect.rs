@@ -50,7 +50,6 @@ pub use definition::EffectDefinition;
 pub use footprint::{ColumnValue, GivenColumn};
 pub use imports::{ImportWriteMask, ObjectForm};
 pub use key::{ColumnLookup, ColumnLookups, RowKey, column_signature};
-pub(crate) use kind::EffectKindName;
 use kind::KindFacts;
 pub use kind::list::{ListEffect, ListRows, ParentRow, PlannedList};
 pub(crate) use kind::message::MessageEffect;
@@ -190,7 +189,6 @@ impl Effect {
     }
 
     /// Returns whether the effect applies to any event type that matches the pattern.
-    #[doc(hidden)]
     pub fn may_match(&self, types: &str) -> bool {
         self.when.is_empty()
             || self
@@ -225,7 +223,6 @@ impl Effect {
     }
 
     /// Returns whether the effect sends a message to an application's handlers.
-    #[doc(hidden)]
     pub fn is_for_app(&self) -> bool {
         self.message().is_some_and(|message| message.is_for_app)
     }
@@ -275,7 +272,6 @@ impl Effect {
     }
 
     /// Returns whether the effect sends a message to handlers that follow states.
-    #[doc(hidden)]
     pub fn follows_states(&self) -> bool {
         self.message()
             .is_some_and(|message| !message.followed.is_empty())
@@ -295,45 +291,38 @@ impl Effect {
 
     /// Returns whether the effect writes rows in the order of events.
     /// Running such an effect again is harmless.
-    #[doc(hidden)]
     pub fn is_ordered_row(&self) -> bool {
         self.any_row().is_some() && self.order == EffectOrder::LatestWins
     }
 
     /// Returns whether the effect has `order = "latest_wins"`.
-    #[doc(hidden)]
     pub fn is_ordered(&self) -> bool {
         self.order == EffectOrder::LatestWins
     }
 
     /// Returns the effect's `states`, if it has any.
-    #[doc(hidden)]
     pub fn states(&self) -> Option<&StateRule> {
         self.row()?.states.as_ref()
     }
 
     /// Returns whether the effect needs events to have a version or a time.
     /// An effect with `states` can order them without either.
-    #[doc(hidden)]
     pub fn needs_position(&self) -> bool {
         self.is_ordered() && self.states().is_none()
     }
 
     /// Returns whether the effect needs events to have an entity.
-    #[doc(hidden)]
     pub fn needs_entity(&self) -> bool {
         self.is_ordered() || self.keeps_state() || self.reads(EventField::EntityId)
     }
 
     /// Returns whether one of the effect's values is this field of the event.
-    #[doc(hidden)]
     pub fn reads(&self, field: EventField) -> bool {
         self.paths()
             .contains(&&ValuePath::Field(FieldRef::Event(field)))
     }
 
     /// Returns whether the effect reads the body as JSON.
-    #[doc(hidden)]
     pub fn reads_json(&self) -> bool {
         let is_json = |place: &ValueSource| {
             matches!(
@@ -363,13 +352,11 @@ impl Effect {
     }
 
     /// Returns the jq text of the effect's condition.
-    #[doc(hidden)]
     pub fn condition(&self) -> Option<&str> {
         self.condition.as_ref().map(Filter::text)
     }
 
     /// Returns the part of the effect that depends on its kind.
-    #[doc(hidden)]
     pub fn action(&self) -> &EffectAction {
         &self.act
     }
@@ -379,25 +366,21 @@ impl Effect {
     }
 
     /// Returns whether the effect may run SQL or Rust code that a user wrote.
-    #[doc(hidden)]
     pub fn runs_user_code(&self) -> bool {
         self.facts().runs_user_code
     }
 
     /// Returns whether running the effect twice is harmless.
-    #[doc(hidden)]
     pub fn is_safe_to_repeat(&self) -> bool {
         self.facts().is_safe_to_repeat
     }
 
     /// Returns whether the effect may change a row of `other` without naming it by the same key.
-    #[doc(hidden)]
     pub fn may_reach_unnamed(&self, other: &RowKey) -> bool {
         self.act.description().may_reach_unnamed(other)
     }
 
     /// Returns the row that the effect upserts, updates or deletes. Returns `None` for a list.
-    #[doc(hidden)]
     pub fn row(&self) -> Option<&RowEffect> {
         if self.list().is_some() {
             return None;
@@ -406,13 +389,11 @@ impl Effect {
     }
 
     /// Like [`Self::row`], but for a list, returns the upsert of each element.
-    #[doc(hidden)]
     pub fn any_row(&self) -> Option<&Arc<RowEffect>> {
         self.act.row()
     }
 
     /// Returns the list of an upsert with `each`.
-    #[doc(hidden)]
     pub fn list(&self) -> Option<&Arc<ListEffect>> {
         if let EffectAction::List(list) = &self.act {
             Some(list)
@@ -422,7 +403,6 @@ impl Effect {
     }
 
     /// Returns the statements of an `sql` effect.
-    #[doc(hidden)]
     pub fn statements(&self) -> Option<&Statements> {
         if let EffectAction::Statements(statements) = &self.act {
             Some(statements)
@@ -432,7 +412,6 @@ impl Effect {
     }
 
     /// Returns the settings of a `transition` effect.
-    #[doc(hidden)]
     pub fn transition(&self) -> Option<&Transition> {
         if let EffectAction::Transition(transition) = &self.act {
             Some(transition)
@@ -451,19 +430,16 @@ impl Effect {
 
     /// Returns whether the effect runs Rust code, which gets the raw payload and may write any
     /// table.
-    #[doc(hidden)]
     pub fn is_handler(&self) -> bool {
         matches!(self.act, EffectAction::Handler(_))
     }
 
     /// Returns the key by which the effect identifies rows.
-    #[doc(hidden)]
     pub fn key(&self) -> Option<&RowKey> {
         self.act.description().row_key()
     }
 
     /// Lists the user-written SQL that the effect may run.
-    #[doc(hidden)]
     pub fn all_statements(&self) -> impl Iterator<Item = &Statements> {
         let steps = self
             .transition()
@@ -472,7 +448,7 @@ impl Effect {
         self.statements().into_iter().chain(steps)
     }
 
-    #[doc(hidden)]
+    /// Lists the effect's statements that a session can install ahead of time.
     pub fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
         self.all_statements()
             .map(|statements| &statements.statement_batch)
@@ -496,7 +472,6 @@ impl Effect {
     }
 
     /// Returns the patterns of `when`. If there are none, the effect applies to all event types.
-    #[doc(hidden)]
     pub fn type_patterns(&self) -> &[String] {
         &self.when
     }
@@ -511,7 +486,6 @@ impl Effect {
     }
 
     /// Evaluates the effect's condition. Returns true if it has none.
-    #[doc(hidden)]
     pub fn matches_condition(&self, view: &View<'_>) -> Result<bool, Failure> {
         let Some(condition) = &self.condition else {
             return Ok(true);
@@ -530,7 +504,6 @@ impl Effect {
     }
 
     /// Returns whether planning the effect usually runs a jq filter in a helper process.
-    #[doc(hidden)]
     pub fn needs_filter_helper(&self) -> bool {
         self.condition.as_ref().is_some_and(Filter::needs_helper)
             || self.list().is_some_and(|list| list.incomplete_if.is_some())
@@ -545,7 +518,6 @@ impl Effect {
 
     /// Returns the keys, columns, parameters and states that are read from the body, each with its
     /// configured paths.
-    #[doc(hidden)]
     pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
         self.configured_values()
             .into_iter()
@@ -555,7 +527,6 @@ impl Effect {
     }
 
     /// Reads the effect's values from an event.
-    #[doc(hidden)]
     pub fn plan(
         &self,
         event: &ClaimedEvent,

@@ -37,22 +37,7 @@ const STORED_HEADERS: [&str; 3] = ["content-type", "content-language", "location
 /// Client errors that are not about the event itself, so a retry may succeed.
 const NOT_FINAL: [u16; 9] = [401, 403, 404, 407, 408, 409, 423, 425, 429];
 
-/// The settings of an HTTP destination. A forward has these and more: [`ForwardSettings`].
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ForwardConfig {
-    /// The application's URL.
-    pub url: String,
-    /// The Standard Webhooks signing secret: `env:NAME` or `file:PATH`.
-    pub secret: String,
-    /// How long the application may take (10s).
-    pub timeout: Option<Span>,
-    /// Whether the URL's host name may resolve to a private address.
-    #[serde(default)]
-    pub allow_private: bool,
-}
-
-/// The settings of a forward.
+/// The settings of a forward. An HTTP destination uses some of them.
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(with = "WrittenForward"))]
@@ -139,30 +124,28 @@ impl From<WrittenForward> for ForwardSettings {
 }
 
 impl ForwardSettings {
-    /// Fills in the defaults of edition 2.
-    #[doc(hidden)]
-    pub fn apply_second_edition(&mut self) {
-        self.final_statuses.get_or_insert_default();
-        self.header_encoding.get_or_insert(HeaderEncoding::Percent);
-        if !self.has_written_key {
-            self.idempotency_key = IdempotencyKey::Scoped;
-        }
-    }
-}
-
-impl From<ForwardConfig> for ForwardSettings {
-    fn from(config: ForwardConfig) -> Self {
+    /// Returns the settings of plain requests to a URL.
+    pub fn to_url(url: String, timeout: Option<Span>, allow_private: bool) -> Self {
         Self {
-            url: config.url,
-            secret: config.secret,
-            timeout: config.timeout,
-            allow_private: config.allow_private,
+            url,
+            secret: String::new(),
+            timeout,
+            allow_private,
             final_statuses: None,
             idempotency_key: IdempotencyKey::default(),
             header_encoding: None,
             format: ForwardFormat::Plain,
             headers: BTreeMap::new(),
             has_written_key: false,
+        }
+    }
+
+    /// Fills in the defaults of edition 2.
+    pub fn apply_second_edition(&mut self) {
+        self.final_statuses.get_or_insert_default();
+        self.header_encoding.get_or_insert(HeaderEncoding::Percent);
+        if !self.has_written_key {
+            self.idempotency_key = IdempotencyKey::Scoped;
         }
     }
 }
@@ -199,10 +182,10 @@ pub struct Forward {
     pub timeout: Duration,
     /// Whether the URL's host name may resolve to a private address.
     pub allow_private: bool,
-    #[doc(hidden)]
+    /// The refusals that are not retried.
     pub final_answers: FinalAnswers,
     pub(crate) header_encoding: HeaderEncoding,
-    #[doc(hidden)]
+    /// The further headers of every request.
     pub headers: FixedHeaders,
     protocol: Protocol,
 }
@@ -291,13 +274,11 @@ impl Forward {
     }
 
     /// Returns whether the forward calls an application's handlers.
-    #[doc(hidden)]
     pub fn is_for_app(&self) -> bool {
         self.app().is_some()
     }
 
     /// Returns the application, if the forward calls its handlers.
-    #[doc(hidden)]
     pub fn app(&self) -> Option<&AppProtocol> {
         match &self.protocol {
             Protocol::App(app) => Some(app),
@@ -306,7 +287,6 @@ impl Forward {
     }
 
     /// Builds the request for an event from its raw body, stored headers and metadata.
-    #[doc(hidden)]
     pub fn call(
         &self,
         event: &ClaimedEvent,

@@ -226,7 +226,7 @@ pub async fn run(
 }
 
 impl Event<()> {
-    #[doc(hidden)]
+    /// Creates the event that a handler gets, before its payload is parsed.
     pub fn of(event: &ClaimedEvent, is_stale: bool, headers: HeaderMap, body: Bytes) -> Self {
         let position = &event.position;
         Self {

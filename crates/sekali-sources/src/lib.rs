@@ -8,7 +8,7 @@
 //! | step | from | to | by |
 //! | --- | --- | --- | --- |
 //! | read | the config file | [`SourceDefinition`] | serde |
-//! | validate | that definition | [`Source`], [`Sources`] | [`Source::from_definition`] |
+//! | validate | that definition | [`Source`], [`Sources`] | [`Source::new`] |
 //! | check | the sources | warnings, and checks of the schema | `Sources::risks`, `Source::checks` |
 //! | identify | a delivery | [`MappedFields`] | the source's [`Mapping`] |
 //! | plan | a stored event | an [`EffectPlan`] for each [`Effect`] | `Effect::plan` |
@@ -30,7 +30,7 @@
 //!     columns = { status = "/status" }
 //! "#)?;
 //! let read_secret = |_: &str| Ok(b"fake-0f3a9c51d7e24b68a1c5e97d3b20".to_vec());
-//! let source = Source::from_definition(definition, &read_secret)?;
+//! let source = Source::new(definition, &read_secret)?;
 //!
 //! let effects: Vec<_> = source.effects_for("order.paid").map(|effect| effect.name()).collect();
 //! assert_eq!(effects, ["upsert orders"]);
@@ -56,7 +56,6 @@ pub mod objects;
 pub mod outbox;
 
 // The types and names of earlier releases.
-pub mod compat;
 
 // What the config file says.
 pub use effect::{

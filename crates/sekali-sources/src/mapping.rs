@@ -32,9 +32,9 @@ pub use values::{FieldReader, IdGenerator, traceparent};
 /// How a source's payload is read.
 #[derive(Clone, Debug)]
 pub struct Mapping {
-    #[doc(hidden)]
+    /// Where the event id is.
     pub event_id: EventIds,
-    #[doc(hidden)]
+    /// Other places that must have the same id, if they have a value.
     pub event_id_same_as: Vec<ValueSource>,
     /// The value sources of the tenant.
     pub scope: Vec<ValueSource>,
@@ -67,14 +67,13 @@ pub struct Mapping {
     /// How the body is decoded before values are read from it.
     pub decode: Decode,
     /// Where the body has a signed token, if the claims of that token are the event's document.
-    #[doc(hidden)]
     pub signed_payload: Option<SignedPayload>,
-    #[doc(hidden)]
+    /// The paths of the events in a delivery that carries several.
     pub batch: Vec<Pattern>,
-    #[doc(hidden)]
+    /// The conditions under which a delivery may be a batch.
     pub batch_when: Vec<Condition>,
     pub(crate) rank: Vec<String>,
-    #[doc(hidden)]
+    /// How far in the future an event's time may be.
     pub max_future_ms: i64,
     /// The preset's rules that apply to this source.
     pub rules: ActiveRules,
@@ -93,7 +92,6 @@ impl Mapping {
 
     /// Lists every value source that may hold an event's version, and every one that may hold its
     /// time.
-    #[doc(hidden)]
     pub fn position_places(&self) -> (ValueSources, ValueSources) {
         let places = |configured: &[ValueSource], key: fn(&MapRule) -> &Option<ValueSources>| {
             let of_rules = self
@@ -141,13 +139,11 @@ impl Mapping {
     }
 
     /// Returns the paths of the events in a delivery that carries several.
-    #[doc(hidden)]
     pub fn batch(&self) -> &[Pattern] {
         &self.batch
     }
 
     /// Returns the value sources of the sequence, if it is a value that rises with each event.
-    #[doc(hidden)]
     pub fn rising(&self) -> &[ValueSource] {
         match &self.sequence {
             Some(Sequence::Rises(places)) => &places.0,
@@ -161,7 +157,6 @@ impl Mapping {
     }
 
     /// Returns whether a delivery may carry several events.
-    #[doc(hidden)]
     pub fn has_batches(&self) -> bool {
         !self.batch.is_empty()
     }
@@ -198,7 +193,6 @@ impl Mapping {
     }
 
     /// Finds the document in a body.
-    #[doc(hidden)]
     pub fn open<'a>(&self, request: &Request<'a>) -> Opening<'a> {
         let opening = self.decode.open(request);
         match &self.signed_payload {
@@ -219,7 +213,6 @@ impl Mapping {
 
     /// Like [`Self::look`], but uses `parsed` if it is the same document, so that the body is not
     /// parsed again.
-    #[doc(hidden)]
     pub fn look_parsed<T>(
         &self,
         headers: &HeaderMap,
@@ -240,7 +233,6 @@ impl Mapping {
 
     /// Returns whether events report the values that they replace.
     /// That shows the order of events with the same time.
-    #[doc(hidden)]
     pub fn links_events(&self) -> bool {
         matches!(self.sequence, Some(Sequence::Follows(_)))
     }
@@ -254,7 +246,6 @@ impl Mapping {
 
     /// Returns whether an event's sort key can depend on earlier events of its entity, and not only
     /// on the latest one.
-    #[doc(hidden)]
     pub fn orders_by_history(&self) -> bool {
         self.links_events() || self.rules.have_untimed()
     }
@@ -295,7 +286,6 @@ impl Mapping {
     }
 
     /// Reads the value that increases with each event, if the sender has one.
-    #[doc(hidden)]
     pub fn sequence_value(&self, headers: &HeaderMap, body: &Bytes) -> Option<SequenceValue> {
         self.look(headers, body, |lookup| self.sequence_in(&lookup))
     }
@@ -325,7 +315,6 @@ impl Mapping {
 
     /// Decodes the nested document of `map.inner`, if there is one, and calls `read` with a reader
     /// for the event.
-    #[doc(hidden)]
     pub fn with_inner<'v, T>(
         &self,
         view: View<'v>,
@@ -359,7 +348,7 @@ impl Mapping {
         payloads
     }
 
-    #[doc(hidden)]
+    /// Returns whether events have an entity.
     pub fn has_entity(&self) -> bool {
         !self.entity_id.is_empty()
     }
@@ -367,7 +356,6 @@ impl Mapping {
     /// Returns the position of an event type in `rank`, from 1, or 0 if no pattern matches it.
     ///
     /// The most specific pattern wins: `a.deleted` over `*.deleted` over `*`.
-    #[doc(hidden)]
     pub fn rank_of(&self, event_type: &str) -> i64 {
         // If types have actions, the entry `issues` also matches `issues.opened`.
         let name = event_type
@@ -390,14 +378,13 @@ impl Mapping {
 }
 
 impl Mapping {
-    #[doc(hidden)]
+    /// Returns whether any mapped value comes from the body.
     pub fn reads_the_body(&self) -> bool {
         self.identifying()
             .any(|source| matches!(source, ValueSource::Body(_)))
     }
 
     /// Returns whether events may come as a form or as XML.
-    #[doc(hidden)]
     pub fn reads_forms(&self) -> bool {
         self.identifying()
             .chain(self.id_places())
@@ -416,7 +403,6 @@ impl Mapping {
     }
 
     /// Returns whether the sender may send a body that is not JSON with these headers.
-    #[doc(hidden)]
     pub fn may_be_opaque(&self, headers: &HeaderMap) -> bool {
         let media_type = headers
             .get(http::header::CONTENT_TYPE)

@@ -77,7 +77,6 @@ impl Destination {
     }
 
     /// Returns the body of a source's event as this destination gets it.
-    #[doc(hidden)]
     pub fn edited(&self, body: Bytes, source: &str, sources: &Sources) -> Bytes {
         match &self.edit {
             Some(edit) => edit(sources.hide_secret(source, &body).into_owned().into()),
@@ -191,7 +190,6 @@ pub trait Publisher: Send + Sync {
 
     /// Returns this publisher if it calls an application's handlers, which need more than a
     /// [`Message`].
-    #[doc(hidden)]
     fn as_handlers(&self) -> Option<&Handlers> {
         None
     }

@@ -41,7 +41,6 @@ mod config;
 mod environment;
 mod fetch;
 mod ignored;
-mod map_keys;
 mod mapping;
 mod payment;
 mod private_paths;
@@ -55,7 +54,6 @@ mod verification;
 pub use addresses::{Addresses, Network};
 pub use api::{ApiSettings, ImportSettings, ReconcileSettings, UnfinishedSettings};
 pub use body_secrets::hide_body_secret;
-use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use environment::EnvironmentSetting;
 pub use fetch::{
@@ -108,10 +106,8 @@ pub struct Source {
     /// The tie-breaker for events that the sender's data does not order.
     pub tie: Tie,
     /// The tie-breakers that the user has configured, as opposed to those of the preset.
-    #[doc(hidden)]
     pub own_order: ConfiguredTieBreakers,
     /// The provider's environment, live or test, whose events the source runs.
-    #[doc(hidden)]
     pub environment: Option<EnvironmentSetting>,
     first_ignored: environment::FirstIgnored,
     /// The ordering rules. Tests remove one to show that it is needed.
@@ -142,44 +138,33 @@ pub struct Source {
     /// The body fields whose values are redacted.
     pub private: Vec<Pointer>,
     /// The names of the body fields in which the sender puts the secret.
-    #[doc(hidden)]
     pub body_secrets: Vec<String>,
     /// Whether the id of a message is derived from its event.
-    #[doc(hidden)]
     pub derives_message_ids: bool,
     /// The preset that the source was created from.
     pub preset: Option<&'static Preset>,
     /// How objects are read from the provider's API.
-    #[doc(hidden)]
     pub objects: ObjectApi,
     /// Whether `import.handlers` applies.
     /// Messages to applications are then held until the first import is complete.
-    #[doc(hidden)]
     pub imports_to_handlers: bool,
     /// Whether the source has `fetch = true`.
     fetches: bool,
     /// Whether there is a description of the provider's event log.
     knows_log: bool,
     /// The application that gets the event and answers it.
-    #[doc(hidden)]
     pub forward: Option<Forward>,
     /// The form of the key with which new events are forwarded.
-    #[doc(hidden)]
     pub key_form: IdempotencyKeyForm,
     /// Where the source's events come in.
-    #[doc(hidden)]
     pub entrance: Entrance,
     /// The duration of a synchronous request's lease. `None` for an asynchronous source.
-    #[doc(hidden)]
     pub sync_lease: Option<Duration>,
     /// How long an event waits for a row that it needs.
-    #[doc(hidden)]
     pub wait_for_row: Duration,
     /// The values that effects read from parts of the request that are not otherwise stored.
-    #[doc(hidden)]
     pub context: ContextPaths,
     /// The answers that the preset gives to special requests.
-    #[doc(hidden)]
     pub answer_forms: &'static [AnswerForm],
     ordered_tables: OnceLock<Vec<OrderedTable>>,
     null_words: &'static [String],
@@ -196,25 +181,23 @@ pub struct Source {
 }
 
 impl Source {
-    /// Validates a definition and creates the source.
-    /// Unlike [`Source::new`], it takes every key of the config file.
+    /// Validates a definition and creates the source. `resolve` reads its secrets.
+    pub fn new(config: SourceDefinition, resolve: Resolve<'_>) -> Result<Self> {
+        Self::build(config, Some(resolve))
+    }
+
+    /// The same as [`Source::new`].
     pub fn from_definition(config: SourceDefinition, resolve: Resolve<'_>) -> Result<Self> {
-        Self::with_effects(config, Effect::from_definition, Some(resolve))
+        Self::new(config, resolve)
     }
 
     /// Creates a source that reads no secret, and so refuses every signature.
     /// Tests give it events that count as verified.
-    #[doc(hidden)]
     pub fn without_secrets(config: SourceDefinition) -> Result<Self> {
-        Self::with_effects(config, Effect::from_definition, None)
+        Self::build(config, None)
     }
 
-    /// Creates a source whose effects are validated by `build`.
-    pub(crate) fn with_effects<E>(
-        mut config: SourceDefinition<E>,
-        build: BuildEffect<E>,
-        resolve: Option<Resolve<'_>>,
-    ) -> Result<Self> {
+    fn build(mut config: SourceDefinition, resolve: Option<Resolve<'_>>) -> Result<Self> {
         config.apply_edition();
         config.check_names()?;
 
@@ -242,7 +225,7 @@ impl Source {
         };
         config.check_handshakes(!schemes.is_empty())?;
 
-        let effects = config.effects(build, &rules)?;
+        let effects = config.effects(&rules)?;
         config.check_order(&effects, &rules)?;
         config.check_fetching(&objects, &effects)?;
         let has_transitions = effects.iter().any(|effect| effect.machine().is_some());
@@ -346,7 +329,7 @@ impl Source {
         let none = |name: &str| Err(format!("{name} is not needed"));
         Ok(Self {
             entrance: Entrance::Route,
-            ..Self::from_definition(config, &none)?
+            ..Self::new(config, &none)?
         })
     }
 
@@ -357,14 +340,12 @@ impl Source {
     }
 
     /// Returns the values of a body that no error may quote.
-    #[doc(hidden)]
     pub fn private_values(&self, body: &[u8]) -> Private {
         Private::of(body, &self.private).with_secrets(body, &self.body_secrets)
     }
 
     /// Returns the paths whose values a viewer must not see in a row: the private ones, and those
     /// that hold the sender's secret.
-    #[doc(hidden)]
     pub fn hidden_paths(&self) -> Vec<Pointer> {
         let secrets = self
             .body_secrets
@@ -375,7 +356,6 @@ impl Source {
 
     /// Tells the source which destinations have `kind = "app"`.
     /// Messages to them carry the order of their events.
-    #[doc(hidden)]
     pub fn with_apps(mut self, is_app: impl Fn(&str) -> bool) -> Result<Self> {
         for (index, effect) in self.effects.iter_mut().enumerate() {
             if effect.destination().is_some_and(&is_app) {
@@ -397,7 +377,6 @@ impl Source {
 
     /// Returns whether the source's events go to an application's handlers, as messages or through
     /// its forward.
-    #[doc(hidden)]
     pub fn feeds_app(&self) -> bool {
         self.forward.as_ref().is_some_and(Forward::is_for_app)
             || self.effects.iter().any(Effect::is_for_app)
@@ -408,7 +387,6 @@ impl Source {
     ///
     /// Revision 4 is left out. `check --strict` fails if this is true, and it must still pass for
     /// edition 2, which selects revision 3.
-    #[doc(hidden)]
     pub fn has_newer_entities(&self) -> bool {
         let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
         let rules = &self.mapping.rules;
@@ -471,13 +449,11 @@ impl Source {
     }
 
     /// Returns whether a forward or a handler needs the raw payload.
-    #[doc(hidden)]
     pub fn needs_raw_payload(&self) -> bool {
         self.forward.is_some() || self.effects.iter().any(Effect::is_handler)
     }
 
     /// Returns whether the user's code writes the answers to the source's deliveries.
-    #[doc(hidden)]
     pub fn is_answered_by_user(&self) -> bool {
         self.forward.iter().any(|forward| forward.app().is_none())
             || self.effects.iter().any(Effect::is_handler)
@@ -513,7 +489,6 @@ impl Source {
     }
 
     /// Returns whether only the sender can sign its requests, whichever secrets the source has.
-    #[doc(hidden)]
     pub fn is_asymmetric(&self) -> bool {
         !self.schemes.is_empty() && self.schemes.iter().all(Scheme::is_asymmetric)
     }
@@ -556,7 +531,6 @@ impl Source {
 
     /// Returns whether a type of [`Self::repeating_types`] repeats only in the tenant that its body
     /// names.
-    #[doc(hidden)]
     pub fn repeats_only_in_tenant(&self, event_type: &str) -> bool {
         self.sender.id_rules.iter().any(|rule| {
             rule.repeats_in_tenant.is_some() && rule.types.iter().any(|known| known == event_type)
@@ -579,7 +553,6 @@ impl Source {
     }
 
     /// Lists the effects that an imported object can run.
-    #[doc(hidden)]
     pub fn importing_effects(&self) -> impl Iterator<Item = &Effect> + Clone {
         self.effects
             .iter()
@@ -587,7 +560,6 @@ impl Source {
     }
 
     /// Lists the tables of the source's mirror.
-    #[doc(hidden)]
     pub fn mirror_tables(&self) -> impl Iterator<Item = &str> {
         let writes_mirror = |effect: &&Effect| {
             let mut objects = self.objects.objects.iter();
@@ -599,7 +571,6 @@ impl Source {
     }
 
     /// Lists the effects that an imported object does not run.
-    #[doc(hidden)]
     pub fn left_out_effects(&self) -> impl Iterator<Item = &Effect> + Clone {
         self.effects
             .iter()
@@ -635,7 +606,6 @@ impl Source {
     }
 
     /// Like [`Self::checks`], but returns each check with its effect.
-    #[doc(hidden)]
     pub fn checks_by_effect(&self) -> impl Iterator<Item = (&Effect, Check)> {
         let payloads = self.preset.map(Preset::payloads);
         self.effects
@@ -651,7 +621,6 @@ impl Source {
     }
 
     /// Returns what the preset knows about the source's events.
-    #[doc(hidden)]
     pub fn payloads(&self) -> Payloads {
         let mut payloads = self.mapping.payloads(self.preset);
         if !payloads.types.is_empty() {
@@ -662,7 +631,6 @@ impl Source {
 
     /// Returns what each effect finds in an event.
     /// The entry is `None` if the effect does not handle the event's type.
-    #[doc(hidden)]
     pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<EffectValues>> {
         let body = event.body.clone().unwrap_or_default();
         let headers = sekali_model::headers::read(&event.headers);
@@ -732,28 +700,26 @@ impl Source {
     }
 
     /// Returns the tables that the source's effects write in the order of events.
-    #[doc(hidden)]
     pub fn ordered_tables(&self) -> &[OrderedTable] {
         // Computed on first use, since a program may add effects after `new`.
         self.ordered_tables
             .get_or_init(|| ordered_tables(&self.effects))
     }
 
-    #[doc(hidden)]
+    /// Returns the table with this name, if effects write it in the order of events.
     pub fn ordered_table(&self, name: &str) -> Option<&OrderedTable> {
         self.ordered_tables()
             .iter()
             .find(|table| table.name == name)
     }
 
-    #[doc(hidden)]
+    /// Lists the names of those tables.
     pub fn ordered_table_names(&self) -> impl Iterator<Item = &str> {
         self.ordered_tables().iter().map(|table| &*table.name)
     }
 
     /// Lists the source's upserts, updates and deletes of single rows in a table, each with its
     /// index among the effects.
-    #[doc(hidden)]
     pub fn rows_in<'s>(&'s self, table: &'s str) -> impl Iterator<Item = (usize, &'s RowEffect)> {
         let rows = self
             .effects
@@ -764,7 +730,6 @@ impl Source {
     }
 
     /// Returns how the source orders its events, in the form that `sekali_order` takes.
-    #[doc(hidden)]
     pub fn order_rules(&self) -> SourceRules<'_> {
         let has_untimed = self.mapping.rules.have_untimed();
         SourceRules {
@@ -788,7 +753,6 @@ impl Source {
     ///
     /// Some providers send a word in place of null.
     /// In a column that cannot store text, the preset's `null_words` become null.
-    #[doc(hidden)]
     pub async fn convert<'c>(
         &self,
         conn: &mut Conn<'_>,
@@ -806,14 +770,12 @@ impl Source {
     }
 
     /// Returns the UTC offset or the time zone to assume for times that have none.
-    #[doc(hidden)]
     pub fn time_offset(&self) -> Option<&str> {
         self.mapping.times.offset.as_deref()
     }
 
     /// Returns whether an event may wait for other events of its entity, or be compared with more
     /// than the latest one.
-    #[doc(hidden)]
     pub fn needs_entity_history(&self) -> bool {
         let compares_with_earlier =
             self.mapping.links_events() || (self.mapping.rules.have_untimed() && self.feeds_app());
@@ -830,7 +792,6 @@ impl Source {
     }
 
     /// Returns whether anything that an event runs may get a value that contains `text`.
-    #[doc(hidden)]
     pub fn may_read_text(&self, event_type: &str, lookup: &FieldReader<'_>, text: &str) -> bool {
         self.forward.is_some()
             || self

@@ -463,7 +463,7 @@ impl Storm {
             "settings": settings,
         });
         let definition: SourceDefinition = serde_json::from_value(definition)?;
-        let source = Source::from_definition(definition, &resolve_secret)
+        let source = Source::new(definition, &resolve_secret)
             .with_context(|| format!("could not use --preset {preset}"))?;
         let identity = SigningIdentity::of_source(&source);
         Ok((source, identity))

@@ -170,7 +170,6 @@ pub struct Call {
 
 impl Call {
     /// Creates a GET request without a query.
-    #[doc(hidden)]
     pub fn get(path: &str) -> Self {
         Self {
             path: path.to_owned(),

@@ -42,7 +42,6 @@ impl Pattern {
     /// Returns the rest of a path that starts at the top of a batch and leads into an element.
     ///
     /// Example: for the pattern `/events/*`, the path `/events/*/email` is `/email`.
-    #[doc(hidden)]
     pub fn within_element(&self, path: &Pointer) -> Option<Pointer> {
         let mut steps = path.as_str().split('/');
         for own in self.text.split('/') {

@@ -41,7 +41,6 @@ pub trait KeyDocuments: Sync {
 
     /// Returns whether a certificate's chain, validity period and names are checked.
     /// Only tests may return `false`.
-    #[doc(hidden)]
     fn checks_certificates(&self) -> bool {
         true
     }

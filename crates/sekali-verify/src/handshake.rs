@@ -192,20 +192,17 @@ impl Handshake {
     }
 
     /// Returns whether the reply is JSON, in place of any text.
-    #[doc(hidden)]
     pub fn replies_in_json(&self) -> bool {
         self.reply.json.is_some()
     }
 
     /// Returns whether the handshake has a URL that confirms a subscription.
-    #[doc(hidden)]
     pub fn has_confirmation(&self) -> bool {
         self.confirm.is_some()
     }
 
     /// Returns whether the handshake reads the setting of this name, even if it does not require
     /// it.
-    #[doc(hidden)]
     pub fn reads_setting(&self, name: &str) -> bool {
         let mut conditions = self.when.iter().chain(&self.require);
         let confirmation = self.confirm.iter().map(|(field, _)| field);

@@ -31,7 +31,6 @@
 // # Layers
 //
 // A module uses only modules on lower lines. A test compares the imports with this list.
-// `compat`, which holds released names, is exempt.
 //
 // ```text
 // diagnose
@@ -48,7 +47,6 @@
 
 pub mod api;
 mod batch;
-mod compat;
 mod context;
 mod diagnose;
 mod documents;
@@ -79,7 +77,6 @@ mod verify;
 mod view;
 
 pub use batch::{Element, MAX_ELEMENTS, Pattern, TooManyElements, elements};
-pub use compat::*;
 pub use diagnose::{Diagnosis, Finding, Suspect, diagnose};
 pub use documents::{KeyDocument, KeyDocuments, NoDocuments};
 pub use fetched_keys::{is_allowed, matches_label};
@@ -87,7 +84,6 @@ pub use handshake::{Handshake, Reply, all_hold};
 pub use json::{Ambiguous, Json, JsonError, Pointer, PointerError, Text};
 pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
-#[doc(hidden)]
 pub use preset::{AnswerForm, signs_values};
 pub use preset::{
     AnswerRules, Claim, Customers, EntityNaming, Environment, EnvironmentMark, FieldKind,
@@ -97,10 +93,8 @@ pub use preset::{
 };
 pub use problem::{SignatureProblem, TimestampProblem};
 pub use rejection::Rejection;
-#[doc(hidden)]
 pub use request::tail_segment;
 pub use request::{Request, payload};
-#[doc(hidden)]
 pub use scheme::IgnoredKey;
 pub use scheme::{
     Algorithm, Condition, Coverage, Encoding, Entries, HeaderList, JwtRules, KeyForm, KeyUrl,
@@ -110,7 +104,6 @@ pub use scheme::{
 pub use secret::{Secret, WeakSecret};
 pub use settings::Settings;
 pub use sign::{CannotSign, Outgoing};
-#[doc(hidden)]
 pub use signed_payload::SignedPayload;
 pub use span::Span;
 pub use times::{NumberUnit, WrittenTime, parse_any, parse_time};

@@ -9,7 +9,8 @@ use crate::view::{Decode, DocumentField, InnerPlace};
 
 /// Describes how to read a source's payload. Unset fields are taken from the preset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields, expecting = "a table of paths")]
 pub struct Map {
     /// Where the event id is, or `"none"`.
     pub event_id: Option<EventIds>,
@@ -23,6 +24,8 @@ pub struct Map {
     pub entity_type: Option<ValueSources>,
     /// Where the entity's id is.
     pub entity_id: Option<ValueSources>,
+    /// Where the id of the customer is.
+    pub customer_id: Option<ValueSources>,
     /// Where the version is.
     pub version: Option<ValueSources>,
     /// Where the time of the event is.
@@ -61,6 +64,7 @@ impl Map {
             event_type: self.event_type.or(other.event_type),
             entity_type: self.entity_type.or(other.entity_type),
             entity_id: self.entity_id.or(other.entity_id),
+            customer_id: self.customer_id.or(other.customer_id),
             version: self.version.or(other.version),
             occurred_at: self.occurred_at.or(other.occurred_at),
             sequence: self.sequence.or(other.sequence),

@@ -396,7 +396,6 @@ pub fn signs_places(schemes: &[Scheme], sources: &[ValueSource]) -> bool {
 /// knows the parts of a URL that are signed one by one.
 ///
 /// The replay guard keeps using the other function, because a source may demand that guard.
-#[doc(hidden)]
 pub fn signs_values(schemes: &[Scheme], decode: &Decode, sources: &[ValueSource]) -> bool {
     let signs_all =
         |scheme| signs_in_order(scheme, sources, |leaf| signs_leaf(scheme, decode, leaf));

@@ -88,7 +88,6 @@ impl<'a> Request<'a> {
 
 /// Returns a percent-decoded segment of the path after a source's own.
 /// An empty segment counts as missing.
-#[doc(hidden)]
 pub fn tail_segment(tail: &str, index: usize) -> Option<Cow<'_, str>> {
     let segment = tail.split('/').nth(index)?;
     percent_encoding::percent_decode_str(segment)

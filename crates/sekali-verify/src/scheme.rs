@@ -70,7 +70,6 @@ impl Scheme {
     }
 
     /// Returns whether a correctly signed request can be too old. A token may have its own expiry.
-    #[doc(hidden)]
     pub fn can_expire(&self) -> bool {
         self.signs_time() || matches!(self.method, SigningMethod::Token(_))
     }
@@ -129,7 +128,6 @@ impl Scheme {
     }
 
     /// Returns whether only a hash protects the body, and anyone could replace that hash too.
-    #[doc(hidden)]
     pub fn trusts_unsigned_hash(&self) -> bool {
         let is_unsigned = match self.body_hash() {
             Some(RequestField::Header(name)) => !self.signs_header(name),
@@ -169,7 +167,6 @@ impl Scheme {
     }
 
     /// Lists the keys of the scheme's declaration that have no effect.
-    #[doc(hidden)]
     pub fn ignored_keys(&self) -> &[IgnoredKey] {
         &self.ignored_keys
     }
@@ -177,7 +174,6 @@ impl Scheme {
     /// Returns whether a scheme with `each` also accepts requests that a source does not split,
     /// given its `batch` and `batch_when`. Such a request is one event, of which only parts are
     /// signed.
-    #[doc(hidden)]
     pub fn accepts_unsplit(&self, batch: &[Pattern], batch_when: &[Condition]) -> bool {
         let is_implied = |condition| self.when.contains(condition);
         let always_splits = !batch.is_empty() && batch_when.iter().all(is_implied);
@@ -185,7 +181,6 @@ impl Scheme {
     }
 
     /// Makes a scheme with `each` verify all elements that a source's `batch` reads as events.
-    #[doc(hidden)]
     pub fn verify_batch(&mut self, batch: &[Pattern], batch_when: &[Condition]) {
         if let SigningMethod::Each(_, elements) = &mut self.method
             && batch.iter().any(|pattern| *pattern != elements.pattern)
@@ -234,7 +229,6 @@ impl Scheme {
 
     /// Returns whether the request carries a signature or a signed token, and not the secret
     /// itself.
-    #[doc(hidden)]
     pub fn is_signature(&self) -> bool {
         self.algorithm != Algorithm::Equals
     }

@@ -40,7 +40,6 @@ impl Secret {
     }
 
     /// Creates a secret without validation, for providers' published examples.
-    #[doc(hidden)]
     pub fn of_any_length(text: &[u8]) -> Self {
         Self {
             text: text.into(),

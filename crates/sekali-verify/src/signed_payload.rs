@@ -66,7 +66,6 @@ impl SignedPayload {
 
 impl Scheme {
     /// Returns where the body has its token, if that token's claims are the event's document.
-    #[doc(hidden)]
     pub fn signed_payload(&self) -> Option<SignedPayload> {
         let (SigningMethod::Chain(rules), RequestField::Json(token)) =
             (&self.method, &self.signature.spot)
@@ -83,7 +82,6 @@ impl Scheme {
 impl Opening<'_> {
     /// Uses the claims of the body's token as the document.
     /// If the body has no token, as in a test scenario, it stays the document.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_claims(mut self, payload: &SignedPayload) -> Self {
         if let Ok(claims) = payload.decode(&self.document, || (), |_| Ok(())) {

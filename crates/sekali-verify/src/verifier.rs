@@ -146,13 +146,11 @@ impl Verifier {
     }
 
     /// Creates a verifier with the same schemes, settings and tolerance, and with these secrets.
-    #[doc(hidden)]
     pub fn with_secrets(&self, secrets: &[Secret]) -> Result<Self, CannotVerify> {
         Self::new(&self.schemes(), secrets, self.settings.clone(), self.window)
     }
 
     /// Returns whether [`Self::new`] would accept a secret for these schemes.
-    #[doc(hidden)]
     pub fn can_use(schemes: &[Scheme], secret: &Secret) -> bool {
         schemes
             .iter()
@@ -178,7 +176,6 @@ impl Verifier {
     }
 
     /// Returns whether one of the schemes passes a test. Unlike [`Self::schemes`], it copies none.
-    #[doc(hidden)]
     pub fn any_scheme(&self, test: impl Fn(&Scheme) -> bool) -> bool {
         self.keyed_schemes.iter().any(|keyed| test(&keyed.scheme))
     }

@@ -138,7 +138,6 @@ impl Verified {
     }
 
     /// Returns whether [`Self::signed_digest`] is the SHA-256 of the body.
-    #[doc(hidden)]
     pub fn signs_only_body(&self) -> bool {
         self.proof
             .as_ref()

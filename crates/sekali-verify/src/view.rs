@@ -124,7 +124,6 @@ impl Opening<'_> {
     }
 
     /// Lists the fields of the body, if it is a form.
-    #[doc(hidden)]
     pub fn form_fields(&self) -> impl Iterator<Item = (&str, &str)> {
         self.form.iter().map(|(name, value)| (&**name, &**value))
     }

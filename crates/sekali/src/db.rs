@@ -1,16 +1,4 @@
-//! Database access: connections, transactions, and everything that differs between the databases.
+//! The database: its settings, and the values and rows of a handler's statements.
 
-mod former;
-
-pub use former::{Column, DescribeTable, StoreOptions};
-pub use sekali_db::{
-    Check, CheckAll, Compression, Conn, Database, Interruption, Kind, ListTables, ParameterKind,
-    Pooler, QueryOutput, ReadTable, Row, Safeguard, Schema, Setup, Store, StoreSettings, Table,
-    TableColumn, Transaction, UniqueIndex, Value,
-};
-#[doc(hidden)]
-pub use sekali_db::{TextRow, query_foreign};
-
-/// The former name of [`QueryOutput`].
-#[deprecated(note = "use `QueryOutput`")]
-pub type Done<R> = QueryOutput<R>;
+pub use sekali_db::error::{DbError, DbErrorKind};
+pub use sekali_db::{Compression, Pooler, QueryOutput, Row, Safeguard, Setup, Value};

@@ -1,8 +1,3 @@
-//! Events and deliveries, before and after they are stored. No I/O.
+//! The answer that a handler stores with its event.
 
-pub use sekali_engine::compat::{Delivery, Entry, NewEvent};
-pub use sekali_model::event::{
-    AnswerText, Answered, Answers, EntityKey, Fingerprint, Hash, Provenance, Receipt, Rejected,
-    RequestLease, Sender, StoredAnswer,
-};
-pub use sekali_model::facts::EventOrigin;
+pub use sekali_model::event::StoredAnswer;

@@ -60,10 +60,10 @@
 //! - If your application already has a sqlx pool, open the store on the same database with
 //!   `StoreSettings::serving(Database::from(&pool))`. The config file's `store.schema` is
 //!   `StoreSettings::postgres_schema`.
-//! - To use any setting of the config file, create the source with `Source::from_definition`. Its
-//!   argument, a [`SourceDefinition`], accepts every key of a `[[source]]` table, and `edition`.
-//! - If your sources use jq filters, call `FilterSandbox::default().enable()` at the very start of
-//!   `main`. Without that call, a filter's time and memory are not limited.
+//! - [`SourceSettings`] accepts every key of a `[[source]]` table. If you upgrade a database that an
+//!   earlier version wrote, each source needs `"edition": 2` for the first start.
+//! - If your sources use jq filters, call `effect::FilterSandbox::default().enable()` at the very
+//!   start of `main`. Without that call, a filter's time and memory are not limited.
 //!
 //! # Handlers
 //!
@@ -106,69 +106,29 @@
 //!
 //! # Stability
 //!
-//! This crate and `sekali-verify` follow semantic versioning. Use `sekali-verify` alone if you only
-//! want to verify signatures. The inner crates that this one re-exports from, such as
-//! `sekali-engine`, may change in any release.
+//! What this page, its modules' pages and the example show follows semantic versioning, and so does
+//! the front page of `sekali-verify`. Use that crate alone if you only want to verify signatures.
+//!
+//! The types come from inner crates, such as `sekali-engine`. Those crates, and the fields and
+//! methods that no such page shows, may change in any release.
 
-// Every item is named, so that nothing becomes public by accident. Former names stay as aliases.
-// Traits and enums are re-exported instead, because an alias can neither be implemented nor have
-// its variants imported.
-
-pub mod admission;
-pub mod clock;
 pub mod db;
-pub mod effect;
-pub mod engine;
-pub mod error;
 pub mod event;
-pub mod forward;
 pub mod handler;
-#[doc(hidden)]
-pub mod headers;
-pub mod identify;
-pub mod limits;
-#[cfg(feature = "redis-lock")]
-pub mod lock;
-pub mod machine;
-pub mod observer;
-pub mod order;
-pub mod outbox;
-pub mod private;
-pub mod reason;
 #[cfg(feature = "axum")]
 pub mod receive;
-#[cfg(feature = "axum")]
-#[doc(hidden)]
-pub mod reconcile;
-pub mod retry;
-pub mod source;
-#[doc(hidden)]
-pub mod store;
 
-#[cfg(feature = "axum")]
-#[doc(no_inline)]
-pub use receive as receiver;
+pub use sekali_db::error::{Error, Result};
+pub use sekali_db::{Database, Store, StoreSettings};
+pub use sekali_engine::engine::{Engine, EngineOptions};
+pub use sekali_model::limits::Limits;
+pub use sekali_sources::outbox::Destination;
+pub use sekali_sources::{Source, SourceDefinition, Sources};
 
-pub use clock::Clock;
-pub use db::{Database, Schema, Store, StoreOptions, StoreSettings};
-pub use engine::{Engine, EngineOptions};
-pub use error::{Error, Result, chain};
-pub use limits::Limits;
-pub use observer::Observer;
-pub use outbox::Destination;
-pub use reason::{Outcome, Reason, Status};
-pub use sekali_engine::apply::Applier;
-pub use sekali_engine::compat::Held;
-pub use sekali_engine::deliver::{Pull, PullOptions as Ask, PulledMessage as Lent};
-pub use sekali_model::supervisor::Supervisor;
-pub use sekali_model::warning::{Warning, WarningCode};
-pub use sekali_repair::rebuild::{Rebuild, Rebuilt};
-pub use sekali_status::reports::ReplayPreview;
-#[doc(hidden)]
-pub use sekali_status::reports::{
-    ColumnChange, CurrentEntity, CurrentRow, CurrentValue, RowLookup, changes, current_entity,
-    null_columns,
-};
-#[doc(hidden)]
-pub use sekali_status::watch::fields::watch_fields;
-pub use source::{Source, SourceConfig, SourceDefinition, SourceSettings, Sources};
+/// The settings of one source: every key of a `[[source]]` table, and `edition`.
+pub type SourceSettings = SourceDefinition;
+
+/// The limits on jq filters.
+pub mod effect {
+    pub use sekali_sources::FilterSandbox;
+}

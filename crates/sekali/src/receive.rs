@@ -18,7 +18,6 @@
 //! ```
 
 pub use sekali_http::applications::Applications;
-pub use sekali_http::client::tls_connector;
 pub use sekali_http::receive::{
-    Idempotent, KeyOptions, MemoryBudget, MemoryShare, Once, PublicUrl, Receiver, ReceiverOptions,
+    Idempotent, KeyOptions, Once, PublicUrl, Receiver, ReceiverOptions,
 };

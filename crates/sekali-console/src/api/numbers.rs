@@ -3,8 +3,7 @@
 //! A twin has the same value in a safe form: `occurred_at_ms` has milliseconds, and `version_str`
 //! is a string.
 //!
-//! The store's rows are public structs that cannot get new fields, so twins are added to their
-//! JSON, by field name.
+//! Many rows have such fields, so twins are added to their JSON, by field name.
 
 use serde_json::{Value, json};
 

@@ -21,13 +21,11 @@ pub struct Table {
     /// Whether it is a view, whose constraints are those of other tables.
     pub is_view: bool,
     /// Its foreign keys.
-    #[doc(hidden)]
     pub foreign_keys: Vec<ForeignKey>,
 }
 
 impl Table {
     /// Returns whether a unique index that an upsert can rely on has exactly these columns.
-    #[doc(hidden)]
     pub fn is_unique(&self, columns: &[String]) -> bool {
         let has = |name: &String| {
             columns
@@ -40,7 +38,6 @@ impl Table {
     }
 
     /// Lists the columns that a counter fills if an insert leaves them out.
-    #[doc(hidden)]
     pub fn counted_columns(&self, database: &Database) -> impl Iterator<Item = &str> {
         let has_row_number = matches!(database, Database::Sqlite(_))
             && self
@@ -83,7 +80,6 @@ pub struct TableColumn {
     /// Its type with sizes and labels. A domain is replaced by its base type.
     pub(crate) declared: String,
     /// The family of its type.
-    #[doc(hidden)]
     pub column_type: ColumnType,
 }
 
@@ -104,7 +100,6 @@ impl TableColumn {
     }
 
     /// Returns whether a new row needs a value for the column in this database.
-    #[doc(hidden)]
     pub fn is_required_in(&self, database: &Database) -> bool {
         self.is_required(match database {
             Database::Sqlite(_) => Vendor::Sqlite,
@@ -115,7 +110,6 @@ impl TableColumn {
 
     /// Suggests a value source that could fill the column in a new row, as an application would.
     /// Returns `None` if there is no sensible value, as for a column that refers to another table.
-    #[doc(hidden)]
     pub fn starting_value(&self) -> Option<&'static str> {
         let is_id = self.name.to_ascii_lowercase().ends_with("_id") || self.name.ends_with("Id");
         Some(match &self.column_type {

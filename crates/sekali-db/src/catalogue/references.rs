@@ -20,7 +20,6 @@ pub struct ForeignKey {
 impl ForeignKey {
     /// Returns whether row-level security may hide a parent row from this role.
     /// The foreign key's own check sees all rows.
-    #[doc(hidden)]
     pub async fn may_hide_parents(&self, conn: &mut Conn<'_>) -> Result<bool, DbError> {
         let Conn::Postgres { .. } = conn else {
             return Ok(false);

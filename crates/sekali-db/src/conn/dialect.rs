@@ -6,7 +6,6 @@ use crate::error::{DbError, DbErrorKind};
 
 impl Conn<'_> {
     /// Returns the type name for a cast to an integer.
-    #[doc(hidden)]
     pub fn integer(&self) -> &'static str {
         match self {
             Self::MySql { .. } => "signed",
@@ -15,21 +14,18 @@ impl Conn<'_> {
     }
 
     /// Returns whether an insert reports which of its rows are new.
-    #[doc(hidden)]
     pub fn reports_new_rows(&self) -> bool {
         !matches!(self, Self::MySql { .. })
     }
 
     /// Returns whether the database uses a loose index scan to list the distinct values of an
     /// index.
-    #[doc(hidden)]
     pub fn has_loose_index_scan(&self) -> bool {
         matches!(self, Self::MySql { .. })
     }
 
     /// Returns whether statements run in this process.
     /// They then need no round trip, but block all other writes.
-    #[doc(hidden)]
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Sqlite { .. })
     }
@@ -39,7 +35,6 @@ impl Conn<'_> {
     ///
     /// Callers ask first because on PostgreSQL a refused statement aborts the transaction.
     /// On MySQL, this function tries a statement that matches no row.
-    #[doc(hidden)]
     pub async fn may(&mut self, privilege: &str, table: &str) -> Result<bool, DbError> {
         const ON_POSTGRES: &str = "select has_table_privilege(?, ?)";
         let probe = match (&*self, privilege) {
@@ -65,7 +60,6 @@ impl Conn<'_> {
 
     /// Runs an insert of zero rows, which fails if the role may not insert.
     /// `table` is one of Sekali's and has a column `source`.
-    #[doc(hidden)]
     pub async fn insert_nothing(&mut self, table: &str) -> Result<(), DbError> {
         // MariaDB requires a value for each column without a default, even if there are no rows.
         // PostgreSQL refuses a value for an identity column.
@@ -89,7 +83,6 @@ impl Conn<'_> {
     ///
     /// Only PostgreSQL is asked. On MySQL, an insert that skips existing rows already needs that
     /// privilege on all columns.
-    #[doc(hidden)]
     pub async fn may_update(&mut self, table: &str, column: &str) -> Result<bool, DbError> {
         const GRANTED: &str = "select 1 where has_column_privilege(?, ?, 'update')";
         if !matches!(self, Self::Postgres { .. }) {

@@ -15,7 +15,6 @@ impl Conn<'_> {
     ///
     /// The first `key_len` columns identify a row. MySQL does not report which rows are new, so
     /// there the last column must hold a marker that is unique to this insert.
-    #[doc(hidden)]
     pub async fn insert_new(
         &mut self,
         insert: &Insert,
@@ -47,7 +46,6 @@ impl Conn<'_> {
 
     /// Runs `changes` like [`Self::change_all`], and inserts one row in the same round trip.
     /// Also returns that row's id.
-    #[doc(hidden)]
     pub async fn insert_after(
         &mut self,
         changes: &[BulkWrite<'_>],
@@ -89,7 +87,6 @@ impl Conn<'_> {
     ///
     /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB.
     /// On a member of a cluster it runs nothing, and returns no ids.
-    #[doc(hidden)]
     pub async fn commit_at_once(
         &mut self,
         inserts: &[(&str, Vec<Value<'_>>)],
@@ -102,7 +99,6 @@ impl Conn<'_> {
 
     /// Runs one bulk write and returns the number of affected rows.
     /// MySQL also counts unchanged rows that matched.
-    #[doc(hidden)]
     pub async fn change(&mut self, change: BulkWrite<'_>) -> Result<u64, DbError> {
         Ok(self.change_all(&[change]).await?.into_iter().sum())
     }
@@ -110,7 +106,6 @@ impl Conn<'_> {
     /// Runs independent bulk writes and returns how many rows each one changed.
     ///
     /// On a networked database they share one round trip.
-    #[doc(hidden)]
     pub async fn change_all(&mut self, changes: &[BulkWrite<'_>]) -> Result<Vec<u64>, DbError> {
         let non_empty: Vec<_> = non_empty(changes).collect();
         let changed = match self {
@@ -131,7 +126,6 @@ impl Conn<'_> {
     }
 
     /// Runs a PostgreSQL-only statement. Callers must not use it on other databases.
-    #[doc(hidden)]
     pub async fn run_native<T: Send>(
         &mut self,
         native: &NativeStatement,
@@ -154,7 +148,6 @@ impl Conn<'_> {
     }
 
     /// Selects the matches of each input row. `map` also receives the index of the input row.
-    #[doc(hidden)]
     pub async fn select_all<T: Send>(
         &mut self,
         select: &Select,

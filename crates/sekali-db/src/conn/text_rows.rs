@@ -19,7 +19,6 @@ pub struct TextRows {
 impl Conn<'_> {
     /// Runs a query without parameters.
     /// The query is not prepared, because only then does a server send every type as text.
-    #[doc(hidden)]
     pub async fn text_rows(&mut self, sql: &str) -> Result<TextRows, DbError> {
         let query = AssertSqlSafe(sql.to_owned());
         match self {

@@ -37,13 +37,9 @@ pub enum DbError {
     OtherStore,
     /// A required row is missing.
     Gone,
+    /// A stored order of events cannot be decoded. The text says how to repair it.
+    UndecodableOrder(String),
 }
-
-/// The error for a stored order of events that cannot be decoded. [`DbError`] is released and
-/// cannot get another variant, so this is wrapped in the driver's decoding error.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct UndecodableOrder(pub(super) String);
 
 /// The class of a database error, which determines whether to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,9 +87,7 @@ impl fmt::Display for DbError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Sqlite(error) => error.fmt(f),
-            Self::Network(sqlx::Error::Decode(cause)) if self.is_undecodable_order() => {
-                write!(f, "{cause}")
-            }
+            Self::UndecodableOrder(problem) => f.write_str(problem),
             // The driver would append a line number of PostgreSQL's source code, which users
             // mistake for a line of their SQL.
             Self::Network(error) => match from_postgres(error) {
@@ -128,7 +122,6 @@ impl std::error::Error for DbError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::Sqlite(error) => error.source(),
-            Self::Network(_) if self.is_undecodable_order() => None,
             // A server's own error would only repeat the message.
             Self::Network(error) if error.as_database_error().is_none() => error.source(),
             _ => None,
@@ -137,10 +130,6 @@ impl std::error::Error for DbError {
 }
 
 impl DbError {
-    pub(super) fn is_undecodable_order(&self) -> bool {
-        matches!(self, Self::Network(sqlx::Error::Decode(cause)) if cause.is::<UndecodableOrder>())
-    }
-
     /// Returns the line of `sql` that caused the error, if the database names a position.
     /// `sql` is the text that was run.
     pub fn line_in(&self, sql: &str) -> Option<usize> {
@@ -161,7 +150,6 @@ impl DbError {
 
     /// Returns whether a foreign key refused the write: the parent is missing, or children still
     /// refer to the row.
-    #[doc(hidden)]
     pub fn violates_foreign_key(&self) -> bool {
         match self {
             // `on delete restrict` fails with a trigger's error code, so only the message
@@ -178,7 +166,6 @@ impl DbError {
     }
 
     /// Returns whether a unique index refused the write.
-    #[doc(hidden)]
     pub fn violates_unique(&self) -> bool {
         use rusqlite::ffi::{SQLITE_CONSTRAINT_PRIMARYKEY, SQLITE_CONSTRAINT_UNIQUE};
         match self {
@@ -194,7 +181,6 @@ impl DbError {
     }
 
     /// Returns whether a `not null` column got no value.
-    #[doc(hidden)]
     pub fn violates_not_null(&self) -> bool {
         match self {
             Self::Sqlite(rusqlite::Error::SqliteFailure(error, _)) => {
@@ -209,7 +195,6 @@ impl DbError {
 
     /// Returns whether a constraint that is checked at the commit can cause this error.
     /// SQLite defers only foreign keys.
-    #[doc(hidden)]
     pub fn may_be_deferred_constraint(&self) -> bool {
         match self {
             Self::Network(error) => from_postgres(error).is_some() && self.kind().refuses_row(),
@@ -219,7 +204,6 @@ impl DbError {
 
     /// Returns whether a column's type refused a value.
     /// A refusal by a constraint or a trigger does not count.
-    #[doc(hidden)]
     pub fn is_about_value(&self) -> bool {
         match self {
             Self::Rounded { .. } => true,
@@ -263,7 +247,9 @@ impl DbError {
             Self::TooSlow(_) => DbErrorKind::Interrupted,
             Self::Broken => DbErrorKind::Contended,
             Self::Committed => DbErrorKind::Constraint,
-            Self::NoColumn { .. } | Self::OtherStore | Self::Gone => DbErrorKind::Other,
+            Self::NoColumn { .. } | Self::OtherStore | Self::UndecodableOrder(_) | Self::Gone => {
+                DbErrorKind::Other
+            }
         }
     }
 }

@@ -36,7 +36,6 @@ pub enum ListenerEvent {
 impl Conn<'_> {
     /// Wakes all nodes when this transaction commits.
     /// An operator's command needs this, or idle nodes notice it late.
-    #[doc(hidden)]
     pub async fn wake_nodes(&mut self) -> Result<()> {
         if let Self::Postgres { .. } = self {
             self.script(&format!("notify {CHANNEL}"))

@@ -24,7 +24,6 @@ pub enum ParameterKind {
 
 impl ParameterKind {
     /// Returns the name for error messages.
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         match self {
             Self::Text => "text",

@@ -167,13 +167,11 @@ pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
 impl Database {
     /// Returns whether a process serves this SQLite file.
     /// Returns `None` if that is unknown, as it is for a server.
-    #[doc(hidden)]
     pub fn is_served(&self) -> Option<bool> {
         is_served(self.file()?)
     }
 
     /// Returns the free bytes on the disk of a SQLite file.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<std::io::Result<u64>> {
         self.file().map(free_bytes)
     }

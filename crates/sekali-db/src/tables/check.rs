@@ -44,14 +44,12 @@ pub struct Check {
 
 impl Check {
     /// Creates a check. `field` is the configuration key to name in errors.
-    #[doc(hidden)]
     pub fn new(field: String, checked: SchemaCheckTarget) -> Self {
         Self { field, checked }
     }
 
     /// Lists the tables whose column types the checked part uses.
     /// A user's statement uses them only on MySQL, which derives the types of parameters from them.
-    #[doc(hidden)]
     pub fn tables(&self, database: &Database) -> Vec<String> {
         match (&self.checked, database) {
             (SchemaCheckTarget::Sql(sql), Database::MySql(_)) => sql.likely_tables(),
@@ -65,7 +63,6 @@ impl Check {
 
     /// Lists the tables whose locks the checked part would wait for.
     /// Tables behind triggers or views are not found.
-    #[doc(hidden)]
     pub fn used_tables(&self) -> Vec<UsedTable> {
         let used = |name: &str, is_written| UsedTable {
             name: name.to_owned(),
@@ -93,7 +90,6 @@ impl Check {
 
     /// Describes what the checked part needs from the schema.
     /// Digests of this text are stored, so it must not change.
-    #[doc(hidden)]
     pub fn needs(&self) -> String {
         let columns = self.any_write().map(|write| {
             let (keys, others) = (&write.columns.keys, &write.columns.others);

@@ -23,7 +23,6 @@ pub struct UnitCheck {
 
 impl Check {
     /// Returns the check of its units, if it is about a write with an amount in minor units.
-    #[doc(hidden)]
     pub fn of_units(self) -> Option<UnitCheck> {
         let (writes, samples) = match self.checked {
             SchemaCheckTarget::Write(write, samples) => (vec![*write], samples),

@@ -137,7 +137,6 @@ impl Admission {
     }
 
     /// Stores a delivery, and returns its receipt once it is on disk.
-    #[doc(hidden)]
     pub async fn submit(&self, delivery: Delivery) -> Result<Receipt> {
         let mut receipts = self.submit_all(vec![delivery]).await?;
         receipts.pop().ok_or(Error::Closed)
@@ -148,7 +147,6 @@ impl Admission {
     ///
     /// If one event cannot be stored, all fail, and the sender repeats the whole request.
     /// If two events have the same id, the second is treated as if it had come in a later request.
-    #[doc(hidden)]
     pub async fn submit_all(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
         if deliveries.is_empty() {
             return Ok(Vec::new());

@@ -287,8 +287,7 @@ mod tests {
         });
         let no_variables = |name: &str| Err(format!("{name} is not needed"));
         let source =
-            Source::from_definition(serde_json::from_value(definition).unwrap(), &no_variables)
-                .unwrap();
+            Source::new(serde_json::from_value(definition).unwrap(), &no_variables).unwrap();
         let query = source.secrets_query().unwrap().clone();
         let rows = rows
             .iter()

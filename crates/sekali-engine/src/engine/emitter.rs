@@ -33,7 +33,6 @@ impl AlertEmitter {
     }
 
     /// Stores an event whose messages have been sent already, so that it runs no effect.
-    #[doc(hidden)]
     pub async fn record_sent(&self, body: &Bytes) -> Result<Receipt> {
         let event = NewEvent {
             initial_state: InitialState::Settled(Status::IgnoredUnmatched, Reason::NoEffect),
@@ -45,7 +44,6 @@ impl AlertEmitter {
 
     /// Returns the messages that an event's effects would send, without using the database.
     /// It may run jq filters, and so block.
-    #[doc(hidden)]
     pub fn plan_messages(&self, body: &Bytes) -> Result<UnstoredMessages> {
         unstored::plan(&self.source, &self.identify(body)?, self.clock.now_ms()).map_err(unusable)
     }

@@ -59,11 +59,10 @@ pub struct ReplayRow {
 
 impl ReplayRow {
     /// Reads a row that was selected with every column.
-    #[doc(hidden)]
     pub fn read(row: &NamedRow<'_>) -> Result<Self, DbError> {
         Ok(from_row!(row => Self {
             id, started_by, reason,
-            filter: StoredFilter::parse(&row.get::<String>("filter")?).filter,
+            filter: serde_json::from_str(&row.get::<String>("filter")?).unwrap_or_else(|_| unreadable_filter()),
             payload_filter, destination,
             force: row.get("forced")?,
             per_second,
@@ -123,61 +122,6 @@ impl Transaction for ListReplays {
         conn.query(&sql, &values, ReplayRow::read)
             .await
             .step(Self::STEP)
-    }
-}
-
-/// The column `filter` of a replay. Nodes up to 0.1.4 cannot read one with a tenant, and pause that
-/// replay.
-pub struct StoredFilter {
-    /// Selects the events.
-    pub filter: EventFilter,
-    /// Only events of this tenant.
-    pub tenant: Option<String>,
-}
-
-impl StoredFilter {
-    /// Returns it as JSON.
-    pub fn to_column(&self) -> String {
-        match &self.tenant {
-            // Serializing strings and numbers cannot fail.
-            None => serde_json::to_string(&self.filter).unwrap_or_default(),
-            Some(tenant) => {
-                let mut json = serde_json::json!(self.filter);
-                json["tenant"] = tenant.as_str().into();
-                json.to_string()
-            }
-        }
-    }
-
-    fn parse(column: &str) -> Self {
-        let read = || {
-            let mut members: serde_json::Map<_, _> = serde_json::from_str(column)?;
-            let tenant = serde_json::from_value(members.remove("tenant").unwrap_or_default())?;
-            let filter = serde_json::from_value(members.into())?;
-            serde_json::Result::Ok(Self { filter, tenant })
-        };
-        read().unwrap_or_else(|_| Self {
-            filter: unreadable_filter(),
-            tenant: None,
-        })
-    }
-}
-
-/// Reads the tenant to which the replay with this id is limited.
-pub struct ReadReplayTenant(pub String);
-
-impl Transaction for ReadReplayTenant {
-    type Output = Option<String>;
-    const STEP: &'static str = ListReplays::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<String>> {
-        const FILTER: &str = "select filter from webhook_replays where id = ?";
-        let column = conn
-            .query_value::<String>(FILTER, &[Value::Text(&self.0)])
-            .await;
-        Ok(column
-            .step(Self::STEP)?
-            .and_then(|json| StoredFilter::parse(&json).tenant))
     }
 }
 

@@ -83,26 +83,6 @@ impl Transaction for NextEvents {
     const STEP: &'static str = "find the next events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, i64)> {
-        self.find(conn, None).await
-    }
-}
-
-/// Like [`NextEvents`], but only for one tenant if it has one. [`EventFilter`] is released, so it
-/// cannot get a field for that.
-#[derive(Clone, Debug)]
-pub struct NextOfTenant(pub NextEvents, pub Option<String>);
-
-impl Transaction for NextOfTenant {
-    type Output = (Vec<i64>, i64);
-    const STEP: &'static str = NextEvents::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, i64)> {
-        self.0.find(conn, self.1.as_deref()).await
-    }
-}
-
-impl NextEvents {
-    async fn find(&self, conn: &mut Conn<'_>, tenant: Option<&str>) -> Result<(Vec<i64>, i64)> {
         let step = [self.from.into(), ROWS_PER_STEP.into()];
         let end = conn
             .query_value::<i64>(END_OF_STEP, &step)
@@ -116,10 +96,7 @@ impl NextEvents {
             .id_prefix
             .as_deref()
             .map(ids::prefix_upper_bound);
-        let mut condition = self.filter.condition(last_id.as_deref());
-        if let Some(tenant) = tenant {
-            condition.and("coalesce(scope, '') = ?", tenant.into());
-        }
+        let condition = self.filter.condition(last_id.as_deref());
         let sql = format!(
             "select seq from webhook_inbox where seq >= ? and seq < ?{} order by seq limit ?",
             condition.sql

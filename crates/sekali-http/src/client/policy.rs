@@ -33,7 +33,6 @@ impl FetchPolicy {
     }
 
     /// Also allows `http://`. An attacker on the network path can then forge the response.
-    #[doc(hidden)]
     pub fn allow_http(self) -> Self {
         Self {
             allow_http: true,

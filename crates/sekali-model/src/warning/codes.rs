@@ -32,11 +32,9 @@ macro_rules! warnings {
 
         impl WarningCode {
             /// Every code.
-            #[doc(hidden)]
             pub const ALL: &[Self] = &[$(Self::$code),*];
 
             /// Returns its declaration.
-            #[doc(hidden)]
             pub fn spec(self) -> &'static WarningSpec {
                 match self {
                     $(Self::$code => &WarningSpec {

@@ -120,6 +120,6 @@ impl Config {
         config.edition = Some(self.edition);
 
         let no_secret = |_: &str| Err("alerts have no secrets".to_owned());
-        Ok(Some(Source::from_definition(config, &no_secret)?.inside()))
+        Ok(Some(Source::new(config, &no_secret)?.inside()))
     }
 }

@@ -34,7 +34,6 @@ impl Progress {
     }
 
     /// Returns whether it explains why nothing happens.
-    #[doc(hidden)]
     pub fn is_wait(self) -> bool {
         matches!(
             self,
@@ -134,7 +133,6 @@ impl MissingEvent {
     ///
     /// One from before the source's start was another receiver's job.
     /// So is one that this source neither gets nor needs.
-    #[doc(hidden)]
     pub fn is_open(&self) -> bool {
         let is_foreign = self.is_new_type && !self.is_used;
         self.recovery.is_none() && self.obstacle != Some(Obstacle::Older) && !is_foreign

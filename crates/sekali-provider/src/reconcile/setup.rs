@@ -13,10 +13,9 @@ use crate::api::{ApiAccess, ProviderApi, first_unset, require_settings, template
 
 impl Reconciler {
     /// Validates the settings. `keys_kept_ms` is the retention of the source's keys.
-    #[doc(hidden)]
-    pub fn from_definition<E>(
+    pub fn from_definition(
         source: Arc<Source>,
-        config: &SourceDefinition<E>,
+        config: &SourceDefinition,
         keys_kept_ms: Option<i64>,
         read_secret: ReadSecret,
     ) -> Result<Self> {

@@ -61,10 +61,7 @@ fn assert_no_upward_imports(name: &str) {
         let place = file.strip_prefix(&folder).unwrap();
         let module = place.iter().next().unwrap().to_str().unwrap();
         let module = module.trim_end_matches(".rs");
-        if module == "lib"
-            || module == "compat"
-            || place.ends_with("tests.rs")
-            || file.extension() != Some("rs".as_ref())
+        if module == "lib" || place.ends_with("tests.rs") || file.extension() != Some("rs".as_ref())
         {
             continue;
         }

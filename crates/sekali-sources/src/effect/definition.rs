@@ -45,18 +45,6 @@ macro_rules! effect_definition {
         }
 
         impl EffectDefinition {
-            /// Creates a definition that sets nothing but `kind`.
-            pub(crate) fn empty(kind: EffectKindName) -> Self {
-                Self {
-                    kind,
-                    name: None,
-                    when: Vec::new(),
-                    condition: None,
-                    order: None,
-                    timeout: None,
-                    $($key: Default::default(),)*
-                }
-            }
 
             /// Returns the first key that no kind has taken.
             /// An empty list or table, or `false`, counts as absent.
@@ -99,25 +87,21 @@ effect_definition! {
 
 impl EffectDefinition {
     /// Returns the value of `table`.
-    #[doc(hidden)]
     pub fn table(&self) -> Option<&str> {
         self.table.as_deref()
     }
 
     /// Returns the value of `to`.
-    #[doc(hidden)]
     pub fn destination(&self) -> Option<&str> {
         self.to.as_deref()
     }
 
     /// Returns the columns that the effect maps, besides the key.
-    #[doc(hidden)]
     pub fn columns(&self) -> &BTreeMap<String, ColumnDefinition> {
         &self.columns
     }
 
     /// Lists the tables that the lookups in `key`, `parent` and `columns` search.
-    #[doc(hidden)]
     pub fn looked_up(&self) -> impl Iterator<Item = &str> {
         let columns = self.columns.values().map(|column| &column.value);
         let values = self.key.values().chain(self.parent.values()).chain(columns);

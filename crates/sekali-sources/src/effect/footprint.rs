@@ -34,7 +34,6 @@ pub enum ColumnValue<'e> {
 
 impl Effect {
     /// Lists the tables that the effect writes. A table may be listed twice.
-    #[doc(hidden)]
     pub fn written_tables(&self) -> impl Iterator<Item = &str> {
         let changes = self.all_statements().flat_map(Statements::changes);
         let named = self.key().map(|key| key.table());
@@ -45,7 +44,6 @@ impl Effect {
 
     /// Returns whether the effect may write a column.
     /// If `column` is `None`, returns whether it may create or delete a row.
-    #[doc(hidden)]
     pub fn may_write(&self, table: &str, column: Option<&str>) -> bool {
         let is_column = |name: &str| column.is_some_and(|column| column.eq_ignore_ascii_case(name));
         let by_row = self.any_row().is_some_and(|row| {
@@ -77,7 +75,6 @@ impl Effect {
 
     /// Returns whether one of the effect's statements may give a value to the column that has this
     /// name and position in its table.
-    #[doc(hidden)]
     pub fn sets_by_statement(&self, table: &str, column: &str, position: usize) -> bool {
         let mut statements = self.all_statements().flat_map(Statements::all);
         statements.any(|sql| match sql.changes() {
@@ -90,7 +87,6 @@ impl Effect {
 
     /// Lists the columns that the effect maps, and those that its `insert` statements fill with a
     /// parameter.
-    #[doc(hidden)]
     pub fn given_columns(&self) -> Vec<GivenColumn<'_>> {
         let mut given = Vec::new();
         if let Some(row) = self.any_row() {

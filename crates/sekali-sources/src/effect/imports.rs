@@ -270,7 +270,6 @@ impl Effect {
     /// key names the event, the table is a log with a row for each event, and is not written.
     ///
     /// `event_id` has the paths of an event's id.
-    #[doc(hidden)]
     pub fn takes_imports(&self, event_id: &[ValueSource]) -> bool {
         let names_event = |path: &ValuePath| match path {
             ValuePath::Field(FieldRef::Event(field)) => is_of_one_event(*field),
@@ -298,7 +297,6 @@ impl Effect {
     ///
     /// Events have the object at the pointer `at`.
     /// A table that needs a lookup belongs to the application.
-    #[doc(hidden)]
     pub fn writes_mirror(&self, at: &str) -> bool {
         let Some(row) = self.row().filter(|row| row.change() == RowChange::Upsert) else {
             return false;
@@ -310,7 +308,6 @@ impl Effect {
 
     /// Returns whether the effect acts only if it changes a row itself.
     /// If an import has made that change, the effect does nothing.
-    #[doc(hidden)]
     pub fn acts_on_change(&self) -> bool {
         self.transition().is_some()
             || self
@@ -323,7 +320,6 @@ impl Effect {
     ///
     /// Returns a finder for the object's row, and the literals of the effect's key.
     /// The finder takes those literals, followed by the id.
-    #[doc(hidden)]
     pub fn id_column(&self, path: &str, is_entity: bool) -> Option<(RowFinder, Vec<Cell>)> {
         let row = self.row()?;
         let is_id = |value: &ValueDefinition| {
@@ -361,7 +357,6 @@ impl Effect {
 
     /// Returns whether the event's `allowed_effects` let this effect run.
     /// It does not check the event's type.
-    #[doc(hidden)]
     pub fn is_allowed(&self, event: &ClaimedEvent, mapping: &Mapping) -> bool {
         let is_skipped = || {
             self.key()

@@ -10,10 +10,9 @@
 //! 1. Write its file, like [`message`]: the settings with their `take`, the validated action with
 //!    its `plan`, and a [`KindDescription`].
 //! 2. Add it to the three enums here, and its new keys to the macro in `definition.rs`.
-//! 3. Follow the compiler. In `compat`, it asks which variant of the released `EffectKind` is the
-//!    most similar. In the engine's `apply`, it asks how the plan is ordered, run and rebuilt. For
-//!    a kind that names no row, `sekali_order::PlanAction::Run` is enough, so that crate does not
-//!    change.
+//! 3. Follow the compiler. In the engine's `apply`, it asks how the plan is ordered, run and
+//!    rebuilt. For a kind that names no row, `sekali_order::PlanAction::Run` is enough, so that
+//!    crate does not change.
 //!
 //! A kind that writes one row needs only its name here, and a new `WriteKind`. The compiler asks
 //! for its keys in [`row`], and for its statements in `sekali_db`.

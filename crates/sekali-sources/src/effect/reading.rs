@@ -95,7 +95,6 @@ impl Effect {
 
     /// Returns whether the effect writes the newest state of something, so that running it again
     /// changes nothing.
-    #[doc(hidden)]
     pub fn mirrors_state(&self) -> bool {
         let only_sets = self.statements().is_some_and(|statements| {
             !statements.has_adding_merge()
@@ -106,7 +105,6 @@ impl Effect {
 
     /// Returns whether the effect may write something other than the object's state to a column:
     /// the event's time, its source, or a UUID.
-    #[doc(hidden)]
     pub fn gives_circumstance(&self, column: &str) -> bool {
         let varies = |path: &ValuePath| {
             path.is_random()
@@ -126,7 +124,6 @@ impl Effect {
     }
 
     /// Lists the columns whose stored value can stop the effect's write.
-    #[doc(hidden)]
     pub fn guarding_columns(&self) -> impl Iterator<Item = &String> {
         let version = self
             .row()
@@ -139,7 +136,6 @@ impl Effect {
 
     /// Returns whether a value is one of the sender's states, and is not in `paid`, `refunded` or
     /// `keep`. It then never guards a row.
-    #[doc(hidden)]
     pub fn is_unpaid_state(&self, value: &str) -> bool {
         let is_in = |patterns: &[String]| {
             patterns
@@ -155,7 +151,6 @@ impl Effect {
     /// Returns whether the effect's condition reads a status that the effect also writes.
     ///
     /// The column then keeps the last status that met the condition.
-    #[doc(hidden)]
     pub fn filters_own_status(&self) -> bool {
         let written: Vec<String> = self.paths().iter().map(ToString::to_string).collect();
         self.condition()
@@ -198,7 +193,6 @@ fn is_found(
 impl EffectDefinition {
     /// Returns a copy of the effect without the settings that could stop an event of its types from
     /// writing.
-    #[doc(hidden)]
     #[must_use]
     pub fn forced(&self) -> Self {
         Self {

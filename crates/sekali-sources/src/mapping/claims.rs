@@ -12,14 +12,12 @@ use super::{FieldReader, Mapping};
 
 impl Mapping {
     /// Returns whether an event can contradict its signature.
-    #[doc(hidden)]
     pub fn has_claims(&self) -> bool {
         !self.rules.claims.is_empty()
     }
 
     /// Names the fields of an event that contradict each other, if any do.
     /// It quotes none of the event's values.
-    #[doc(hidden)]
     pub fn contradiction(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let mut claims = self.rules.claims.iter();
         claims.find_map(|claim| contradiction(claim, lookup))
@@ -27,7 +25,6 @@ impl Mapping {
 
     /// Like [`Self::contradiction`], for a stored event.
     /// It parses the body only if the source has claims.
-    #[doc(hidden)]
     pub fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
         if !self.has_claims() {
             return None;

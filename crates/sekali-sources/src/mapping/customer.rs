@@ -28,7 +28,6 @@ impl Mapping {
     ///
     /// With `["/customer", "/customer/id"]`, both `{"customer": 7}` and `{"customer": {"id": "7"}}`
     /// give `7`.
-    #[doc(hidden)]
     pub fn customer_id(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let customers = &self.customers;
         let text =

@@ -82,7 +82,6 @@ impl MappedFields<'_> {
 impl Mapping {
     /// Reads all mapped fields of an event.
     /// A field that is unusable becomes `None`, and is listed in `faults`.
-    #[doc(hidden)]
     pub fn find<'a>(&self, lookup: FieldReader<'a>, rules: &MatchedRules<'_>) -> MappedFields<'a> {
         let lookup = rules.reading(lookup);
         let mut faults = Vec::new();
@@ -175,7 +174,6 @@ impl Mapping {
 
     /// Formats the error for the field that made an event a dead letter.
     /// It quotes none of the event's values.
-    #[doc(hidden)]
     pub fn explain(&self, fault: UnusableField, rules: &MatchedRules<'_>) -> String {
         let (name, places) = self.places(fault.key, rules);
         let sentence = fault.reason.sentence();

@@ -22,7 +22,6 @@ const NEWEST_FIRST: [Revision; 4] = [
 impl Mapping {
     /// Finds out what the preset's rules say about a stored event, and which entity it has under
     /// each revision.
-    #[doc(hidden)]
     pub fn read_stored(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> RemappedEvent {
         if self.rules.all.is_empty() || event.entity_id.is_empty() {
             return RemappedEvent::default();
@@ -95,7 +94,6 @@ impl Mapping {
 
     /// Reads the facts that `sekali_order` needs from a stored event.
     /// If the body was erased, rules are still matched by the event's type.
-    #[doc(hidden)]
     pub fn payload(&self, mut event: ClaimedEvent) -> PayloadFacts {
         let has_body = event.body.is_some();
         let body = event.body.take().unwrap_or_default();
@@ -116,7 +114,6 @@ impl Mapping {
     ///
     /// Such a value came from the URL, the enclosing batch or a header that is named like a
     /// credential, and none of these is stored.
-    #[doc(hidden)]
     pub fn keep_lost(
         &self,
         found: &mut MappedFields<'_>,
@@ -153,21 +150,18 @@ impl Mapping {
     }
 
     /// Returns whether an event's id may have come from a part of the request that is not stored.
-    #[doc(hidden)]
     pub fn may_lose_id(&self) -> bool {
         self.id_places().iter().any(is_lost)
     }
 
     /// Returns whether an event's tenant may have come from a part of the request that is not
     /// stored.
-    #[doc(hidden)]
     pub fn may_lose_tenant(&self) -> bool {
         self.scope.iter().any(is_lost)
     }
 
     /// Returns the time that the event would get with the current rules, in nanoseconds UTC.
     /// Returns `None` if its body is gone.
-    #[doc(hidden)]
     pub fn stored_time(&self, event: ClaimedEvent) -> Option<i64> {
         self.look(&headers::read(&event.headers), &event.body?, |lookup| {
             let rules = self.rules.matched(&lookup, self.rules.revision);
@@ -176,7 +170,6 @@ impl Mapping {
     }
 
     /// Returns the type that the event would get with the current rules.
-    #[doc(hidden)]
     pub fn stored_type(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> String {
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
         let rules = self

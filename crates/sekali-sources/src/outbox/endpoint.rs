@@ -8,7 +8,8 @@ use sekali_model::event::StoredAnswer;
 
 use super::{Answer, Message, Publisher, Sending};
 use crate::forward::{
-    FixedHeaders, Forward, ForwardConfig, Forwarder, HeaderEncoding, describe_refusal, retry_after,
+    FixedHeaders, Forward, ForwardSettings, Forwarder, HeaderEncoding, describe_refusal,
+    retry_after,
 };
 
 /// Statuses that refuse a message permanently: Gone and Content Too Large.
@@ -26,12 +27,12 @@ pub struct Endpoint {
 impl Endpoint {
     /// Validates the settings and creates an endpoint that sends its requests through `forwarder`.
     pub fn new(
-        config: &ForwardConfig,
+        config: &ForwardSettings,
         secret: Vec<u8>,
         forwarder: Arc<dyn Forwarder>,
         clock: Clock,
     ) -> Result<Self> {
-        let forward = Forward::build(&config.clone().into(), secret, FixedHeaders::default());
+        let forward = Forward::build(config, secret, FixedHeaders::default());
         Ok(Self {
             forward: forward.map_err(|problem| Error::config("destination", problem))?,
             forwarder,

@@ -11,7 +11,7 @@ use super::{Answer, Message, Publisher, Sending};
 use crate::app::{
     AppAnswer, AppEvent, AppProtocol, AppReply, AppRequest, FORWARD, LibraryAction, TooOld,
 };
-use crate::forward::{ForwardConfig, Forwarder, check_target, scoped_key};
+use crate::forward::{ForwardSettings, Forwarder, check_target, scoped_key};
 use crate::source::{IMPORTED, ORIGIN_HEADER, Source};
 
 /// The publisher of a destination with `kind = "app"`.
@@ -29,7 +29,7 @@ impl Handlers {
     /// Validates the settings and creates a publisher that sends its requests through `forwarder`.
     pub fn new(
         destination: &str,
-        config: &ForwardConfig,
+        config: &ForwardSettings,
         secret: &[u8],
         forwarder: Arc<dyn Forwarder>,
         clock: Clock,

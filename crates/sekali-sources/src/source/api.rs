@@ -26,14 +26,12 @@ pub struct ApiSettings {
     /// The description of the API, if the preset has none.
     pub description: Option<Api>,
     /// Keys that describe how objects are read, in place of the preset's.
-    #[doc(hidden)]
     #[cfg_attr(
         feature = "schema",
         schemars(with = "Option<crate::objects::ObjectApi>")
     )]
     pub read: Option<serde_json::Map<String, serde_json::Value>>,
     /// The source's `fetch`, which a file may also have in this table.
-    #[doc(hidden)]
     pub fetch: Option<bool>,
 }
 

@@ -21,7 +21,6 @@ static OF_PRESETS: LazyLock<BTreeSet<String>> =
 ///
 /// A removed source's secret may still be valid, but its field is unknown.
 /// This then hides the secret fields of all presets, and those of the `configured` sources.
-#[doc(hidden)]
 pub fn hide_body_secret<'b, 'n>(
     body: &'b [u8],
     source_fields: Option<&[String]>,
@@ -36,7 +35,6 @@ pub fn hide_body_secret<'b, 'n>(
 
 impl Sources {
     /// Returns a body of a source without its sender's secret.
-    #[doc(hidden)]
     pub fn hide_secret<'b>(&self, source: &str, body: &'b [u8]) -> Cow<'b, [u8]> {
         let source_fields = self.get(source).map(|source| &source.body_secrets[..]);
         hide_body_secret(

@@ -29,17 +29,12 @@ use crate::effect::{Effect, EffectDefinition};
 use crate::forward::{FixedHeaders, Forward, ForwardSettings};
 use crate::mapping::{ActiveRules, Mapping};
 
-/// Validates an effect under an edition.
-pub(crate) type BuildEffect<E> = fn(&E, Edition) -> std::result::Result<Effect, String>;
-
-/// The settings of one source. `E` is the type in which its effects are written.
+/// The settings of one source.
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "SourceDefinition"))]
-// `Deserialize` is implemented in `map_keys.rs`, as a wrapper around the derived function.
-#[serde(remote = "Self", deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "the settings of a source")]
 #[non_exhaustive]
-pub struct SourceDefinition<E = EffectDefinition> {
+pub struct SourceDefinition {
     /// The stable id, under which all of the source's data is stored. Never change it.
     pub id: String,
     /// The path below `/hooks/`. Defaults to the id.
@@ -107,11 +102,7 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub volatile: Option<Vec<Pointer>>,
     /// How the payload is read.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "super::map_keys::MapKeys"))]
     pub map: Map,
-    /// Where the id of the customer is. A file has it as `map.customer_id`.
-    #[serde(skip)]
-    pub customer_id: Option<ValueSources>,
     /// The HTTP methods allowed for events (POST). With GET, the query is the payload.
     pub methods: Option<Vec<Verb>>,
     /// The paths of the events in a delivery that carries several.
@@ -166,15 +157,12 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// When and how the inbox is compared with the provider's log.
     pub reconcile: Option<ReconcileSettings>,
     /// When and how the provider's objects are compared with the rows.
-    #[doc(hidden)]
     pub import: Option<ImportSettings>,
     /// Whether the provider's API is asked for the object of each delivery.
-    #[doc(hidden)]
     pub fetch: Option<bool>,
     /// What applying an event does.
-    #[serde(default = "Vec::new")]
-    #[cfg_attr(feature = "schema", schemars(default = "Vec::<E>::new"))]
-    pub effect: Vec<E>,
+    #[serde(default)]
+    pub effect: Vec<EffectDefinition>,
 }
 
 #[cfg(feature = "schema")]
@@ -191,15 +179,14 @@ fn environment_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Sc
     ] })
 }
 
-impl<E> SourceDefinition<E> {
-    #[doc(hidden)]
+impl SourceDefinition {
+    /// Creates the error about one of the source's keys.
     pub fn error(&self, field: &str, problem: impl Into<String>) -> Error {
         Error::config(format!("source.{}.{field}", self.id), problem)
     }
 
     /// Returns whether a delivery that is not stored is lost, because the sender does not repeat
     /// it.
-    #[doc(hidden)]
     pub fn loses_refused(&self) -> bool {
         let preset = self.preset.as_deref().and_then(Preset::find);
         self.sender_retries.map_or_else(
@@ -209,7 +196,6 @@ impl<E> SourceDefinition<E> {
     }
 
     /// Fills in the defaults of the source's edition.
-    #[doc(hidden)]
     pub fn apply_edition(&mut self) {
         if self.edition < Some(Edition::Second) {
             return;
@@ -392,13 +378,12 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    /// Validates each effect with `build`, and adds its path to an error.
-    pub(super) fn effects(
-        &self,
-        build: BuildEffect<E>,
-        rules: &ActiveRules,
-    ) -> Result<Vec<Effect>> {
-        let build = |(index, effect)| match build(effect, self.edition.unwrap_or_default()) {
+    /// Validates each effect, and adds its path to an error.
+    pub(super) fn effects(&self, rules: &ActiveRules) -> Result<Vec<Effect>> {
+        let build = |(index, effect)| match Effect::from_definition(
+            effect,
+            self.edition.unwrap_or_default(),
+        ) {
             Ok(effect) => Ok(effect.with_preset_rules(rules)),
             Err(problem) => Err(self.error(&format!("effect[{index}]"), problem)),
         };

@@ -53,9 +53,8 @@ impl Default for FirstIgnored {
     }
 }
 
-impl<E> SourceDefinition<E> {
+impl SourceDefinition {
     /// Returns whether the source runs the events of only one environment.
-    #[doc(hidden)]
     pub fn has_one_environment(&self) -> bool {
         let preset = self.preset.as_deref().and_then(Preset::find);
         let mark = self
@@ -94,13 +93,11 @@ impl<E> SourceDefinition<E> {
 
 impl Source {
     /// Returns the only environment whose events the source runs, or `None` if it runs all.
-    #[doc(hidden)]
     pub fn only_environment(&self) -> Option<Environment> {
         self.environment?.only()
     }
 
     /// Returns the environment that a stored event is marked with.
-    #[doc(hidden)]
     pub fn environment_of(&self, event: &ClaimedEvent) -> Option<Environment> {
         self.mapping.environment_mark.as_ref()?;
         let body = event.body.clone()?;
@@ -135,7 +132,6 @@ impl Source {
 
     /// Returns an event's environment if the source does not run events of it.
     /// An event without a mark always runs.
-    #[doc(hidden)]
     pub fn excluded_environment(
         &self,
         lookup: &FieldReader<'_>,
@@ -148,7 +144,6 @@ impl Source {
 
     /// Returns the environment of a body that holds one event, if the source does not run events of
     /// it.
-    #[doc(hidden)]
     pub fn excludes(&self, headers: &http::HeaderMap, body: &Bytes) -> Option<Environment> {
         self.only_environment()?;
         self.mapping.look(headers, body, |lookup| {
@@ -158,7 +153,6 @@ impl Source {
 
     /// Formats the reason why an event of another environment runs nothing. It is stored, and
     /// recognized by its first words, which the engine's `LIVE_IGNORED_MESSAGE` repeats.
-    #[doc(hidden)]
     pub fn explain_exclusion(&self, environment: Environment) -> String {
         let only = self.only_environment().unwrap_or(environment);
         format!(
@@ -168,7 +162,6 @@ impl Source {
     }
 
     /// Logs that an event runs nothing, once for each configuration.
-    #[doc(hidden)]
     pub fn log_exclusion(&self, environment: Environment) {
         self.first_ignored.0.call_once(|| {
             tracing::warn!(

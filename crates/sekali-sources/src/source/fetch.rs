@@ -99,15 +99,13 @@ pub enum NoticeKind {
     Malformed,
 }
 
-impl<E> SourceDefinition<E> {
+impl SourceDefinition {
     /// Returns whether the source has `fetch = true`.
-    #[doc(hidden)]
     pub fn fetches(&self) -> bool {
         self.fetch.or_else(|| self.api.as_ref()?.fetch) == Some(true)
     }
 
     /// Returns the description of the provider's event log, if there is one.
-    #[doc(hidden)]
     pub fn log_api(&self) -> Option<&Api> {
         let configured = self.api.as_ref().and_then(|api| api.description.as_ref());
         configured.or_else(|| Preset::find(self.preset.as_deref()?)?.rules().api.as_ref())
@@ -275,7 +273,6 @@ impl ObjectApi {
 
 impl Source {
     /// Returns the rules for fetching, if the source has `fetch = true`.
-    #[doc(hidden)]
     pub fn fetch(&self) -> Option<&FetchRules> {
         if self.fetches {
             self.objects.fetch.as_ref()
@@ -285,13 +282,11 @@ impl Source {
     }
 
     /// Returns whether the inbox can be compared with the provider's event log.
-    #[doc(hidden)]
     pub fn has_log(&self) -> bool {
         self.has_api() && self.knows_log && self.thin_events().is_none_or(|thin| thin.log.is_some())
     }
 
     /// Lists the applications whose `each` and `after` handlers get the objects of thin events.
-    #[doc(hidden)]
     pub fn accepting_fetched<'s>(&'s self, types: &'s str) -> impl Iterator<Item = &'s str> {
         let accepting = self
             .effects
@@ -312,7 +307,6 @@ impl Source {
     }
 
     /// Decides whether a delivery is a notice. The caller fills in its event id.
-    #[doc(hidden)]
     pub fn classify_delivery(&self, lookup: &FieldReader<'_>) -> NoticeKind {
         let text = |places: &ValueSources| lookup.text(&places.0, MAX_KEY_BYTES).ok().flatten();
         let event_type = lookup

@@ -14,13 +14,12 @@ use crate::objects::ObjectApi;
 
 impl Source {
     /// Lists the keys that would have no effect if this source had them.
-    #[doc(hidden)]
     pub fn ignored_keys(&self) -> &[IgnoredKey] {
         &self.ignored_keys
     }
 }
 
-impl<E> SourceDefinition<E> {
+impl SourceDefinition {
     /// Returns whether `import.handlers` is set, and is not ignored.
     pub(super) fn imports_to_handlers(&self, objects: &ObjectApi) -> bool {
         let is_set = self.import.as_ref().is_some_and(|import| import.handlers);

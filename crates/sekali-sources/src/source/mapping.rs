@@ -9,7 +9,7 @@ use super::SourceDefinition;
 use crate::mapping::{ActiveRules, Mapping, TimeFormats};
 use crate::objects::ObjectApi;
 
-impl<E> SourceDefinition<E> {
+impl SourceDefinition {
     /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
     pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<ActiveRules> {
         match (preset, self.revision) {
@@ -81,7 +81,7 @@ impl<E> SourceDefinition<E> {
         let mut customers = preset
             .map(|preset| preset.rules().customers.clone())
             .unwrap_or_default();
-        if let Some(customer_id) = &self.customer_id {
+        if let Some(customer_id) = &self.map.customer_id {
             customers.id = customer_id.clone();
             customers.own_types.clear();
             customers.own_id = ValueSources::default();
@@ -98,17 +98,16 @@ impl<E> SourceDefinition<E> {
     ) -> Result<Sender> {
         let rules = mapping.rules.all.iter();
         let own_events = self.api.as_ref().and(objects.own_events.as_ref());
-        let mut fingerprinter = self.fingerprinter();
-        fingerprinter.coded_types = own_events.and_then(|events| events.coded_types.clone());
         Ok(Sender {
             id: self.id.as_str().into(),
             answers: self.answers(preset)?,
-            fingerprinter,
+            fingerprinter: self.fingerprinter(),
             id_rules: rules
                 .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
                 .cloned()
                 .collect(),
             has_api: self.api.is_some(),
+            coded_types: own_events.and_then(|events| events.coded_types.clone()),
         })
     }
 

@@ -20,7 +20,6 @@ enum PathVerdict {
 
 impl Sources {
     /// Returns why a private path hides nothing in any source, as far as their presets show.
-    #[doc(hidden)]
     pub fn why_nothing_is_at(&self, path: &Pointer) -> Option<String> {
         let mut meant = None;
         let mut absent = 0;

@@ -52,7 +52,7 @@ impl SecretsQuery {
     }
 }
 
-impl<E> SourceDefinition<E> {
+impl SourceDefinition {
     /// Validates `secrets_query`, if the source has one.
     /// Call this after the preset's settings are merged in.
     pub(super) fn secrets_query(&self) -> Result<Option<SecretsQuery>> {
@@ -149,14 +149,12 @@ impl Source {
     ///
     /// The source's own [verifier](Self::verifier) then has no secret, so [`Self::verify`] refuses
     /// every request.
-    #[doc(hidden)]
     pub fn secrets_query(&self) -> Option<&SecretsQuery> {
         self.secrets_query.as_ref()
     }
 
     /// Sets the tenant of all events, if the source has `secrets_query`.
     /// Samples need that, since they have no URL.
-    #[doc(hidden)]
     #[must_use]
     pub fn assuming_tenant(mut self, tenant: &str) -> Self {
         if self.secrets_query.is_some() {

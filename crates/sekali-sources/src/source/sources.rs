@@ -92,13 +92,11 @@ impl Sources {
     }
 
     /// Returns what all sources do to each table.
-    #[doc(hidden)]
     pub fn tables(&self) -> &WrittenTables {
         &self.tables
     }
 
     /// Lists the risks of all effects that can be found without a database.
-    #[doc(hidden)]
     pub fn risks(&self) -> Vec<Warning> {
         let of_source = |source: &Arc<Source>| {
             source

@@ -44,7 +44,6 @@ impl ThinEvents {
 
 impl Source {
     /// Returns the form of thin events, if the source fetches their objects.
-    #[doc(hidden)]
     pub fn thin_events(&self) -> Option<&ThinEvents> {
         match self.fetch()? {
             FetchRules::Thin(thin) => Some(thin),
@@ -120,7 +119,6 @@ impl Source {
     }
 
     /// Describes how to read a notice's object. Returns `None` if Sekali does not know that.
-    #[doc(hidden)]
     pub fn object_of(&self, notice: &Notice) -> Option<ObjectDescription> {
         if let Some(object) = self.objects.object(&notice.object) {
             return Some(object.clone());
@@ -222,7 +220,6 @@ impl Source {
     }
 
     /// Explains why no thin event matches a handler's pattern, if that is so.
-    #[doc(hidden)]
     pub fn thin_misspelling(&self, pattern: &str) -> Option<String> {
         self.misspelling(pattern, &self.known_thin_types())
     }

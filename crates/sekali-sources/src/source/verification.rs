@@ -12,8 +12,8 @@ use super::setting::{SchemeRef, SecretRef};
 use super::{Resolve, SourceDefinition};
 
 /// Builds the verifier. An unsigned source gets one without keys, which only answers handshakes.
-pub(super) fn verifier<E>(
-    config: &SourceDefinition<E>,
+pub(super) fn verifier(
+    config: &SourceDefinition,
     preset: Option<&Preset>,
     schemes: &[Scheme],
     window: Window,
@@ -34,8 +34,8 @@ pub(super) fn verifier<E>(
     })
 }
 
-fn secrets<E>(
-    config: &SourceDefinition<E>,
+fn secrets(
+    config: &SourceDefinition,
     schemes: &[Scheme],
     resolve: Resolve<'_>,
 ) -> Result<Vec<Secret>> {
@@ -66,7 +66,7 @@ fn secrets<E>(
     config.secrets.iter().map(read).collect()
 }
 
-impl<E> SourceDefinition<E> {
+impl SourceDefinition {
     /// Finds the preset, if one is named.
     pub(super) fn preset(&self) -> Result<Option<&'static Preset>> {
         let Some(name) = &self.preset else {
@@ -151,7 +151,6 @@ impl<E> SourceDefinition<E> {
 
     /// Lists the names of the body fields in which the sender puts the secret.
     /// With GET, the query is the body.
-    #[doc(hidden)]
     pub fn body_secrets(&self) -> Vec<String> {
         let preset = self.preset.as_deref().and_then(Preset::find);
         let mut settings = preset.map(Preset::defaults).unwrap_or_default();
@@ -188,11 +187,7 @@ impl<E> SourceDefinition<E> {
     }
 
     /// Returns for how many milliseconds one captured request verifies, if the sender signs a time.
-    #[doc(hidden)]
-    pub fn replayable_ms(&self) -> Option<i64>
-    where
-        E: Clone,
-    {
+    pub fn replayable_ms(&self) -> Option<i64> {
         let merged = match self.preset().ok()? {
             Some(preset) => self.clone().with_preset(preset),
             None => self.clone(),
@@ -205,7 +200,6 @@ impl<E> SourceDefinition<E> {
     }
 
     /// Resolves the `settings` table, with defaults from the preset.
-    #[doc(hidden)]
     pub fn settings(
         &self,
         preset: Option<&Preset>,

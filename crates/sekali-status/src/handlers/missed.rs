@@ -46,6 +46,7 @@ impl MissedPeriod {
     pub fn is_within(&self, filter: &EventFilter) -> bool {
         let EventFilter {
             source,
+            tenant,
             event_type,
             since_ms,
             until_ms,
@@ -54,8 +55,11 @@ impl MissedPeriod {
             id_prefix,
             entity_id,
         } = filter;
-        let selects_by_more =
-            status.is_some() || reason.is_some() || id_prefix.is_some() || entity_id.is_some();
+        let selects_by_more = tenant.is_some()
+            || status.is_some()
+            || reason.is_some()
+            || id_prefix.is_some()
+            || entity_id.is_some();
         !selects_by_more
             && source.as_ref().is_none_or(|id| *id == self.source)
             && event_type

@@ -41,7 +41,6 @@ impl Depth {
     }
 
     /// Returns whether any event or message is pending.
-    #[doc(hidden)]
     pub fn has_pending(&self) -> bool {
         let mut queues = self.sources.values().chain(self.destinations.values());
         queues.any(|depth| depth.pending > 0)

@@ -128,12 +128,10 @@ pub struct RetryReceipt {
     /// How many were queued.
     pub count: u32,
     /// How many overtaken events were skipped.
-    #[doc(hidden)]
     #[serde(default)]
     pub overtaken: usize,
     /// Whether an event counts by its result, which includes its handlers and messages, instead of
     /// by its status.
-    #[doc(hidden)]
     #[serde(skip)]
     pub is_by_result: bool,
 }

@@ -105,7 +105,7 @@ fn is_signable(subject: &TestSubject) -> bool {
         definition.forward = None;
         definition.api = None;
         definition.fetch = None;
-        Source::from_definition(definition, &|_| Ok(PLACEHOLDER_SECRET.to_vec())).ok()
+        Source::new(definition, &|_| Ok(PLACEHOLDER_SECRET.to_vec())).ok()
     };
     let sender = config.sender(id).ok().or_else(with_placeholder);
     sender.is_none_or(|sender| can_sign(&sender, &subject.samples))

@@ -50,7 +50,6 @@ impl Pointer {
     ///
     /// This is more lenient than [`Json::get`]. Of duplicate keys, the last one counts.
     /// An index may have leading zeros, because existing API descriptions may have such pointers.
-    #[doc(hidden)]
     pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
         match self.walk(document) {
             PointerTarget::Found(value) => Some(value),

@@ -97,7 +97,6 @@ pub struct Payloads {
     pub max_body_bytes: Option<usize>,
     /// A jq filter that is true for the events whose objects belong in a mirror.
     /// Without one, all do.
-    #[doc(hidden)]
     pub mirror_condition: Option<String>,
     /// What it means if an event lacks a field.
     pub missing: Missing,
@@ -111,10 +110,8 @@ pub struct Payloads {
     pub currencies: BTreeMap<String, String>,
     /// Maps a field of any object to another that a column of the same name often holds, as
     /// GitHub's `url` to `html_url`.
-    #[doc(hidden)]
     pub often_means: BTreeMap<String, String>,
     /// Like [`PayloadObject::replaced_by`], for any object that has the field.
-    #[doc(hidden)]
     pub replaced_by: BTreeMap<String, String>,
     /// The paths of the fields that are known to identify a person or to hold contact details, in
     /// the syntax of `admin.private`.
@@ -166,7 +163,6 @@ pub struct PayloadObject {
     /// The event types that carry it. Empty if all do.
     pub changed: Vec<String>,
     /// The event types that usually report it first, if it has none that ends in `.created`.
-    #[doc(hidden)]
     pub created: Vec<String>,
     /// The event types that delete it. A new state, such as cancelled, counts as a change instead.
     pub ended: Vec<String>,
@@ -177,7 +173,6 @@ pub struct PayloadObject {
     pub forms: Vec<PayloadForm>,
     /// The events that report a refund of it, if they do not say whether all of it was refunded.
     /// Their `state` is a literal. `init` writes their effect as a comment.
-    #[doc(hidden)]
     pub refund: Option<PayloadForm>,
     /// Whether a table holds this object unless its name suggests another.
     /// That is implied if all events carry it.
@@ -190,12 +185,10 @@ pub struct PayloadObject {
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
     /// Maps a field to every value that it can have.
-    #[doc(hidden)]
     pub values: BTreeMap<String, Vec<String>>,
     /// The fields that are left out if they have no value, such as the quantity of a metered item.
     pub occasional: Vec<String>,
     /// The fields that only older versions of the API have.
-    #[doc(hidden)]
     pub retired: Vec<String>,
     /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
     pub flags: BTreeMap<String, String>,
@@ -210,7 +203,6 @@ pub struct PayloadObject {
     /// Its states, if it is a payment, an invoice or a message.
     pub states: Option<PayloadStates>,
     /// The columns of its table in a mirror.
-    #[doc(hidden)]
     pub mirror: MirrorColumns,
     /// The fields that a customer's page shows.
     pub shown: ShownFields,
@@ -234,7 +226,6 @@ pub struct PayloadObject {
 ///
 /// Each is written as `field` or as `field as column`.
 /// It must be among the object's typed or computed fields.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MirrorColumns {

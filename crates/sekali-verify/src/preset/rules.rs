@@ -47,7 +47,6 @@ pub struct PresetRules {
     /// Which customer an event concerns.
     pub customers: Customers,
     /// The answers that some requests get instead of the usual one.
-    #[doc(hidden)]
     pub answer_forms: Vec<AnswerForm>,
 }
 
@@ -229,13 +228,11 @@ pub struct MapRule {
     pub repeats: Option<Repeats>,
     /// Where the signed body names its tenant. If this is set, `repeats` applies only to events of
     /// that tenant, but whatever the type of the earlier event with this body was.
-    #[doc(hidden)]
     pub repeats_in_tenant: Option<Pointer>,
 }
 
 impl MapRule {
     /// Returns whether an event has a value that `has` asks for.
-    #[doc(hidden)]
     pub fn has_value_in(&self, view: &View<'_>) -> bool {
         let Some(places) = &self.has else {
             return true;

@@ -6,7 +6,6 @@ use super::method::MethodKeys;
 use super::{KeyForm, RequestField, Scheme, SigningMethod, TextRules, TokenRules};
 
 /// A key of the configuration that has no effect.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IgnoredKey {

@@ -5,7 +5,6 @@ use crate::settings::Settings;
 
 impl Scheme {
     /// Returns whether the scheme reads the setting of this name.
-    #[doc(hidden)]
     pub fn reads_setting(&self, name: &str) -> bool {
         let is_in = |template: &str| Settings::names(template).any(|found| found == name);
         let is_in_rules = match &self.method {

@@ -1,8 +1,10 @@
 //! Admission stores each delivery once or refuses it with a reason.
 //! A bad row fails only its own delivery.
 
-use sekali::event::{Receipt, Rejected};
-use sekali::{Error, Limits, Outcome, Reason, Result};
+use sekali_db::error::{Error, Result};
+use sekali_model::event::{Receipt, Rejected};
+use sekali_model::limits::Limits;
+use sekali_model::reason::{Outcome, Reason};
 use tokio::task::JoinSet;
 
 use super::support::{self, Options, Rig, START_MS, docs, source, sources, update};
@@ -15,7 +17,7 @@ async fn admit_together(rig: &Rig, bodies: Vec<String>) -> Vec<Result<Receipt>> 
     for (index, body) in bodies.into_iter().enumerate() {
         let delivery = rig.delivery("docs", rig.sign("docs", body)).unwrap();
         let admission = rig.engine.admission().clone();
-        admitted.spawn(async move { (index, admission.admit(delivery).await) });
+        admitted.spawn(async move { (index, admission.submit(delivery).await) });
     }
     held.release().await;
     let mut receipts = admitted.join_all().await;

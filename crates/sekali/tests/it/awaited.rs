@@ -1,7 +1,7 @@
 //! Events that wait for a row are not tried while it is absent, and yet every wait ends as it would
 //! with tries.
 
-use sekali::store::Erase;
+use sekali_repair::corrections::Erase;
 use serde_json::{Value, json};
 
 use crate::support::{Options, Rig, sources, store_name};

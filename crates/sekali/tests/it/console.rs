@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
-use sekali::db::{Column, DescribeTable};
-use sekali::reason::Role;
-use sekali::store::{
-    AddToken, AuditEntry, CloseSession, CountStatuses, DismissVariant, FindEntity, FindPerson,
-    ListActs, ListEntities, ListTokens, ListVariants, OpenSession, Person, Proves, ReadClock,
-    Recorded, RevokeToken,
+use sekali_access::{
+    AddToken, AuditEntry, CloseSession, Credential, FindPerson, ListAudit, ListTokens, OpenSession,
+    Person, RevokeToken,
 };
+use sekali_db::{ReadTable, TableColumn};
+use sekali_model::reason::Role;
+use sekali_repair::corrections::DismissVariant;
+use sekali_status::reports::{CountStatuses, FindEntity, ListEntities, ListVariants, ReadClock};
 
-use super::support::Rig;
+use super::support::{Recorded, Rig};
 
 const SOURCE: &str = r#"
 [[source]]
@@ -36,7 +37,7 @@ fn body(id: &str, kind: &str, entity: &str, text: &str) -> String {
     )
 }
 
-async fn person(rig: &Rig, proves: Proves) -> Option<Person> {
+async fn person(rig: &Rig, proves: Credential) -> Option<Person> {
     rig.engine.store().read(FindPerson(proves)).await.unwrap()
 }
 
@@ -56,29 +57,29 @@ async fn sessions_end_when_closed_expired_or_their_token_is_revoked() {
         };
         store.write(add).await.unwrap();
     }
-    let ada = person(&rig, Proves::Token(token)).await.unwrap();
+    let ada = person(&rig, Credential::Token(token)).await.unwrap();
     assert_eq!((ada.name.as_str(), ada.role), ("ådå a", Role::Operator));
-    assert_eq!(person(&rig, Proves::Session(token)).await, None);
+    assert_eq!(person(&rig, Credential::Session(token)).await, None);
     let open = OpenSession {
         token_id: "a".to_owned(),
         secret_hash: session,
         good_for: day / 2,
     };
     store.write(open.clone()).await.unwrap();
-    assert_eq!(person(&rig, Proves::Session(session)).await, Some(ada));
+    assert_eq!(person(&rig, Credential::Session(session)).await, Some(ada));
     store.write(CloseSession(session)).await.unwrap();
-    assert_eq!(person(&rig, Proves::Session(session)).await, None);
+    assert_eq!(person(&rig, Credential::Session(session)).await, None);
     store.write(open.clone()).await.unwrap();
     rig.clock.advance(13 * 3600 * 1000);
-    assert_eq!(person(&rig, Proves::Session(session)).await, None);
-    assert!(person(&rig, Proves::Token(other)).await.is_some());
+    assert_eq!(person(&rig, Credential::Session(session)).await, None);
+    assert!(person(&rig, Credential::Token(other)).await.is_some());
     rig.clock.advance(13 * 3600 * 1000);
-    assert!(person(&rig, Proves::Token(other)).await.is_none());
+    assert!(person(&rig, Credential::Token(other)).await.is_none());
     // Opening a session deletes the expired ones.
     store.write(open).await.unwrap();
     let revoke = RevokeToken { id: "a".to_owned() };
     store.write(revoke.clone()).await.unwrap();
-    assert_eq!(person(&rig, Proves::Session(session)).await, None);
+    assert_eq!(person(&rig, Credential::Session(session)).await, None);
     assert!(store.write(revoke).await.is_err());
     assert_eq!(store.read(ListTokens).await.unwrap().len(), 1);
     assert_eq!(store.read(ReadClock).await.unwrap(), rig.clock.now_ms());
@@ -116,7 +117,7 @@ async fn a_change_and_its_audit_entry_commit_together() {
     store.write(dismiss.clone()).await.unwrap();
     assert!(store.write(dismiss).await.is_err());
     assert!(store.read(list).await.unwrap().is_empty());
-    let acts = ListActs {
+    let acts = ListAudit {
         before: None,
         limit: 10,
     };
@@ -182,21 +183,21 @@ async fn describing_a_table_lists_its_columns() {
     let store = rig.engine.store();
     let make = "create table things (id varchar(40) primary key, name varchar(40) not null, n integer default 7, note text)";
     rig.script(make).await.unwrap();
-    let describe = |table: &str| DescribeTable {
-        table: table.to_owned(),
-    };
-    let summary = |column: &Column| {
+    let describe = ReadTable::new;
+    let summary = |column: &TableColumn| {
         (
             column.name.clone(),
-            column.is_key,
-            column.is_optional,
-            column.fills_itself,
+            column.is_primary,
+            column.is_nullable,
+            column.default.is_some(),
         )
     };
     let columns: Vec<_> = store
         .read(describe("things"))
         .await
         .unwrap()
+        .unwrap()
+        .columns
         .iter()
         .map(summary)
         .collect();
@@ -212,5 +213,5 @@ async fn describing_a_table_lists_its_columns() {
             (name("note"), false, true, false),
         ]
     );
-    assert!(store.read(describe("nothings")).await.unwrap().is_empty());
+    assert!(store.read(describe("nothings")).await.unwrap().is_none());
 }

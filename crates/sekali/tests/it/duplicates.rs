@@ -1,7 +1,7 @@
 //! Duplicates, variants, replay attacks and late retries.
 //! A known event is never new again, and different content under its id is kept.
 
-use sekali::{Outcome, Reason};
+use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::{SignatureProblem, StaleReason, TimestampProblem};
 
 use super::support::{Refused, Request, Rig, docs, sources, titled, update};

@@ -1,27 +1,21 @@
-//! Which keys each kind of effect takes, in the config file and through the released types.
+//! Which keys each kind of effect takes.
 
-use sekali::effect::{Effect, EffectConfig, EffectKind, EffectSettings};
-use sekali::{Source, chain};
+use sekali_model::error::chain;
+use sekali_sources::{EffectDefinition, Source};
 
 /// Each kind with the least settings that are valid.
-const KINDS: [(&str, EffectKind, &str); 5] = [
+const KINDS: [(&str, &str); 5] = [
+    ("upsert", "table = 'docs'\nkey.id = '/id'"),
+    ("delete", "table = 'docs'\nkey.id = '/id'"),
     (
-        "upsert",
-        EffectKind::Upsert,
-        "table = 'docs'\nkey.id = '/id'",
+        "sql",
+        "order = 'none'\nno_row = 'skip'\nstatements = ['DELETE FROM docs']",
     ),
-    (
-        "delete",
-        EffectKind::Delete,
-        "table = 'docs'\nkey.id = '/id'",
-    ),
-    ("sql", EffectKind::Sql, "statements = ['DELETE FROM docs']"),
     (
         "transition",
-        EffectKind::Transition,
         "state = '/state'\ninitial = 'a'\ntransitions.a = ['b']",
     ),
-    ("message", EffectKind::Message, "to = 'there'"),
+    ("message", "to = 'there'"),
 ];
 
 /// Each key that only some kinds take: its name, a value, the value that counts as absent, and
@@ -61,24 +55,15 @@ const KEYS: [(&str, &str, Option<&str>, &[&str]); 17] = [
     ("column", "'state'", None, &["transition"]),
 ];
 
-/// Builds a source's only effect as the server does and as programs of both releases do.
-/// All three must agree.
-fn build(effect: &str) -> Result<(EffectKind, String), String> {
+/// Builds a source's only effect, and returns its name.
+fn build(effect: &str) -> Result<String, String> {
     let text = format!(
         "id = 'a'\nunsigned = true\nmap = {{ event_id = '/id', entity_id = '/doc', version = '/version' }}\n[[effect]]\n{effect}"
     );
     let no_secret = |name: &str| Err(format!("{name} is not set"));
-    let [own, settings, config] = [
-        Source::from_definition(toml::from_str(&text).unwrap(), &no_secret),
-        Source::new(toml::from_str(&text).unwrap(), &no_secret),
-        Source::build(toml::from_str(&text).unwrap(), &no_secret),
-    ]
-    .map(|source| {
-        let effect = source.map_err(|error| chain(&error))?.effects.remove(0);
-        Ok((effect.kind(), effect.name().to_owned()))
-    });
-    assert_eq!((&own, &own), (&settings, &config), "{effect}");
-    own
+    let source = Source::new(toml::from_str(&text).unwrap(), &no_secret);
+    let effect = source.map_err(|error| chain(&error))?.effects.remove(0);
+    Ok(effect.name().to_owned())
 }
 
 #[test]
@@ -90,9 +75,9 @@ fn each_kind_has_a_default_name() {
         "transition",
         "message there",
     ];
-    for ((name, kind, least), expected) in KINDS.into_iter().zip(names) {
+    for ((name, least), expected) in KINDS.into_iter().zip(names) {
         let built = build(&format!("kind = '{name}'\n{least}"));
-        assert_eq!(built, Ok((kind, expected.to_owned())));
+        assert_eq!(built, Ok(expected.to_owned()));
     }
 }
 
@@ -113,7 +98,7 @@ fn a_key_of_another_kind_is_refused_by_name() {
 
 #[test]
 fn an_empty_key_of_another_kind_is_ignored() {
-    for (kind, _, least) in KINDS {
+    for (kind, least) in KINDS {
         let empty: Vec<String> = KEYS
             .iter()
             .filter(|(.., kinds)| !kinds.contains(&kind))
@@ -126,14 +111,5 @@ fn an_empty_key_of_another_kind_is_ignored() {
 
 #[test]
 fn a_handler_cannot_be_configured() {
-    assert!(toml::from_str::<EffectSettings>("kind = 'handler'").is_err());
-    let config = EffectConfig {
-        kind: EffectKind::Handler,
-        ..toml::from_str("kind = 'sql'").unwrap()
-    };
-    assert!(
-        Effect::build(&config)
-            .unwrap_err()
-            .contains("Source::handled_by")
-    );
+    assert!(toml::from_str::<EffectDefinition>("kind = 'handler'").is_err());
 }

@@ -1,12 +1,18 @@
 //! Each fact about an event has a column, and still the marker that 0.1.1 reads.
 //! Either of them is enough.
 
-use sekali::event::{Delivery, EventOrigin};
-use sekali::outbox::{Answer, Message};
-use sekali::store::{
-    Cursor, Erase, ImportKeys, ImportedKey, Prune, Redrive, Retention, RetryMessages, RetryReceipt,
-};
-use sekali::{Outcome, Rebuild, Sources};
+use sekali_engine::store::Redrive;
+use sekali_model::event::Delivery;
+use sekali_model::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
+use sekali_model::reason::Outcome;
+use sekali_repair::corrections::Erase;
+use sekali_repair::import_keys::{ImportKeys, ImportedKey};
+use sekali_repair::messages::RetryMessages;
+use sekali_repair::prune::{Cursor, Prune, Retention};
+use sekali_repair::rebuild::Rebuild;
+use sekali_sources::Sources;
+use sekali_sources::outbox::{Answer, Message};
+use sekali_status::reports::RetryReceipt;
 
 use crate::outbox::{FakePublisher, accept_all, delivering_source, destination, rig, sent};
 use crate::support::{Rig, docs, sources, titled, update};
@@ -39,10 +45,12 @@ impl Stored {
     }
 }
 
-/// Builds a reconciled event with both markers in its headers, as a program for 0.1.1 would.
+/// Builds a reconciled event that may only write rows.
 fn marked(rig: &Rig, body: String) -> Delivery {
     let mut delivery = rig.delivery("docs", rig.sign("docs", body)).unwrap();
-    delivery.event.signature_valid = Some(false);
+    delivery.event.origin = EventOrigin::Reconciled;
+    delivery.event.allowed_effects = AllowedEffects::Rows;
+    delivery.event.key_form = IdempotencyKeyForm::Scoped;
     delivery.event.replay_key = None;
     delivery.event.headers = MARKED_HEADERS.to_owned();
     delivery
@@ -72,13 +80,13 @@ async fn only_an_unusual_event_fills_the_columns() {
             .unwrap()
     };
     // On PostgreSQL, a single event takes the fast path, and several take the slow one.
-    admission.admit(plain("a")).await.unwrap();
+    admission.submit(plain("a")).await.unwrap();
     admission
-        .admit(marked(&rig, update("b", "b", 1)))
+        .submit(marked(&rig, update("b", "b", 1)))
         .await
         .unwrap();
     let mixed = vec![plain("c"), marked(&rig, update("d", "d", 1))];
-    admission.admit_all(mixed).await.unwrap();
+    admission.submit_all(mixed).await.unwrap();
     rig.drain().await;
     let expected = "- - - reconciled rows scoped - - - reconciled rows scoped";
     assert_eq!(rig.column(FACTS).await, expected);
@@ -86,7 +94,7 @@ async fn only_an_unusual_event_fills_the_columns() {
         let story = rig.story(id).await;
         assert_eq!(story.headers.as_deref(), Some(MARKED_HEADERS));
         assert_eq!(story.event.signature_valid, Some(false));
-        assert_eq!(story.event.origin(), EventOrigin::Reconciled);
+        assert_eq!(story.event.origin, EventOrigin::Reconciled);
     }
     assert_eq!(rig.event("c").await.signature_valid, Some(true));
 
@@ -102,39 +110,11 @@ async fn only_an_unusual_event_fills_the_columns() {
 }
 
 #[tokio::test]
-async fn the_released_story_has_the_json_of_the_api() {
-    let rig = Rig::start(&docs("")).await;
-    let body = update("e", "d", 1).replace('}', r#","at":"2026-01-02T03:04:05Z"}"#);
-    rig.engine
-        .admission()
-        .admit(marked(&rig, body))
-        .await
-        .unwrap();
-    rig.drain().await;
-    let (id, source) = ("e".to_owned(), None);
-    let inner = rig
-        .engine
-        .store()
-        .read(sekali_status::reports::ShowEvent { id, source });
-    let json = serde_json::to_string(&inner.await.unwrap()).unwrap();
-    // The released struct cannot get these fields.
-    let result = r#","result":"done","result_summary":"wrote docs","result_error":null"#;
-    let json = json
-        .replace(r#""status_detail":null,"#, "")
-        .replace(result, "");
-    assert_eq!(serde_json::to_string(&rig.story("e").await).unwrap(), json);
-    assert!(
-        json.contains(r#""origin":"reconciled","occurred_at_ms":1767323045000}"#),
-        "{json}"
-    );
-}
-
-#[tokio::test]
 async fn another_body_is_a_duplicate_of_a_reconciled_event_or_an_imported_key() {
     for stored in Stored::ALL {
         let rig = Rig::start(&docs("")).await;
         let listed = marked(&rig, titled("listed", "d", 1, "from the log"));
-        rig.engine.admission().admit(listed).await.unwrap();
+        rig.engine.admission().submit(listed).await.unwrap();
         let mut key = ImportedKey::default();
         key.event_id = "old".to_owned();
         let import = ImportKeys::new("docs", vec![key]);
@@ -167,7 +147,7 @@ async fn an_event_that_may_only_write_rows_never_sends_a_message() {
         let body = update("listed", "d", 1);
         rig.engine
             .admission()
-            .admit(marked(&rig, body))
+            .submit(marked(&rig, body))
             .await
             .unwrap();
         let seq = rig.settled("listed", "processed").await.seq;

@@ -5,9 +5,10 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sekali::event::StoredAnswer;
-use sekali::handler::{Event, Handled, Handler, HandlerError, Tx};
-use sekali::{Limits, Source};
+use sekali_model::event::StoredAnswer;
+use sekali_model::limits::Limits;
+use sekali_sources::Source;
+use sekali_sources::handler::{Event, Handled, Handler, HandlerError, Tx};
 
 use super::faults::{REFUSES_POISON, SLOW};
 use super::outbox::{self, FakePublisher, accept_all, destination, sent};
@@ -125,7 +126,7 @@ async fn send(rig: &Rig, requests: &[(&str, Vec<String>)]) {
         let request = rig.sign(source, format!("[{}]", events.join(",")));
         group.extend(rig.deliveries(source, request).unwrap());
     }
-    rig.engine.admission().admit_all(group).await.unwrap();
+    rig.engine.admission().submit_all(group).await.unwrap();
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use sekali::Limits;
+use sekali_model::limits::Limits;
 use sekali_testkit::PATIENCE;
 use tokio::time::timeout;
 
@@ -115,7 +115,7 @@ async fn attempts_are_bounded_and_a_resend_does_not_hide_the_dead_letter() {
         rig.settled("e", "failed").await;
         assert_eq!(
             rig.send("docs", update("e", "d", 1)).await,
-            sekali::Outcome::Duplicate
+            sekali_model::reason::Outcome::Duplicate
         );
         rig.advance(60_000);
     }
@@ -123,7 +123,7 @@ async fn attempts_are_bounded_and_a_resend_does_not_hide_the_dead_letter() {
     assert_eq!((dead.attempts, dead.next_attempt_at), (3, None));
     assert_eq!(
         rig.send("docs", update("e", "d", 1)).await,
-        sekali::Outcome::Duplicate
+        sekali_model::reason::Outcome::Duplicate
     );
     assert_eq!(rig.event("e").await.status, "dead_letter");
     assert_eq!(rig.story("e").await.attempts.len(), 3);
@@ -149,7 +149,7 @@ async fn a_damaged_or_lost_payload_is_a_dead_letter() {
             of("a")
         );
         let changed = rig.script(&change).await;
-        assert!(sekali::chain(&changed.unwrap_err()).contains("append only"));
+        assert!(sekali_model::error::chain(&changed.unwrap_err()).contains("append only"));
         rig.script("drop trigger webhook_payloads_append_only")
             .await
             .unwrap();

@@ -1,8 +1,10 @@
 //! Requests that carry a group of events.
 //! The group is stored atomically, and each event gets its own receipt.
 
-use sekali::event::{Delivery, Receipt};
-use sekali::{Error, Limits, Outcome, Reason, Result};
+use sekali_db::error::{Error, Result};
+use sekali_model::event::{Delivery, Receipt};
+use sekali_model::limits::Limits;
+use sekali_model::reason::{Outcome, Reason};
 use tokio::task::JoinHandle;
 
 use super::support::{self, Options, Request, Rig, docs, settle, sources, titled, update};
@@ -33,14 +35,14 @@ fn group(rig: &Rig, bodies: &[String]) -> Vec<Delivery> {
 async fn admit(rig: &Rig, bodies: &[String]) -> Vec<Receipt> {
     rig.engine
         .admission()
-        .admit_all(group(rig, bodies))
+        .submit_all(group(rig, bodies))
         .await
         .unwrap()
 }
 
 fn start(rig: &Rig, bodies: &[String]) -> JoinHandle<Result<Vec<Receipt>>> {
     let (admission, group) = (rig.engine.admission().clone(), group(rig, bodies));
-    tokio::spawn(async move { admission.admit_all(group).await })
+    tokio::spawn(async move { admission.submit_all(group).await })
 }
 
 /// Queues the groups behind a blocked transaction with the single event `plug`, then admits them.
@@ -184,8 +186,12 @@ async fn a_failing_group_alone_gets_its_error() {
     rig.script(REFUSALS[0]).await.unwrap();
     let mut bodies = updates("m", 2);
     bodies.push(update("bad", "bad", 1));
-    let admitted = rig.engine.admission().admit_all(group(&rig, &bodies)).await;
-    let error = sekali::chain(&admitted.unwrap_err());
+    let admitted = rig
+        .engine
+        .admission()
+        .submit_all(group(&rig, &bodies))
+        .await;
+    let error = sekali_model::error::chain(&admitted.unwrap_err());
     assert!(error.contains("refused by the test"), "{error}");
     assert_eq!(counts(&rig).await, ["0", "0", "0", "0"]);
 }
@@ -317,18 +323,18 @@ async fn the_queue_counts_groups_and_an_empty_one_does_not_enter_it() {
     })
     .await;
     let admission = rig.engine.admission();
-    assert_eq!(admission.admit_all(Vec::new()).await.unwrap(), []);
+    assert_eq!(admission.submit_all(Vec::new()).await.unwrap(), []);
     let held = rig.hold_writer().await;
     let mut waiting = vec![start(&rig, &updates("plug", 1))];
     settle().await;
     waiting.extend(["a", "b"].map(|name| start(&rig, &updates(name, 5))));
     settle().await;
-    let full = admission.admit_all(group(&rig, &updates("c", 1))).await;
+    let full = admission.submit_all(group(&rig, &updates("c", 1))).await;
     assert!(
         matches!(full, Err(Error::Busy { queue: "admission" })),
         "{full:?}"
     );
-    assert_eq!(admission.admit_all(Vec::new()).await.unwrap(), []);
+    assert_eq!(admission.submit_all(Vec::new()).await.unwrap(), []);
     held.release().await;
     for group in waiting {
         group.await.unwrap().unwrap();
@@ -346,7 +352,7 @@ async fn only_known_events_of_a_late_group_are_duplicates() {
     admit(&rig, &[update("a", "a", 1), update("b", "b", 1)]).await;
     rig.advance(300_001);
     let deliveries = rig.deliveries("docs", request).unwrap();
-    let receipts = rig.engine.admission().admit_all(deliveries).await.unwrap();
+    let receipts = rig.engine.admission().submit_all(deliveries).await.unwrap();
     assert_eq!(
         outcomes(&receipts),
         [Outcome::Duplicate, Outcome::Timestamp, Outcome::Timestamp]

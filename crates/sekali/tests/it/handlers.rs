@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sekali::Source;
-use sekali::event::StoredAnswer;
-use sekali::handler::{Event, Handled, Handler, HandlerError, Tx};
+use sekali_model::event::StoredAnswer;
+use sekali_sources::Source;
+use sekali_sources::handler::{Event, Handled, Handler, HandlerError, Tx};
 
 use super::support::{Options, Rig, sources};
 

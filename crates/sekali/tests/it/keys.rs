@@ -2,7 +2,8 @@
 //!
 //! MySQL compares text with a number as floats, unless the value is converted first.
 
-use sekali::{Rebuild, Sources};
+use sekali_repair::rebuild::Rebuild;
+use sekali_sources::Sources;
 
 use super::support::{Options, Rig, sources, store_name};
 

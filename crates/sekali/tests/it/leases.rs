@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use sekali::event::StoredAnswer;
-use sekali::handler::{Event, Handled, Handler, HandlerError, Tx};
-use sekali::{Clock, Limits, Source};
+use sekali_model::clock::Clock;
+use sekali_model::event::StoredAnswer;
+use sekali_model::limits::Limits;
+use sekali_sources::Source;
+use sekali_sources::handler::{Event, Handled, Handler, HandlerError, Tx};
 
 use super::support::{LEASE, Options, Rig, START_MS, docs, limits, sources, update};
 

@@ -1,7 +1,8 @@
 //! Filters for event lists.
 
-use sekali::Reason;
-use sekali::store::{EventFilter, ListEvents};
+use sekali_engine::store::EventFilter;
+use sekali_model::reason::Reason;
+use sekali_status::reports::ListEvents;
 
 use super::support::{Rig, START_MS, docs, update};
 

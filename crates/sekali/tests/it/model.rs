@@ -209,7 +209,7 @@ impl Run {
     fn send(
         &mut self,
         sent: Vec<Request>,
-        by: impl FnOnce(&mut World, Vec<Request>) -> Vec<Option<Vec<sekali::Outcome>>>,
+        by: impl FnOnce(&mut World, Vec<Request>) -> Vec<Option<Vec<sekali_model::reason::Outcome>>>,
     ) -> Vec<String> {
         let before = self.world.stored();
         let outcomes = by(&mut self.world, sent.clone());

@@ -1,9 +1,9 @@
 //! Mutation tests for the permutation tests.
 //! Each ordering rule is disabled in turn, and some stream must then fail.
 
-use sekali::Source;
-use sekali::effect::EffectKind;
-use sekali::order::{EqualVersion, RULES, Rule};
+use sekali_model::order::EqualVersion;
+use sekali_order::{RULES, Rule};
+use sekali_sources::Source;
 
 use super::hard_streams::{Stream, hard};
 use super::permutations::{sequential_mismatches, shuffled_mismatches};
@@ -75,7 +75,7 @@ async fn removing_the_delete_is_caught() {
     let make = || {
         let mut sources = sources(&hard("tie_break"));
         let deletes = sources[0].effects.pop();
-        assert_eq!(deletes.unwrap().kind(), EffectKind::Delete);
+        assert_eq!(deletes.unwrap().name(), "delete docs");
         sources
     };
     assert!(

@@ -1,8 +1,8 @@
 //! Result columns are found by name in the same way on every store.
 
-use sekali::db::{Conn, Transaction};
-use sekali::error::DbError;
-use sekali::{Reason, Result, Status};
+use sekali_db::error::{DbError, Result};
+use sekali_db::{Conn, Transaction};
+use sekali_model::reason::{Reason, Status};
 
 use crate::support::{Rig, docs};
 

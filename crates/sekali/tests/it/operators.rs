@@ -3,12 +3,13 @@
 
 use std::collections::HashMap;
 
-use sekali::event::Delivery;
-use sekali::store::{
-    AcceptVariant, Cursor, DatabaseWarning, Erase, Prune, Pruned, ReadDatabaseWarnings, Redrive,
-    Retention,
-};
-use sekali::{Error, Outcome, Result};
+use sekali_db::error::{Error, Result};
+use sekali_engine::store::Redrive;
+use sekali_model::event::Delivery;
+use sekali_model::reason::Outcome;
+use sekali_repair::corrections::{AcceptVariant, Erase};
+use sekali_repair::prune::{Cursor, Prune, Pruned, Retention};
+use sekali_status::reports::{DatabaseWarning, ReadDatabaseWarnings};
 
 use super::support::{Options, Rig, docs, source, sources, titled, update};
 

@@ -1,7 +1,7 @@
 //! The order of an entity's events, checked through their statuses and reason codes.
 
-use sekali::event::EntityKey;
-use sekali::store::ResetEntity;
+use sekali_model::event::EntityKey;
+use sekali_repair::corrections::ResetEntity;
 
 use super::support::{Rig, docs, titled, update};
 
@@ -36,7 +36,7 @@ async fn a_duplicate_is_applied_once() {
     for _ in 0..20 {
         assert_eq!(
             rig.send("docs", update("a", "d", 1)).await,
-            sekali::Outcome::Duplicate
+            sekali_model::reason::Outcome::Duplicate
         );
     }
     rig.drain().await;

@@ -7,13 +7,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use sekali::outbox::{Answer, Message, Publisher, Sending};
-use sekali::retry::Retry;
-use sekali::store::{
-    ChangeMessages, Erase, ListMessages, MessageAct, PauseDestination, ReadDepth, Redrive,
-    ResumeDestination,
-};
-use sekali::{Destination, Error, Result};
+use sekali_db::error::{Error, Result};
+use sekali_engine::store::Redrive;
+use sekali_model::retry::Retry;
+use sekali_repair::corrections::Erase;
+use sekali_repair::messages::{ChangeMessages, MessageAction};
+use sekali_repair::pauses::{PauseDestination, ResumeDestination};
+use sekali_sources::outbox::{Answer, Destination, Message, Publisher, Sending};
+use sekali_status::reports::ReadDepth;
+use sekali_status::reports::messages::ListMessages;
 
 use super::support::{Options, Rig, docs, sources, titled, update};
 
@@ -100,7 +102,7 @@ pub(super) async fn sent(rig: &Rig) {
     .await;
 }
 
-async fn change(rig: &Rig, act: MessageAct) -> Result<usize> {
+async fn change(rig: &Rig, act: MessageAction) -> Result<usize> {
     let store = rig.engine.store();
     let list = ListMessages {
         destination: "there".into(),
@@ -280,12 +282,12 @@ async fn a_message_is_retried_under_the_same_id_until_it_is_a_dead_letter() {
     assert_eq!(message.message.as_deref(), Some("not today"));
     let tries = "select count(*) from webhook_outbox_attempts where reason = 'message_refused'";
     assert_eq!(rig.column(tries).await, "3");
-    assert_eq!(change(&rig, MessageAct::Redrive).await.unwrap(), 1);
+    assert_eq!(change(&rig, MessageAction::Redrive).await.unwrap(), 1);
     sent(&rig).await;
     assert_eq!(publisher.calls(), 6, "a redrive resets the attempts");
-    assert_eq!(change(&rig, MessageAct::Discard).await.unwrap(), 1);
+    assert_eq!(change(&rig, MessageAction::Discard).await.unwrap(), 1);
     assert_eq!(rig.story("e").await.messages[0].status, "discarded");
-    let refused = change(&rig, MessageAct::Discard).await;
+    let refused = change(&rig, MessageAction::Discard).await;
     assert!(matches!(refused, Ok(0)), "{refused:?}");
 }
 
@@ -361,7 +363,7 @@ async fn a_dead_letter_blocks_later_messages_only_if_configured() {
             rig.advance(3_600_000);
             rig.steps.after_polls().await;
             assert_eq!(ids().collect::<Vec<_>>(), ["v1"]);
-            assert_eq!(change(&rig, MessageAct::Discard).await.unwrap(), 1);
+            assert_eq!(change(&rig, MessageAction::Discard).await.unwrap(), 1);
         }
         sent(&rig).await;
         assert_eq!(ids().collect::<Vec<_>>(), ["v1", "v3", "v4"]);

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sekali::{Engine, EngineOptions, Observer, Sources};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_model::observer::Observer;
+use sekali_sources::Sources;
 
 use crate::support::{Options, Rig, docs, limits, sources, update};
 
@@ -51,7 +53,7 @@ async fn admission_and_workers_recover_from_a_panic() {
     let first = rig
         .delivery("docs", rig.sign("docs", update("a", "d", 1)))
         .unwrap();
-    assert!(rig.engine.admission().admit(first).await.is_err());
+    assert!(rig.engine.admission().submit(first).await.is_err());
     rig.settled("a", "processed").await;
     rig.accept("docs", update("b", "d", 2)).await;
     rig.settled("b", "processed").await;

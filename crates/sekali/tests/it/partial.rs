@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sekali::Sources;
+use sekali_sources::Sources;
 use serde_json::{Value, json};
 
 use crate::permutations::{deliver_shuffled, seeds};
@@ -142,7 +142,7 @@ async fn a_late_delete_resets_only_what_is_older() {
         rig.event("c3").await.seq,
         rig.event("c2").await.seq,
     ];
-    let changes = sekali::changes(
+    let changes = sekali_status::reports::changes(
         rig.engine.store(),
         &sources(&config(""))[0],
         seqs,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt as _;
-use sekali::machine::{Machine, Step};
+use sekali_model::machine::{Machine, Step};
 
 use super::support::{Options, Rig, sources};
 
@@ -104,8 +104,9 @@ async fn statements_have_their_effect_once() {
         rig.column("select total from orders where id = 'a'").await,
         "19.90"
     );
-    let decisions =
-        |story: &sekali::store::Story| story.attempts[0].decisions[0]["decision"].clone();
+    let decisions = |story: &sekali_status::reports::EventHistory| {
+        story.attempts[0].decisions[0]["decision"].clone()
+    };
     assert_eq!(decisions(&rig.story("e1").await), "applied");
     assert_eq!(decisions(&rig.story("e2").await), "unchanged");
 }
@@ -169,7 +170,7 @@ async fn a_cancelled_sync_request_leaves_its_event_to_the_workers() {
     let delivery = rig
         .delivery("pay", rig.sign("pay", paid("left", "")))
         .unwrap();
-    let mut admitted = Box::pin(rig.engine.admission().admit(delivery));
+    let mut admitted = Box::pin(rig.engine.admission().submit(delivery));
     assert!(admitted.as_mut().now_or_never().is_none());
     // The receipt is ready, but the request never polls for it.
     rig.until("it is stored", async || {
@@ -373,7 +374,7 @@ async fn an_invalid_statement_is_reported_at_startup() {
         .await
         .err()
         .unwrap();
-    let text = sekali::chain(&error);
+    let text = sekali_model::error::chain(&error);
     assert!(
         text.starts_with("source.pay.effect[0].statements[1]: "),
         "{text}"

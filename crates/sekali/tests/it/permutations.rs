@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use sekali::Outcome;
+use sekali_model::reason::Outcome;
 
 use super::fixtures;
 use super::hard_streams::{Stream, hard};
@@ -142,7 +142,7 @@ async fn with_ignored_ties_the_order_of_arrival_decides_only_among_equal_version
 
 /// Delivers a stream in a shuffled order and compares with the greatest position of each entity.
 pub(crate) async fn shuffled_mismatches(
-    sources: Vec<sekali::Source>,
+    sources: Vec<sekali_sources::Source>,
     stream: &Stream,
     seed: u64,
 ) -> Vec<String> {
@@ -158,7 +158,7 @@ pub(crate) async fn shuffled_mismatches(
 /// Delivers a stream one event at a time, and expects the first arrival to win among equal
 /// versions.
 pub(crate) async fn sequential_mismatches(
-    sources: Vec<sekali::Source>,
+    sources: Vec<sekali_sources::Source>,
     stream: &Stream,
 ) -> Vec<String> {
     let rig = Rig::with(sources, Options::default()).await;

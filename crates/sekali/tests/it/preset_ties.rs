@@ -1,7 +1,7 @@
 //! How each preset orders two events with the same timestamp, in both arrival orders and both id
 //! orders.
 
-use sekali::order::Tie;
+use sekali_model::order::Tie;
 use sekali_verify::Preset;
 
 use super::support::{Options, Rig, sources};

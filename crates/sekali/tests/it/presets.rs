@@ -1,8 +1,9 @@
 //! Preset rules that depend on admission or the workers.
 
-use sekali::Outcome::{self, Accepted, Duplicate, Replay};
-use sekali::identify::restore;
-use sekali::store::AcceptVariant;
+use sekali_engine::admit::identify::restore;
+use sekali_model::reason::Outcome;
+use sekali_model::reason::Outcome::{Accepted, Duplicate, Replay};
+use sekali_repair::corrections::AcceptVariant;
 
 use crate::support::{Rig, sources};
 

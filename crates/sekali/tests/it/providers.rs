@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::HeaderMap;
-use sekali::identify::{Arrival, identify};
-use sekali::{Source, SourceConfig};
+use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_sources::{Source, SourceDefinition};
 use sekali_verify::{
     Coverage, KeyDocument, KeyDocuments, NoDocuments, Proof, Rejection, Request, SignatureProblem,
     Verify,
@@ -13,8 +13,8 @@ use sekali_verify::{
 use serde_json::Value;
 
 fn build(text: &str) -> Source {
-    let config: SourceConfig = toml::from_str(text).unwrap();
-    Source::build(config, &|_| Ok(b"a-secret-of-this-test".to_vec())).unwrap()
+    let config: SourceDefinition = toml::from_str(text).unwrap();
+    Source::new(config, &|_| Ok(b"a-secret-of-this-test".to_vec())).unwrap()
 }
 
 struct KeySet(String);

@@ -8,10 +8,11 @@ use std::sync::Mutex;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use sekali::outbox::Answer;
-use sekali::retry::Retry;
-use sekali::store::{PauseDestination, ResumeDestination};
-use sekali::{Ask, Destination, Error, Lent, Pull};
+use sekali_db::error::Error;
+use sekali_engine::deliver::{Pull, PullOptions, PulledMessage};
+use sekali_model::retry::Retry;
+use sekali_repair::pauses::{PauseDestination, ResumeDestination};
+use sekali_sources::outbox::{Answer, Destination};
 use sekali_testkit::PATIENCE;
 use tokio::time::timeout;
 
@@ -19,8 +20,8 @@ use super::support::{Options, Rig, docs, sources, update};
 
 const LEASE: Duration = Duration::from_secs(10);
 
-fn ask(most: usize) -> Ask {
-    Ask {
+fn ask(most: usize) -> PullOptions {
+    PullOptions {
         most,
         lease: LEASE,
         wait: Duration::ZERO,
@@ -55,15 +56,15 @@ fn pull(rig: &Rig) -> &Pull {
 }
 
 /// Fetches messages, and waits for the first.
-async fn fetch(rig: &Rig, most: usize) -> Vec<Lent> {
-    let ask = Ask {
+async fn fetch(rig: &Rig, most: usize) -> Vec<PulledMessage> {
+    let ask = PullOptions {
         wait: PATIENCE,
         ..ask(most)
     };
     pull(rig).fetch("workers", ask).await.unwrap()
 }
 
-async fn done(rig: &Rig, lent: &Lent) -> sekali::Result<()> {
+async fn done(rig: &Rig, lent: &PulledMessage) -> sekali_db::error::Result<()> {
     let taken = Answer::taken(None);
     pull(rig).answer("workers", &lent.lease, taken).await
 }

@@ -1,8 +1,9 @@
 //! Rebuilding a table from stored events produces the same rows as the workers did, even while they
 //! keep running.
 
-use sekali::store::SwapTables;
-use sekali::{Error, Rebuild, Sources};
+use sekali_db::error::Error;
+use sekali_repair::rebuild::{Rebuild, SwapTables};
+use sekali_sources::Sources;
 
 use super::support::{Rig, docs, sources, update};
 
@@ -13,11 +14,16 @@ fn delete(id: &str, entity: &str, version: i64) -> String {
     update(id, entity, version).replace("doc.updated", "doc.deleted")
 }
 
-async fn rebuild(rig: &Rig, table: &str, into: &str) -> sekali::Result<Rebuild> {
+async fn rebuild(rig: &Rig, table: &str, into: &str) -> sekali_db::error::Result<Rebuild> {
     rebuild_with(rig, &docs(""), table, into).await
 }
 
-async fn rebuild_with(rig: &Rig, text: &str, table: &str, into: &str) -> sekali::Result<Rebuild> {
+async fn rebuild_with(
+    rig: &Rig,
+    text: &str,
+    table: &str,
+    into: &str,
+) -> sekali_db::error::Result<Rebuild> {
     let sources = Sources::new(sources(text)).unwrap();
     Rebuild::new(rig.engine.store(), &sources, table, into).await
 }

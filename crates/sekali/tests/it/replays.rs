@@ -3,9 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sekali::reason::ReplayStatus;
-use sekali::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow, StartReplay};
-use sekali::{Engine, EngineOptions, Error, Limits, Sources};
+use sekali_db::error::Error;
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_engine::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow};
+use sekali_model::limits::Limits;
+use sekali_model::reason::ReplayStatus;
+use sekali_repair::replays::StartReplay;
+use sekali_sources::Sources;
 use sekali_testkit::PATIENCE;
 
 use super::outbox::{FakePublisher, accept_all, delivering_source, destination, rig, sent};
@@ -105,7 +109,7 @@ async fn finished_events_are_skipped_without_force() {
 #[tokio::test]
 async fn a_replay_to_a_destination_delivers_past_events_in_order() {
     let publisher = FakePublisher::new(accept_all);
-    let ordered = sekali::Destination {
+    let ordered = sekali_sources::outbox::Destination {
         in_order: true,
         ..destination("there", publisher.clone())
     };

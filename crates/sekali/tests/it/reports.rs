@@ -1,16 +1,16 @@
 //! Reports for operators and alerts: alert conditions, gaps, latency and column changes.
 //! Also idempotent admin requests.
 
-use sekali::changes;
-use sekali::reason::Role;
-use sekali::store::{
-    AlertCondition, AuditEntry, FindRequest, Finished, IdempotentChange, ListGaps, Person,
-    ReadAlertConditions, ReadDepth, ReadLatency, ReadLatest, Recorded, RequestKey,
+use sekali_access::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
+use sekali_access::{AuditEntry, Person};
+use sekali_db::error::Error;
+use sekali_model::reason::{Outcome, Role};
+use sekali_status::reports::{
+    AlertCondition, ListGaps, ReadAlertConditions, ReadDepth, ReadLatency, ReadLatest, changes,
 };
-use sekali::{Error, Outcome};
 
 use super::operators::conflict;
-use super::support::{Options, Rig, START_MS, docs, sources, titled, update};
+use super::support::{Options, Recorded, Rig, START_MS, docs, sources, titled, update};
 
 #[tokio::test]
 async fn a_repeated_admin_request_is_applied_once() {
@@ -187,7 +187,7 @@ async fn entity_history_shows_what_each_event_changed() {
             .unwrap()
             .into_iter()
             .filter(|change| change.column == "title");
-        let pair = |change: sekali::ColumnChange| {
+        let pair = |change: sekali_status::reports::ColumnChange| {
             let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
             format!("{} {}", text(change.before), text(change.after))
         };

@@ -1,11 +1,10 @@
 //! Handshakes and rejected requests.
 //! Only each source's newest are kept, and no longer than the audit retention.
 
-use sekali::Reason;
-use sekali::store::{
-    Cursor, FindRejected, HandshakeOutcome, KeepRejected, ListHandshakes, ListRejected,
-    NoteHandshake, Prune, Pruned, Retention,
-};
+use sekali_engine::store::{HandshakeOutcome, KeepRejected, NoteHandshake};
+use sekali_model::reason::Reason;
+use sekali_repair::prune::{Cursor, Prune, Pruned, Retention};
+use sekali_status::reports::{FindRejected, ListHandshakes, ListRejected};
 use sekali_verify::Secret;
 
 use super::support::{Rig, START_MS, docs};

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use sekali::{Source, Sources};
+use sekali_sources::{Source, Sources};
 use serde_json::{Value, json};
 
 use crate::support::{Options, Rig, sources};

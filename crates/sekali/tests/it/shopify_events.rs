@@ -1,7 +1,8 @@
 //! Shopify's Events, whose deliveries differ only in their headers when a value returns.
 
-use sekali::Outcome::{self, Accepted, Duplicate, Replay};
-use sekali::store::{ImportKeys, ImportedKey};
+use sekali_model::reason::Outcome;
+use sekali_model::reason::Outcome::{Accepted, Duplicate, Replay};
+use sekali_repair::import_keys::{ImportKeys, ImportedKey};
 
 use crate::support::{Request, Rig, sources};
 

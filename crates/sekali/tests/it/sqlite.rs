@@ -1,7 +1,7 @@
 //! Rules that apply only to SQLite, where a single process serves the file.
 
-use sekali::store::Erase;
-use sekali::{Store, StoreOptions};
+use sekali_db::{Store, StoreSettings};
+use sekali_repair::corrections::Erase;
 
 use super::leases::claim_by_a_dead_worker;
 use super::operators::conflict;
@@ -24,10 +24,10 @@ async fn the_process_that_starts_takes_leases_over_at_once() {
 async fn only_one_process_serves_a_file_but_others_can_write() {
     let rig = Rig::start(&docs("")).await;
     let open = |exclusive| {
-        Store::open(StoreOptions {
+        Store::open(StoreSettings {
             clock: rig.clock.clone(),
             exclusive,
-            ..StoreOptions::serving(rig.engine.store().database().clone())
+            ..StoreSettings::serving(rig.engine.store().database().clone())
         })
     };
     assert!(conflict(open(true).await.map(drop)).contains("already served"));
@@ -57,7 +57,7 @@ async fn a_recent_event_is_not_read_back_and_yet_not_applied_if_it_has_changed()
     });
     rig.engine
         .admission()
-        .admit_all(deliveries.into())
+        .submit_all(deliveries.into())
         .await
         .unwrap();
     rig.until("the queue is empty", async || {

@@ -1,6 +1,6 @@
 //! Stall detection: events are due, but none is being applied.
 
-use sekali::store::{Stall, read_stalls};
+use sekali_engine::store::{Stall, read_stalls};
 
 use crate::support::{Options, Rig, docs, sources, update};
 

@@ -4,13 +4,16 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-use sekali::db::{Pooler, Setup};
-use sekali::observer::Observer;
-use sekali::store::{EventRow, ReadDepth, Redrive, ShowEvent, Story};
-use sekali::{
-    Clock, Database, Destination, Engine, EngineOptions, Limits, Result, Source, Sources, Store,
-    StoreSettings,
-};
+use sekali_db::error::Result;
+use sekali_db::{Database, Pooler, Setup, Store, StoreSettings};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_engine::store::Redrive;
+use sekali_model::clock::Clock;
+use sekali_model::limits::Limits;
+use sekali_model::observer::Observer;
+use sekali_sources::outbox::Destination;
+use sekali_sources::{Source, Sources};
+use sekali_status::reports::{EventHistory, EventRow, ReadDepth, ShowEvent};
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::pgbouncer::PgBouncer;
 use sekali_testkit::{PATIENCE, pause_after, postgres};
@@ -18,12 +21,14 @@ use tempfile::TempDir;
 
 mod dialect;
 mod hold;
+mod recorded;
 mod sql;
 pub(crate) mod steps;
 mod table;
 mod wire;
 
 pub(crate) use hold::settle;
+pub(crate) use recorded::Recorded;
 pub(crate) use sql::{query, script};
 use steps::Steps;
 pub(crate) use table::{DOCS, docs, source, sources, titled, update};
@@ -401,7 +406,7 @@ impl Rig {
         self.story(id).await.event
     }
 
-    pub(crate) async fn story(&self, id: &str) -> Story {
+    pub(crate) async fn story(&self, id: &str) -> EventHistory {
         let show = ShowEvent {
             id: id.to_owned(),
             source: None,
@@ -448,10 +453,10 @@ async fn open_when_released(settings: StoreSettings) -> Store {
     loop {
         match Store::open(settings.clone()).await {
             Ok(store) => return store,
-            Err(sekali::Error::Conflict { .. }) if began.elapsed() < PATIENCE => {
+            Err(sekali_db::error::Error::Conflict { .. }) if began.elapsed() < PATIENCE => {
                 tokio::time::sleep(pause_after(began.elapsed())).await;
             }
-            Err(error) => panic!("{}", sekali::chain(&error)),
+            Err(error) => panic!("{}", sekali_model::error::chain(&error)),
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Tables as ORMs name them: upper case, reserved words, other schemas.
 
-use sekali::Rebuild;
-use sekali::db::DescribeTable;
-use sekali::store::SwapTables;
+use sekali_db::ReadTable;
+use sekali_repair::rebuild::{Rebuild, SwapTables};
 
 use crate::support::{Rig, docs, sources, store_name, update};
 
@@ -88,12 +87,8 @@ async fn every_kind_of_write_keeps_names_as_they_are_written() {
         );
 
         let store = rig.engine.store();
-        let columns = store
-            .read(DescribeTable {
-                table: table.clone(),
-            })
-            .await
-            .unwrap();
+        let found = store.read(ReadTable::new(&table)).await.unwrap();
+        let columns = found.unwrap().columns;
         assert_eq!(columns[1].name, "rowVersion");
         let rebuild = Rebuild::new(store, rig.engine.sources(), &table, &fresh)
             .await

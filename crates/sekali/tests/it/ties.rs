@@ -97,7 +97,7 @@ async fn an_erased_event_keeps_the_tie_that_it_has_won() {
         let seq = rig.event("evt_paid").await.seq;
         rig.engine
             .store()
-            .write(sekali::store::Erase { seq })
+            .write(sekali_repair::corrections::Erase { seq })
             .await
             .unwrap();
         rig.redrive(vec![rig.event("evt_open").await.seq], true)

@@ -1,8 +1,9 @@
 //! Correctly signed deliveries that are unusable or early.
 //! They are refused, stored or scheduled, always with a reason.
 
-use sekali::event::Receipt;
-use sekali::{Outcome, Reason, Result};
+use sekali_db::error::Result;
+use sekali_model::event::Receipt;
+use sekali_model::reason::{Outcome, Reason};
 
 use super::support::{Refused, Rig, START_MS, docs, update};
 

@@ -2,8 +2,12 @@
 
 use std::time::Instant;
 
-use sekali::store::Redrive;
-use sekali::{Clock, Destination, Engine, EngineOptions, Limits, Sources};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_engine::store::Redrive;
+use sekali_model::clock::Clock;
+use sekali_model::limits::Limits;
+use sekali_sources::Sources;
+use sekali_sources::outbox::Destination;
 use sekali_testkit::PATIENCE;
 
 use super::outbox::{FakePublisher, accept_all, delivering_source, destination};

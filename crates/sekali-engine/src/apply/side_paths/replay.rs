@@ -23,9 +23,8 @@ use crate::apply::worker::Worker;
 use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned_messages};
 use crate::queue::wake::WakeSignal;
 use crate::store::{
-    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, NextOfTenant, ReadPast,
-    ReadReplayTenant, ReplayProgress, ReplayRow, UnleasedEvent, advance_replay, count_replayed,
-    deliver_again,
+    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, ReadPast, ReplayProgress,
+    ReplayRow, UnleasedEvent, advance_replay, count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -134,8 +133,7 @@ impl Worker {
             limit: usize::try_from(replay.per_second.clamp(1, MAX_BATCH_LEN)).unwrap_or(1),
         };
         let store = &self.claims.store;
-        let tenant = store.read(ReadReplayTenant(replay.id.clone())).await?;
-        let (seqs, mut next_seq) = store.read(NextOfTenant(next_events, tenant)).await?;
+        let (seqs, mut next_seq) = store.read(next_events).await?;
 
         let mut skipped = 0;
         let needs_bodies = replay.destination.is_some() || replay.payload_filter.is_some();

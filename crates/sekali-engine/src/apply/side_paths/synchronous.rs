@@ -129,7 +129,6 @@ impl Applier {
 
     /// Applies an event that is leased to a request.
     /// The work continues even if the caller stops waiting.
-    #[doc(hidden)]
     pub async fn apply_leased(&self, source: &str, leased: LeasedEvent) -> Result<Answered> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, answered) = oneshot::channel();

@@ -262,7 +262,7 @@ impl FastAdmit {
         // The statements have no column for a context, and do not look for an id with another code.
         // They look for one former id, but an id with two suffixes has two.
         let has_context = delivery.event.context.is_some();
-        let may_have_other_code = delivery.source.fingerprinter.coded_types.is_some();
+        let may_have_other_code = delivery.source.coded_types.is_some();
         let has_two_former_ids = || delivery.former_id().is_some_and(|id| id.contains('@'));
 
         runs_at_once && !is_expired && !has_context && !may_have_other_code && !has_two_former_ids()

@@ -12,6 +12,9 @@ pub struct EventFilter {
     /// Only events from this source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// Only events of this tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// Only events with this status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<Status>,
@@ -45,7 +48,6 @@ pub struct WhereClause<'f> {
 
 impl EventFilter {
     /// Validates a value for `event_type`.
-    #[doc(hidden)]
     pub fn parse_type(text: &str) -> Result<String, &'static str> {
         if text.matches('*').count() > 1 {
             return Err("may have one * at most");
@@ -57,7 +59,6 @@ impl EventFilter {
     ///
     /// Callers select rows by `seq`. A planner without statistics would prefer an index on a
     /// filtered column and read most of it. Wrapping the column in `coalesce` prevents that.
-    #[doc(hidden)]
     pub fn condition<'f>(&'f self, last_id: Option<&'f str>) -> WhereClause<'f> {
         let mut clause = WhereClause {
             sql: String::new(),
@@ -65,6 +66,9 @@ impl EventFilter {
         };
         if let Some(source) = &self.source {
             clause.and("coalesce(source, '') = ?", Value::Text(source));
+        }
+        if let Some(tenant) = &self.tenant {
+            clause.and("coalesce(scope, '') = ?", Value::Text(tenant));
         }
 
         if let Some(pattern) = &self.event_type {

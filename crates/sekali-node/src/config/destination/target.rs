@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use sekali_db::error::Error;
 use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
-use sekali_sources::forward::{FixedHeaders, ForwardConfig, Forwarder, HeaderEncoding};
+use sekali_sources::forward::{FixedHeaders, ForwardSettings, Forwarder, HeaderEncoding};
 use sekali_sources::outbox::{Destination, Endpoint, Handlers, Publisher};
 use sekali_verify::Span;
 use serde::Deserialize;
@@ -261,7 +261,7 @@ impl HttpConfig {
         id: &str,
         resolver: &Resolver,
         forwarder: &Arc<dyn Forwarder>,
-        publisher: impl FnOnce(&ForwardConfig, Vec<u8>, Arc<dyn Forwarder>) -> Result<P, Error>,
+        publisher: impl FnOnce(&ForwardSettings, Vec<u8>, Arc<dyn Forwarder>) -> Result<P, Error>,
     ) -> Result<Destination, InvalidKey> {
         let timeout = self.connection.timeout()?;
         let forwarder = match self.connection.ca_file(resolver)? {
@@ -279,12 +279,7 @@ impl HttpConfig {
         let secret = resolver
             .secret(&reference)
             .map_err(|problem| InvalidKey::new("secret", problem))?;
-        let forward = ForwardConfig {
-            url,
-            secret: reference,
-            timeout,
-            allow_private: self.allow_private,
-        };
+        let forward = ForwardSettings::to_url(url, timeout, self.allow_private);
 
         let publisher = publisher(&forward, secret, forwarder).map_err(|error| {
             // A problem of the form "key: problem" names its key. Any other is attributed to `url`.

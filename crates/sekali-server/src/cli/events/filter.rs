@@ -128,8 +128,7 @@ impl FilterArgs {
         Ok(event)
     }
 
-    /// Converts the options to the store's filter, which lacks the tenant. Fails if the time range
-    /// is empty.
+    /// Converts the options to the store's filter. Fails if the time range is empty.
     pub(super) fn to_filter(&self) -> anyhow::Result<EventFilter> {
         if let (Some(since), Some(until)) = (self.since, self.until)
             && since >= until
@@ -138,6 +137,7 @@ impl FilterArgs {
         }
         Ok(EventFilter {
             source: self.source.clone(),
+            tenant: self.tenant.clone(),
             status: self.status,
             reason: self.reason,
             id_prefix: self.id.clone(),

@@ -13,7 +13,7 @@ use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_repair::replays::{StartReplay, StartReplayOfTenant};
+use sekali_repair::replays::StartReplay;
 use sekali_repair::{actions, bulk};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -145,7 +145,6 @@ impl ReplayArgs {
             started_by: actor.person.name.clone(),
             reason: self.because.clone().unwrap_or_default(),
         };
-        let replay = StartReplayOfTenant(replay, self.chosen.filter.tenant.clone());
         let subject = self.audit_subject()?;
         let id = actor
             .commit(&store, "replay.start", &subject.to_string(), replay)

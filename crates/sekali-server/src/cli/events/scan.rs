@@ -4,7 +4,7 @@ use anyhow::anyhow;
 use clap::Args;
 use indicatif::ProgressBar;
 use sekali_db::Store;
-use sekali_engine::store::{EventFilter, FindSpan, NextEvents, NextOfTenant};
+use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
 use sekali_sources::Filter as PayloadFilter;
 use sekali_status::reports::{EventWithBody, ReadEvents};
 use sekali_terminal::output;
@@ -42,7 +42,6 @@ impl EventSelection {
         Ok(EventScan {
             store,
             filter,
-            tenant: self.filter.tenant.clone(),
             payload,
             from,
             below,
@@ -55,7 +54,6 @@ impl EventSelection {
 pub(super) struct EventScan<'s> {
     store: &'s Store,
     filter: EventFilter,
-    tenant: Option<String>,
     payload: Option<PayloadFilter>,
     from: i64,
     below: i64,
@@ -75,10 +73,7 @@ impl EventScan<'_> {
             below: self.below,
             limit: PAGE_SIZE,
         };
-        let (seqs, from) = self
-            .store
-            .read(NextOfTenant(next, self.tenant.clone()))
-            .await?;
+        let (seqs, from) = self.store.read(next).await?;
         self.from = from;
         self.progress
             .set_message(format!("event #{from} of #{}", self.below));

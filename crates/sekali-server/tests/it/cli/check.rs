@@ -100,15 +100,13 @@ fn doctor_stores_no_event_at_an_unsigned_source() {
 
 #[test]
 fn strict_all_also_fails_for_newer_warnings_unless_they_are_accepted() {
-    let config = format!(
-        "{ORDERS}[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = [\"insert into order_writes values ('a', 'b')\"]\n"
-    );
+    let config = format!("{ORDERS}[store]\ndirect_url = 'sqlite:sekali.db'\n");
     let start = Start::new(&config);
-    alone(&start, &["check", "--strict"]).assert(0, "[implicit_order]");
-    alone(&start, &["check", "--strict=all"]).assert(1, "accept = [\"implicit_order\"]");
+    alone(&start, &["check", "--strict"]).assert(0, "[ignored_key]");
+    alone(&start, &["check", "--strict=all"]).assert(1, "accept = [\"ignored_key\"]");
     alone(&start, &["check", "--strict=all", "--json"]).assert(1, "\"ok\": false");
     alone(&start, &["check", "--strict=some"]).assert(2, "all");
-    let accepting = Start::new(&format!("{config}[check]\naccept = ['implicit_order']"));
+    let accepting = Start::new(&format!("{config}[check]\naccept = ['ignored_key']"));
     alone(&accepting, &["check", "--strict=all"]).assert(0, "can be used");
 }
 

@@ -17,7 +17,6 @@ impl Effect {
     }
 
     /// Returns whether the effect writes a row for each event.
-    #[doc(hidden)]
     pub fn keeps_log(&self, mapping: &Mapping) -> bool {
         self.key()
             .is_some_and(|key| key.values().any(|value| is_event_id(value, mapping)))

@@ -19,7 +19,6 @@ pub struct OrderDifference<'c> {
 impl Effect {
     /// Returns the change to this effect that most likely makes all orders of arrival end with the
     /// same rows, if one is known.
-    #[doc(hidden)]
     pub fn remedy(&self, seen: OrderDifference<'_>) -> Option<&'static str> {
         if let Some(statements) = self.statements() {
             return statements.remedy(self.order, seen);

@@ -26,7 +26,6 @@ impl Effect {
     }
 
     /// Lists the risks of this effect alone.
-    #[doc(hidden)]
     pub fn risks(&self) -> Vec<Warning> {
         let mut risks = Vec::new();
         let mut warn = |code, message: String| risks.push(self.warning(code, &message));

@@ -44,7 +44,6 @@ struct CarriedObjects<'p> {
 impl Effect {
     /// Lists the patterns of `when` as the user wrote them, without the `name.*` that Sekali adds
     /// for a type's actions.
-    #[doc(hidden)]
     pub fn written_types(&self) -> impl Iterator<Item = &str> {
         let is_added = |pattern: &str| self.when.iter().any(|bare| is_actions_of(pattern, bare));
         self.when
@@ -55,7 +54,6 @@ impl Effect {
 
     /// Returns whether the `written` pattern of `when`, or the pattern that was added for its
     /// actions, matches any of these types.
-    #[doc(hidden)]
     pub fn takes_by(&self, written: &str, types: &str) -> bool {
         self.when
             .iter()
@@ -64,7 +62,6 @@ impl Effect {
     }
 
     /// Lists the effect's event types and paths that the provider does not have.
-    #[doc(hidden)]
     pub fn unknown_names(&self, payloads: &Payloads) -> Vec<UnknownName> {
         let mut unknown = Vec::new();
         for pattern in self.written_types() {

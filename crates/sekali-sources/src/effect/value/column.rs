@@ -5,8 +5,8 @@
 //! An option such as `if_null` is a key in the table of one mapped column.
 //!
 //! 1. Add it to `ColumnDefinition` and to `RawValueConfig` here. The compiler then asks for it
-//!    wherever a column is built, which includes its empty value in `compat/effect.rs`. It also
-//!    asks in `column_key`, which refuses the option for keys and parameters.
+//!    wherever a column is built. It also asks in `column_key`, which refuses the option for keys
+//!    and parameters.
 //! 2. Use it in `effect/kind/row.rs`, where an event's value becomes a cell. Workers, replays,
 //!    rebuilds, imports and `test` all get their values there. Refuse a senseless combination when
 //!    the effect is built, with an error that names the column. If the option changes *whether* a

@@ -177,7 +177,6 @@ impl Filter {
 
     /// Returns the output of a filter that comes with a preset.
     /// Such a filter needs no limits, so it runs in this process.
-    #[doc(hidden)]
     pub fn write_in_process(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         self.evaluate(FilterOutput::Json, body)
     }

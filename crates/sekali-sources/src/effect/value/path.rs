@@ -44,7 +44,6 @@ impl ValuePath {
     }
 
     /// Formats the path as the `payloads` of a preset write it, so that the two can be compared.
-    #[doc(hidden)]
     pub fn as_in_preset(&self) -> String {
         match self {
             Self::Jq(computed) => computed.text().to_owned(),

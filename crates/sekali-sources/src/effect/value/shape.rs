@@ -55,7 +55,6 @@ impl ValueConverter<Option<ValueShape>> for AsShape {
 impl ValueDefinition {
     /// Returns the shape of the event's value. Null and empty values have none: PHP writes an empty
     /// object as `[]`, and other senders as `""`.
-    #[doc(hidden)]
     pub fn shape(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> Option<ValueShape> {
         match ValueReader::new(event, lookup).first(&self.from, AsShape) {
             Ok(FoundValue::Value(shape)) => shape,

@@ -27,10 +27,8 @@ pub struct FailedEvent {
     pub can_retry: bool,
     /// Whether a later event of its entity was applied while it waited, so that a bulk retry skips
     /// it.
-    #[doc(hidden)]
     pub is_overtaken: bool,
     /// The sequence number of its message, if that is what failed.
-    #[doc(hidden)]
     pub message_seq: Option<i64>,
 }
 
@@ -64,7 +62,6 @@ pub struct FailureGroup {
     /// The source's stable id.
     pub source: String,
     /// What failed.
-    #[doc(hidden)]
     pub part: FailedPart,
     /// The reason code.
     pub reason: String,
@@ -101,7 +98,6 @@ impl GroupFailures {
 
     /// Selects everything that makes an event's result `failed` or `retrying`, which includes
     /// failed messages.
-    #[doc(hidden)]
     #[must_use]
     pub fn by_result(self) -> Self {
         Self {

@@ -28,7 +28,6 @@ pub enum Retryable {
 
 impl Retryable {
     /// Returns the destination if it selects messages, and `None` if it selects events.
-    #[doc(hidden)]
     pub fn destination(&self) -> Option<&str> {
         match self {
             Self::Events(_) => None,

@@ -56,7 +56,6 @@ impl TrafficRecorder {
     }
 
     /// Does the work of [`Self::record_backlog`], and returns whether any message waits.
-    #[doc(hidden)]
     pub async fn sample_backlog(&self, store: &Store) -> Result<bool> {
         let mut depths = store.read(ReadDepth).await?.destinations;
         depths.retain(|_, depth| depth.pending > 0);

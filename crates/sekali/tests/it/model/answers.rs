@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sekali::Outcome;
+use sekali_model::reason::Outcome;
 
 use super::events::Body;
 

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use sekali::db::{Conn, Transaction};
-use sekali::{Database, Store};
+use sekali_db::{Conn, Database, Store, Transaction};
 use sekali_testkit::proxy::{Fault, Proxy};
 
 /// Text that marks a commit on the wire: the keyword, or the body of an event admitted in a single
@@ -96,7 +95,7 @@ impl Transaction for Hook {
     type Output = ();
     const STEP: &'static str = "install the commit hook";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> sekali::Result<()> {
+    async fn run(&self, conn: &mut Conn<'_>) -> sekali_db::error::Result<()> {
         if let Conn::Sqlite { db, .. } = conn {
             let file = self.0.clone();
             let is_refused = move || {

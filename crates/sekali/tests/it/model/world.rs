@@ -5,15 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use http::HeaderMap;
-use sekali::db::Setup;
-use sekali::event::Delivery;
-use sekali::identify::{Arrival, identify};
-use sekali::observer::Observer;
-use sekali::store::ReadDepth;
-use sekali::{
-    Clock, Database, Engine, EngineOptions, Limits, Outcome, Schema, Source, Sources, Store,
-    StoreOptions,
-};
+use sekali_db::{Database, Schema, Setup, Store, StoreSettings};
+use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_model::clock::Clock;
+use sekali_model::event::Delivery;
+use sekali_model::limits::Limits;
+use sekali_model::observer::Observer;
+use sekali_model::reason::Outcome;
+use sekali_sources::{Source, Sources};
+use sekali_status::reports::ReadDepth;
 use sekali_testkit::PATIENCE;
 use sekali_verify::NoDocuments;
 use tokio::runtime::{Builder, Runtime};
@@ -132,13 +133,13 @@ impl World {
     }
 
     async fn open(&self, database: Database, exclusive: bool, schema: Schema) -> Store {
-        let options = StoreOptions {
+        let options = StoreSettings {
             clock: self.clock.clone(),
             exclusive,
             schema,
             lease: LEASE,
             allow_unsafe_durability: true,
-            ..StoreOptions::serving(database)
+            ..StoreSettings::serving(database)
         };
 
         let end = Instant::now() + PATIENCE;
@@ -149,7 +150,7 @@ impl World {
                 Err(_) if exclusive && Instant::now() < end => {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
-                Err(error) => panic!("seed {}: {}", self.seed, sekali::chain(&error)),
+                Err(error) => panic!("seed {}: {}", self.seed, sekali_model::error::chain(&error)),
             }
         }
     }
@@ -241,10 +242,13 @@ impl World {
             let admission = node.engine.admission().clone();
             let errors = self.errors.clone();
             node.runtime.spawn(async move {
-                match admission.admit_all(deliveries).await {
+                match admission.submit_all(deliveries).await {
                     Ok(receipts) => Some(receipts.iter().map(|receipt| receipt.outcome).collect()),
                     Err(error) => {
-                        errors.lock().unwrap().push(sekali::chain(&error));
+                        errors
+                            .lock()
+                            .unwrap()
+                            .push(sekali_model::error::chain(&error));
                         None
                     }
                 }

@@ -10,10 +10,12 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use axum::routing::post;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http_body_util::BodyExt as _;
-use sekali::event::StoredAnswer;
-use sekali::handler::{Event, Handled, Handler, Tx};
-use sekali::receive::{Receiver, ReceiverOptions};
-use sekali::{Database, Engine, EngineOptions, Source, SourceConfig, Sources, Store, StoreOptions};
+use sekali_db::{Database, Store, StoreSettings};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_http::receive::{Receiver, ReceiverOptions};
+use sekali_model::event::StoredAnswer;
+use sekali_sources::handler::{Event, Handled, Handler, Tx};
+use sekali_sources::{Source, SourceDefinition, Sources};
 use sekali_testkit::PATIENCE;
 use sekali_testkit::postgres::Postgres;
 use serde_json::{Value, json};
@@ -28,18 +30,13 @@ use crate::support::{limits, settle};
 mod example;
 
 #[rustfmt::skip]
-#[path = "../../../../../fixtures/released/0.1.0/embedding.rs"]
+#[path = "../../../../../fixtures/released/0.1.5/embedding.rs"]
 #[expect(dead_code, reason = "the test calls `start`, not `main`")]
-mod example_of_0_1_0;
-
-#[rustfmt::skip]
-#[path = "../../../../../fixtures/released/0.1.1/embedding.rs"]
-#[expect(dead_code, reason = "the test calls `start`, not `main`")]
-mod example_of_0_1_1;
+mod released_example;
 
 async fn engine(folder: &tempfile::TempDir, sources: Vec<Source>) -> Engine {
     let database = Database::Sqlite(folder.path().join("test.db"));
-    let store = Store::open(StoreOptions::serving(database)).await.unwrap();
+    let store = Store::open(StoreSettings::serving(database)).await.unwrap();
     let options = EngineOptions {
         limits: limits(),
         ..EngineOptions::new(Sources::new(sources).unwrap())
@@ -81,7 +78,7 @@ impl Handler for Count {
 
 #[tokio::test]
 async fn a_handler_answers_webhooks_in_an_application() {
-    let config: SourceConfig = serde_json::from_value(json!({
+    let config: SourceDefinition = serde_json::from_value(json!({
         "id": "shop",
         "mode": "sync",
         "unsigned": true,
@@ -89,7 +86,7 @@ async fn a_handler_answers_webhooks_in_an_application() {
     }))
     .unwrap();
     let none = |_: &str| Err("there are no secrets".to_owned());
-    let source = Source::build(config, &none).unwrap();
+    let source = Source::new(config, &none).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let source = source.handled_by(&[], Count(AtomicUsize::new(0)));
     let engine = engine(&folder, vec![source]).await;
@@ -241,20 +238,9 @@ async fn the_example_ships_an_order_once_on_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn the_example_of_0_1_0_ships_an_order_once_on_postgres() {
+async fn the_released_example_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
-        example_of_0_1_0::start(database, secret.into())
-            .await
-            .unwrap()
-    })
-    .await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn the_example_of_0_1_1_ships_an_order_once_on_postgres() {
-    assert_ships_once(async |database, secret| {
-        example_of_0_1_1::start(database, secret.into())
+        released_example::start(database, secret.into())
             .await
             .unwrap()
     })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions, TTL};
+use sekali_engine::queue::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions, TTL};
 use sekali_testkit::PATIENCE;
 use sekali_testkit::redis::Redis;
 

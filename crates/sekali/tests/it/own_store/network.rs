@@ -6,15 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use http::HeaderMap;
-use sekali::db::{Conn, Setup, Transaction};
-use sekali::event::Delivery;
-use sekali::identify::{Arrival, identify};
-use sekali::observer::Observer;
-use sekali::store::{Ping, ReadDepth};
-use sekali::{
-    Clock, Database, Engine, EngineOptions, Error, Limits, Result, Source, SourceConfig, Sources,
-    Store, StoreOptions, chain,
-};
+use sekali_db::error::{Error, Result};
+use sekali_db::{Conn, Database, Setup, Store, StoreSettings, Transaction};
+use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_engine::store::Ping;
+use sekali_model::clock::Clock;
+use sekali_model::error::chain;
+use sekali_model::event::Delivery;
+use sekali_model::limits::Limits;
+use sekali_model::observer::Observer;
+use sekali_sources::{Source, SourceDefinition, Sources};
+use sekali_status::reports::ReadDepth;
 use sekali_testkit::PATIENCE;
 use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::{self, Postgres};
@@ -23,21 +26,21 @@ use sekali_verify::NoDocuments;
 
 use crate::support::{NEVER, eventually, limits};
 
-fn options(url: &str) -> StoreOptions {
-    StoreOptions {
+fn options(url: &str) -> StoreSettings {
+    StoreSettings {
         allow_unsafe_durability: true,
-        ..StoreOptions::serving(Database::parse(url).unwrap())
+        ..StoreSettings::serving(Database::parse(url).unwrap())
     }
 }
 
-fn durable(url: &str) -> StoreOptions {
-    StoreOptions {
+fn durable(url: &str) -> StoreSettings {
+    StoreSettings {
         allow_unsafe_durability: false,
         ..options(url)
     }
 }
 
-async fn refused(options: StoreOptions) -> String {
+async fn refused(options: StoreSettings) -> String {
     match Store::open(options).await {
         Ok(_) => panic!("it was opened"),
         Err(error) => chain(&error),
@@ -114,7 +117,7 @@ async fn commits_are_durable_whatever_the_role_says_on_postgres() {
 }
 
 async fn assert_fails_at_once(url: &str) {
-    let patient = StoreOptions {
+    let patient = StoreSettings {
         connect_within: NEVER,
         ..options(url)
     };
@@ -153,7 +156,7 @@ async fn waiting_for_an_unreachable_database_times_out() {
     );
     let within = Duration::from_millis(700);
     let began = Instant::now();
-    let text = refused(StoreOptions {
+    let text = refused(StoreSettings {
         connect_within: within,
         ..options(&url)
     })
@@ -164,7 +167,7 @@ async fn waiting_for_an_unreachable_database_times_out() {
         text.contains("postgres://127.0.0.1") && !text.contains("fake-secret"),
         "{text}"
     );
-    let no_wait = StoreOptions {
+    let no_wait = StoreSettings {
         connect_within: Duration::ZERO,
         ..options(&url)
     };
@@ -181,7 +184,7 @@ async fn a_database_that_starts_during_the_wait_is_used_on_postgres() {
 
     // The proxy only counts the tries.
     let proxy = Proxy::start(port);
-    let patient = StoreOptions {
+    let patient = StoreSettings {
         connect_within: PATIENCE,
         ..options(&url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port())))
     };
@@ -250,7 +253,7 @@ async fn assert_sleeps_are_killed(url: &str, sleep: &'static str, running: &str)
 
 /// The database ends a transaction that idles for a lease. That frees the locks of a frozen node.
 async fn assert_idles_for_a_lease(url: &str, setting: &'static str) {
-    let options = StoreOptions {
+    let options = StoreSettings {
         lease: Duration::from_secs(77),
         ..options(url)
     };
@@ -345,8 +348,8 @@ async fn node(url: &str, workers: usize) -> Engine {
 }
 
 async fn node_of(url: &str, workers: usize, source: &str) -> Engine {
-    let config: SourceConfig = toml::from_str(source).unwrap();
-    let source = Source::build(config, &|_| Ok(Vec::new())).unwrap();
+    let config: SourceDefinition = toml::from_str(source).unwrap();
+    let source = Source::new(config, &|_| Ok(Vec::new())).unwrap();
     let store = Store::open(options(url)).await.unwrap();
     let options = EngineOptions {
         sources: Sources::new(vec![source]).unwrap(),
@@ -387,7 +390,7 @@ async fn admit(node: &Engine, id: &str) {
         remote_address: None,
         only_if_known: None,
     };
-    node.admission().admit(delivery).await.unwrap();
+    node.admission().submit(delivery).await.unwrap();
 }
 
 #[tokio::test]

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sekali::{Database, Error, Result, Schema, Store, StoreOptions, chain};
+use sekali_db::error::{Error, Result};
+use sekali_db::{Database, Schema, Store, StoreSettings};
+use sekali_model::error::chain;
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 use tempfile::TempDir;
@@ -82,11 +84,11 @@ impl TestDatabase {
     }
 
     async fn open(&self, schema: Schema) -> Result<Store> {
-        let options = StoreOptions {
+        let options = StoreSettings {
             schema,
             exclusive: false,
             allow_unsafe_durability: true,
-            ..StoreOptions::serving(Database::parse(&self.url).unwrap())
+            ..StoreSettings::serving(Database::parse(&self.url).unwrap())
         };
         Store::open(options).await
     }

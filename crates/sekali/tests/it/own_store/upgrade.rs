@@ -5,9 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sekali::observer::Silent;
-use sekali::store::ReadDepth;
-use sekali::{Clock, Database, Engine, EngineOptions, Source, Sources, Store, StoreOptions};
+use sekali_db::{Database, Store, StoreSettings};
+use sekali_engine::engine::{Engine, EngineOptions};
+use sekali_model::clock::Clock;
+use sekali_model::observer::Silent;
+use sekali_sources::{Source, Sources};
+use sekali_status::reports::ReadDepth;
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::{PATIENCE, postgres};
 use sha2::{Digest as _, Sha256};
@@ -156,11 +159,11 @@ async fn start(url: &str) -> Engine {
             "parameters": { "id": "event:id" },
         }],
     });
-    let source = Source::build(serde_json::from_value(config).unwrap(), &|_| unreachable!());
+    let source = Source::new(serde_json::from_value(config).unwrap(), &|_| unreachable!());
 
-    let store = Store::open(StoreOptions {
+    let store = Store::open(StoreSettings {
         allow_unsafe_durability: true,
-        ..StoreOptions::serving(Database::parse(url).unwrap())
+        ..StoreSettings::serving(Database::parse(url).unwrap())
     });
     let options = EngineOptions {
         sources: Sources::new(vec![source.unwrap()]).unwrap(),

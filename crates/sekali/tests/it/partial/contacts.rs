@@ -2,8 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use sekali::store::{AcceptVariant, Redrive, ShowEvent};
-use sekali::{Clock, Rebuild, Sources, Store};
+use sekali_db::Store;
+use sekali_engine::store::Redrive;
+use sekali_model::clock::Clock;
+use sekali_repair::corrections::AcceptVariant;
+use sekali_repair::rebuild::Rebuild;
+use sekali_sources::Sources;
+use sekali_status::reports::ShowEvent;
 use serde_json::{Value, json};
 
 use crate::fixtures::differences;
@@ -128,7 +133,7 @@ pub(crate) async fn replay_and_accept(store: &Store, sources: &Sources, clock: &
     for id in ids {
         let story = store.read(ShowEvent { id, source: None }).await.unwrap();
         for variant in story.variants {
-            let event = sekali::identify::restore(source, &variant, clock).unwrap();
+            let event = sekali_engine::admit::identify::restore(source, &variant, clock).unwrap();
             let accept = AcceptVariant {
                 id: variant.id,
                 event: event.into(),

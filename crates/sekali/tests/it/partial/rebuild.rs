@@ -1,6 +1,7 @@
 //! Rebuilding from partial events loses nothing that the old table has.
 
-use sekali::{Rebuild, Sources};
+use sekali_repair::rebuild::Rebuild;
+use sekali_sources::Sources;
 use serde_json::json;
 
 use super::{NEEDS_NAME, ROW, apply, config, contacts, event, start};

@@ -2,8 +2,9 @@
 
 use std::sync::Mutex;
 
-use sekali::db::{Conn, Transaction};
-use sekali::store::{Cursor, Erase, Prune, Retention};
+use sekali_db::{Conn, Transaction};
+use sekali_repair::corrections::Erase;
+use sekali_repair::prune::{Cursor, Prune, Retention};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -259,7 +260,7 @@ impl Transaction for SlowClerk {
     type Output = ();
     const STEP: &'static str = "mark an order as paid";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> sekali::Result<()> {
+    async fn run(&self, conn: &mut Conn<'_>) -> sekali_db::error::Result<()> {
         conn.execute(self.sql, &[]).await.unwrap();
         let (written, commit) = self.signals.lock().unwrap().take().unwrap();
         written.send(()).unwrap();

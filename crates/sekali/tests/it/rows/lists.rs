@@ -1,6 +1,6 @@
 //! A parent's rows are the list of the newest event that has the list.
 
-use sekali::Database;
+use sekali_db::Database;
 use serde_json::{Value, json};
 
 use super::{Shop, app, assert_names, config};
@@ -128,7 +128,7 @@ async fn a_list_that_is_cut_short_still_says_that_a_value_is_lost() {
     shop.rig
         .engine
         .store()
-        .write(sekali::store::Erase { seq })
+        .write(sekali_repair::corrections::Erase { seq })
         .await
         .unwrap();
     let cut = json!({ "items": { "data": ["a"], "has_more": true } });
@@ -390,7 +390,7 @@ async fn a_list_keeps_its_rows_if_its_path_is_edited_or_another_is_put_first() {
         &format!("{}\n{list}", list.replace("/lines", "/saved")),
     );
     shop.rig = shop.rig.restart(app(&both), &[]).await.unwrap();
-    shop.sources = sekali::Sources::new(app(&both)).unwrap();
+    shop.sources = sekali_sources::Sources::new(app(&both)).unwrap();
     shop.send(4, "order", "o", json!({ "saved": ["s"] })).await;
     assert_eq!(shop.rows(ITEMS).await, "a 0, b 1, s 0");
     let shorter = shop.send(5, "order", "o", json!({ "lines": ["b"] })).await;
@@ -497,7 +497,7 @@ async fn a_row_that_an_erased_event_moved_stays_with_its_new_parent() {
     shop.rig
         .engine
         .store()
-        .write(sekali::store::Erase { seq })
+        .write(sekali_repair::corrections::Erase { seq })
         .await
         .unwrap();
     shop.rebuild("items").await;

@@ -1,6 +1,6 @@
 //! Each column has the newest value, whichever entity gave it.
 
-use sekali::store::ResetEntity;
+use sekali_repair::corrections::ResetEntity;
 use serde_json::json;
 
 use super::{CASCADING, INVOICING, Shop, app, config};
@@ -46,7 +46,7 @@ async fn a_table_that_mirrors_its_entities_stores_no_order_of_its_own() {
 }
 
 async fn reset(shop: &Shop, id: &str) {
-    let entity = sekali::event::EntityKey {
+    let entity = sekali_model::event::EntityKey {
         source: "app".into(),
         scope: String::new(),
         entity_type: String::new(),

@@ -1,7 +1,7 @@
 //! A rebuild keeps what it cannot compute again, and can show what it would do.
 
-use sekali::Rebuild;
-use sekali::store::{Erase, SwapTables};
+use sekali_repair::corrections::Erase;
+use sekali_repair::rebuild::{Rebuild, SwapTables};
 use serde_json::json;
 
 use super::{CASCADING, INVOICING, Shop, assert_names, config};

@@ -3,8 +3,7 @@
 
 use serde_json::json;
 
-use super::{Shop, app, config};
-use crate::support::sources;
+use super::{Shop, app};
 
 const TABLES: &str = "create table plans (id varchar(20) primary key, tier varchar(20));
 create table seats (plan_id varchar(20), name varchar(20), primary key (plan_id, name))";

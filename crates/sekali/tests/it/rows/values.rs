@@ -1,6 +1,6 @@
 //! Lookups, computed values, money, and values that are written once.
 
-use sekali::{Source, SourceDefinition, Sources};
+use sekali_sources::{Source, SourceDefinition, Sources};
 use serde_json::json;
 
 use super::{Shop, app, assert_names, config};
@@ -157,13 +157,13 @@ async fn an_accepted_variant_has_the_headers_of_the_first_delivery() {
         &shop.rig.story("e").await.variants[0],
         shop.sources.get("app").unwrap(),
     );
-    let event = sekali::identify::restore(source, variant, &shop.rig.clock)
+    let event = sekali_engine::admit::identify::restore(source, variant, &shop.rig.clock)
         .unwrap()
         .into();
     shop.rig
         .engine
         .store()
-        .write(sekali::store::AcceptVariant {
+        .write(sekali_repair::corrections::AcceptVariant {
             id: variant.id,
             event,
         })
@@ -203,7 +203,7 @@ fn refusal(effects: &str) -> String {
         .remove(0)
         .try_into()
         .unwrap();
-    let source = Source::from_definition(definition, &|_| unreachable!());
+    let source = Source::new(definition, &|_| unreachable!());
     source
         .and_then(|source| Sources::new(vec![source]))
         .unwrap_err()

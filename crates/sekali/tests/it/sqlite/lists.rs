@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use rusqlite::Connection;
-use sekali::db::{Conn, Transaction as _};
-use sekali::store::{EventFilter, EventPage, ListEvents};
-use sekali::{Clock, Database, Status, Store, StoreOptions};
+use sekali_db::{Conn, Database, Store, StoreSettings, Transaction as _};
+use sekali_engine::store::EventFilter;
+use sekali_model::clock::Clock;
+use sekali_model::reason::Status;
+use sekali_status::reports::{EventPage, ListEvents};
 use tempfile::TempDir;
 
 use crate::lists::newest;
@@ -29,7 +31,7 @@ impl Inbox {
     async fn fill(events: i64) -> Self {
         let dir = TempDir::new().unwrap();
         let path = dir.path().join("big.db");
-        let options = StoreOptions::serving(Database::Sqlite(path.clone()));
+        let options = StoreSettings::serving(Database::Sqlite(path.clone()));
         drop(Store::open(options).await.unwrap());
 
         let db = Connection::open(path).unwrap();

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
-use sekali::Result;
-use sekali::db::{Conn, Transaction};
+use sekali_db::error::Result;
+use sekali_db::{Conn, Transaction};
 use tokio::sync::mpsc as signals;
 use tokio::task::JoinHandle;
 

@@ -1,8 +1,7 @@
 //! Raw SQL on the engine's database.
 
-use sekali::db::{Conn, Row, Setup, Transaction};
-use sekali::error::DbError;
-use sekali::{Database, Result, Store};
+use sekali_db::error::{DbError, Result};
+use sekali_db::{Conn, Database, Row, Setup, Store, Transaction};
 use sekali_testkit::{mysql, postgres};
 
 use super::Rig;
@@ -79,7 +78,7 @@ impl Transaction for Query {
         }
         conn.fetch(&self.sql, &[], |row| Ok(texts(row)))
             .await
-            .map_err(|source: DbError| sekali::Error::Store {
+            .map_err(|source: DbError| sekali_db::error::Error::Store {
                 step: Self::STEP,
                 source,
             })

@@ -1,7 +1,7 @@
 //! The tests' standard source, its table and its event bodies.
 
-use sekali::source::Edition;
-use sekali::{Source, SourceDefinition};
+use sekali_model::edition::Edition;
+use sekali_sources::{Source, SourceDefinition};
 
 /// The user's table, and a log of every write to it.
 pub(crate) const DOCS: &str = "
@@ -73,7 +73,7 @@ pub(crate) fn sources(text: &str) -> Vec<Source> {
     let resolve = |_: &str| Ok(b"a-secret-of-this-test".to_vec());
     let build = |mut config: SourceDefinition| {
         config.edition = config.edition.or(file.edition).or(Some(Edition::Second));
-        Source::from_definition(config, &resolve).unwrap()
+        Source::new(config, &resolve).unwrap()
     };
     file.source.into_iter().map(build).collect()
 }

@@ -5,9 +5,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use sekali::event::{Delivery, Receipt};
-use sekali::identify::{Arrival, identify, identify_late};
-use sekali::{Outcome, Reason, Result, Source};
+use sekali_db::error::Result;
+use sekali_engine::admit::identify::{Arrival, identify, identify_late};
+use sekali_model::event::{Delivery, Receipt};
+use sekali_model::reason::{Outcome, Reason};
+use sekali_sources::Source;
 use sekali_verify::{NoDocuments, Rejection};
 
 use super::Rig;
@@ -53,7 +55,7 @@ impl Rig {
     /// Verifies, identifies and admits a request. Panics if the store fails.
     pub(crate) async fn receive(&self, source: &str, request: Request) -> Result<Receipt, Refused> {
         let delivery = self.delivery(source, request)?;
-        Ok(self.engine.admission().admit(delivery).await.unwrap())
+        Ok(self.engine.admission().submit(delivery).await.unwrap())
     }
 
     /// Verifies and identifies a request that carries one event.

@@ -4,9 +4,12 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use sekali::store::{Cursor, Erase, Prune, Retention};
-use sekali::{Engine, Rebuild, Source, Sources};
+use sekali_engine::engine::Engine;
+use sekali_repair::corrections::Erase;
+use sekali_repair::prune::{Cursor, Prune, Retention};
+use sekali_repair::rebuild::Rebuild;
 use sekali_repair::rebuild::RebuildScope;
+use sekali_sources::{Source, Sources};
 
 use super::history::{Event, OLD_QUANTITY, generate};
 use super::names::{Names, RENAMABLE};

@@ -21,7 +21,6 @@ const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Applier {
     /// Runs `work` while renewing the event's lease, then stores its answer or its failure.
-    #[doc(hidden)]
     pub async fn answer(
         &self,
         source: &str,

@@ -1,19 +1,19 @@
-//! The released way to audit a change. Sekali itself uses `sekali_access::actor`.
+//! Commits a change together with its entry in the audit log.
 
 use std::time::Duration;
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction};
 
-use super::AuditEntry;
+use sekali_access::AuditEntry;
 
 /// Runs a change and writes its audit entry in one transaction.
 #[derive(Clone, Debug)]
-pub struct Recorded<T> {
+pub(crate) struct Recorded<T> {
     /// The audit entry.
-    pub act: AuditEntry,
+    pub(crate) act: AuditEntry,
     /// The change itself.
-    pub change: T,
+    pub(crate) change: T,
 }
 
 impl<T: Transaction> Transaction for Recorded<T> {
