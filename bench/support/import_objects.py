@@ -22,8 +22,7 @@ create table subscriptions (id serial primary key, stripe_id text not null uniqu
                             customer_id integer not null references customers, status text);
 """
 
-CONFIG = """edition = 2
-store.url = "env:DATABASE_URL"
+CONFIG = """store.url = "env:DATABASE_URL"
 
 [[source]]
 id = "stripe"

@@ -1,25 +1,25 @@
-//! Editions. A configuration opts into newer defaults with one line, so that existing files keep
-//! their behavior.
+//! The line `edition = 2`. It selects no defaults.
+//!
+//! Stored events were applied under defaults that the database does not record. A file with this
+//! line had today's. So the line lets an older database be migrated, and keeps the revision that
+//! its presets had.
 
 use serde::Deserialize;
 
-/// A set of defaults. An explicit setting always wins over it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+/// The only valid value of `edition`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(schema_with = "edition_schema"))]
 #[serde(try_from = "i64")]
-#[non_exhaustive]
-pub enum Edition {
-    /// The defaults of a file without `edition`.
-    #[default]
-    First = 1,
-    /// The safe defaults. An `sql` effect must say how it is ordered, and what a missing row means.
-    Second,
-}
+pub struct Edition;
+
+/// Where operators read what to do about a file without the line.
+pub const UPGRADE_STEP: &str =
+    "the step \"Keep your file's behaviour\" on the manual's page \"Upgrade\"";
 
 #[cfg(feature = "schema")]
 fn edition_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-    schemars::json_schema!({ "type": "integer", "enum": [1, 2] })
+    schemars::json_schema!({ "type": "integer", "enum": [2] })
 }
 
 impl TryFrom<i64> for Edition {
@@ -27,11 +27,11 @@ impl TryFrom<i64> for Edition {
 
     fn try_from(number: i64) -> Result<Self, String> {
         match number {
-            1 => Ok(Self::First),
-            2 => Ok(Self::Second),
-            _ => Err(format!(
-                "this version of Sekali knows no edition {number}; write edition = 2"
+            2 => Ok(Self),
+            1 => Err(format!(
+                "the defaults of edition 1 are gone; follow {UPGRADE_STEP}"
             )),
+            _ => Err(format!("there is no edition {number}; remove this line")),
         }
     }
 }

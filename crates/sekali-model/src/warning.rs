@@ -27,8 +27,6 @@
 
 use std::fmt;
 
-use crate::edition::Edition;
-
 mod codes;
 mod spec;
 
@@ -91,12 +89,8 @@ impl WarningCode {
     }
 
     /// Returns whether `check --strict` fails on this warning.
-    pub fn is_strict(self, edition: Edition) -> bool {
-        match self.spec().strict {
-            Strictness::Always => true,
-            Strictness::FromEdition2 => edition >= Edition::Second,
-            Strictness::OnlyAll => false,
-        }
+    pub fn is_strict(self) -> bool {
+        self.spec().strict == Strictness::Always
     }
 }
 

@@ -30,7 +30,6 @@ mod alerts;
 mod applications;
 pub mod args;
 mod destination;
-mod edition;
 mod env_file;
 mod explain;
 mod guesses;
@@ -195,8 +194,8 @@ pub struct LogConfig {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The edition that the file has chosen, which selects its defaults.
-    pub edition: Edition,
+    /// Set if the file says `edition = 2`.
+    pub edition: Option<Edition>,
     /// A `.env` file. It supplies the variables that the configuration refers to and the
     /// environment lacks.
     env_file: Option<PathBuf>,
@@ -287,7 +286,9 @@ impl Config {
 
         config.read_variables();
         config.check()?;
-        config.apply_edition();
+        for source in &mut config.source {
+            source.edition = config.edition;
+        }
         config.add_forms_of_private_paths();
         Ok(config)
     }

@@ -8,8 +8,6 @@ metadata:
   name: sekali
 data:
   sekali.toml: |
-    edition = 2
-
     [server]
     listen = "0.0.0.0:8686"
     internal_listen = "0.0.0.0:8687"

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::{SchemaCheckTarget, StatementBatch};
-use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::machine::Machine;
@@ -81,8 +80,6 @@ pub struct Effect {
     when: Vec<String>,
     condition: Option<Filter>,
     order: EffectOrder,
-    /// Whether the configuration sets `order` explicitly.
-    has_written_order: bool,
     /// Whether the effect has `accept_fetched`. An effect that runs for each event then also runs
     /// for a thin event, although the object that was fetched for it may show a later state than
     /// the event did.
@@ -94,11 +91,8 @@ pub struct Effect {
 impl Effect {
     /// Validates a definition and creates the effect.
     /// The caller prefixes the error with the effect's configuration path.
-    pub(crate) fn from_definition(
-        config: &EffectDefinition,
-        edition: Edition,
-    ) -> Result<Self, String> {
-        let act = EffectAction::build(config.clone(), edition)?;
+    pub(crate) fn from_definition(config: &EffectDefinition) -> Result<Self, String> {
+        let act = EffectAction::build(config.clone())?;
 
         let default_order = act.description().facts().default_order;
         let order = config.order.unwrap_or(default_order);
@@ -115,7 +109,6 @@ impl Effect {
         }
 
         let effect = Self {
-            has_written_order: config.order.is_some(),
             accepts_fetched: config.accept_fetched,
             name: config.name.clone().unwrap_or_else(|| config.default_name()),
             when: config.when.clone(),
@@ -125,9 +118,7 @@ impl Effect {
             act,
         };
         effect.check_items()?;
-        if edition >= Edition::Second {
-            effect.check_explicit()?;
-        }
+        effect.check_explicit(config.order.is_some())?;
         Ok(effect)
     }
 
@@ -144,13 +135,13 @@ impl Effect {
 
     /// Refuses an `sql` effect that does not set `order`, or that needs `no_row` and does not set
     /// it.
-    fn check_explicit(&self) -> Result<(), String> {
+    fn check_explicit(&self, has_written_order: bool) -> Result<(), String> {
         let Some(statements) = self.statements() else {
             return Ok(());
         };
 
         let mut problems = Vec::new();
-        if !self.has_written_order {
+        if !has_written_order {
             problems.push(format!("order is missing; {}", check::risks::ORDER_ADVICE));
         }
         if statements.lacks_no_row() {
@@ -174,7 +165,6 @@ impl Effect {
             when,
             condition: None,
             order: EffectOrder::None,
-            has_written_order: true,
             accepts_fetched: false,
             timeout: None,
             act: EffectAction::Handler(handler),

@@ -38,11 +38,9 @@ const STORED_HEADERS: [&str; 3] = ["content-type", "content-language", "location
 const NOT_FINAL: [u16; 9] = [401, 403, 404, 407, 408, 409, 423, 425, 429];
 
 /// The settings of a forward. An HTTP destination uses some of them.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(with = "WrittenForward"))]
-#[serde(from = "WrittenForward")]
-#[non_exhaustive]
+#[serde(deny_unknown_fields)]
 pub struct ForwardSettings {
     /// The application's URL.
     pub url: String,
@@ -51,21 +49,24 @@ pub struct ForwardSettings {
     /// How long the application may take (10s).
     pub timeout: Option<Span>,
     /// Whether the URL's host name may resolve to a private address.
+    #[serde(default)]
     pub allow_private: bool,
-    /// The 4xx statuses that are permanent refusals. Any other status except 2xx is then a failed
-    /// attempt. Without a list, most 4xx statuses are final.
-    pub final_statuses: Option<Vec<u16>>,
+    /// The 4xx statuses that are permanent refusals. Any other status except 2xx is a failed
+    /// attempt.
+    #[serde(default, rename = "final")]
+    pub final_statuses: Vec<u16>,
     /// How the `Idempotency-Key` of new events is derived.
+    #[serde(default)]
     pub idempotency_key: IdempotencyKey,
-    /// How header values are encoded (UTF-8 by default).
-    pub header_encoding: Option<HeaderEncoding>,
+    /// How header values are encoded.
+    #[serde(default)]
+    pub header_encoding: HeaderEncoding,
     /// The form of the request and its answer.
+    #[serde(default)]
     pub format: ForwardFormat,
     /// Further headers of every request. Each value is `env:NAME` or `file:PATH`.
+    #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    /// Whether the configuration sets `idempotency_key`.
-    /// If so, an edition's default does not replace it.
-    has_written_key: bool,
 }
 
 /// The form of a forward's request and its answer.
@@ -81,81 +82,10 @@ pub enum ForwardFormat {
     App,
 }
 
-/// The keys of [`ForwardSettings`] as the config file has them, before defaults are filled in.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct WrittenForward {
-    url: String,
-    secret: String,
-    timeout: Option<Span>,
-    #[serde(default)]
-    allow_private: bool,
-    #[serde(rename = "final")]
-    final_statuses: Option<Vec<u16>>,
-    idempotency_key: Option<IdempotencyKey>,
-    header_encoding: Option<HeaderEncoding>,
-    #[serde(default)]
-    format: ForwardFormat,
-    #[serde(default)]
-    headers: BTreeMap<String, String>,
-}
-
-impl From<WrittenForward> for ForwardSettings {
-    fn from(written: WrittenForward) -> Self {
-        let mut settings = Self {
-            url: written.url,
-            secret: written.secret,
-            timeout: written.timeout,
-            allow_private: written.allow_private,
-            final_statuses: written.final_statuses,
-            idempotency_key: written.idempotency_key.unwrap_or_default(),
-            header_encoding: written.header_encoding,
-            format: written.format,
-            headers: written.headers,
-            has_written_key: written.idempotency_key.is_some(),
-        };
-        // This format is newer than the older defaults, so no config file relies on them.
-        if settings.format == ForwardFormat::App {
-            settings.apply_second_edition();
-        }
-        settings
-    }
-}
-
-impl ForwardSettings {
-    /// Returns the settings of plain requests to a URL.
-    pub fn to_url(url: String, timeout: Option<Span>, allow_private: bool) -> Self {
-        Self {
-            url,
-            secret: String::new(),
-            timeout,
-            allow_private,
-            final_statuses: None,
-            idempotency_key: IdempotencyKey::default(),
-            header_encoding: None,
-            format: ForwardFormat::Plain,
-            headers: BTreeMap::new(),
-            has_written_key: false,
-        }
-    }
-
-    /// Fills in the defaults of edition 2.
-    pub fn apply_second_edition(&mut self) {
-        self.final_statuses.get_or_insert_default();
-        self.header_encoding.get_or_insert(HeaderEncoding::Percent);
-        if !self.has_written_key {
-            self.idempotency_key = IdempotencyKey::Scoped;
-        }
-    }
-}
-
 /// Which answers are final, besides a 2xx.
 #[derive(Clone, Debug)]
 pub enum FinalAnswers {
-    /// Client errors that are about the request itself.
-    ClientErrors,
-    /// The same client errors plus redirects, for idempotent routes.
+    /// Redirects, and the client errors that are about the request itself. For idempotent routes.
     ClientErrorsAndRedirects,
     /// The statuses of `forward.final`.
     Listed(Vec<u16>),
@@ -164,9 +94,8 @@ pub enum FinalAnswers {
 impl FinalAnswers {
     fn contains(&self, status: u16) -> bool {
         match self {
-            Self::ClientErrors => (400..500).contains(&status) && !NOT_FINAL.contains(&status),
             Self::ClientErrorsAndRedirects => {
-                (300..400).contains(&status) || Self::ClientErrors.contains(status)
+                (300..500).contains(&status) && !NOT_FINAL.contains(&status)
             }
             Self::Listed(statuses) => statuses.contains(&status),
         }
@@ -238,7 +167,6 @@ impl Forward {
         if let Some(status) = config
             .final_statuses
             .iter()
-            .flatten()
             .find(|status| !(400..500).contains(*status))
         {
             return Err(format!(
@@ -248,7 +176,7 @@ impl Forward {
 
         let protocol = match config.format {
             ForwardFormat::Plain => Protocol::StandardWebhooks(signer(secret)?.into()),
-            ForwardFormat::App if config.final_statuses.iter().flatten().next().is_some() => {
+            ForwardFormat::App if !config.final_statuses.is_empty() => {
                 return Err(
                     "final: does not apply to format = \"app\"; a handler raises Reject instead"
                         .into(),
@@ -263,11 +191,8 @@ impl Forward {
             url: config.url.clone(),
             timeout,
             allow_private: config.allow_private,
-            final_answers: config
-                .final_statuses
-                .clone()
-                .map_or(FinalAnswers::ClientErrors, FinalAnswers::Listed),
-            header_encoding: config.header_encoding.unwrap_or_default(),
+            final_answers: FinalAnswers::Listed(config.final_statuses.clone()),
+            header_encoding: config.header_encoding,
             headers,
             protocol,
         })
@@ -517,7 +442,7 @@ mod tests {
                 headers,
                 ..answer(503, 0)
             };
-            let failure = judge(Ok(busy), &FinalAnswers::ClientErrors, 0).unwrap_err();
+            let failure = judge(Ok(busy), &FinalAnswers::ClientErrorsAndRedirects, 0).unwrap_err();
             assert_eq!(
                 failure.retry_after.map(|wait| wait.as_secs()),
                 expected,
@@ -528,20 +453,30 @@ mod tests {
 
     #[test]
     fn only_final_answers_are_kept() {
-        for status in [200, 204, 299, 400, 410, 422] {
-            let kept = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap();
+        for status in [200, 204, 299, 301, 400, 410, 422] {
+            let kept = judge(
+                Ok(answer(status, 3)),
+                &FinalAnswers::ClientErrorsAndRedirects,
+                0,
+            )
+            .unwrap();
             assert_eq!(
                 (kept.status, kept.body.len(), kept.headers.len()),
                 (status, 3, 1)
             );
         }
-        for status in [301, 401, 404, 409, 429, 500, 503] {
-            let failure = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap_err();
+        for status in [401, 404, 409, 429, 500, 503] {
+            let failure = judge(
+                Ok(answer(status, 3)),
+                &FinalAnswers::ClientErrorsAndRedirects,
+                0,
+            )
+            .unwrap_err();
             assert!(!failure.is_permanent && failure.message.contains(&format!(" {status}: ")));
         }
         let large = judge(
             Ok(answer(200, MAX_STORED_BYTES + 1)),
-            &FinalAnswers::ClientErrors,
+            &FinalAnswers::ClientErrorsAndRedirects,
             0,
         )
         .unwrap();

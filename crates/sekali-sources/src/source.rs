@@ -12,7 +12,6 @@ use std::time::Duration;
 use http::Method;
 use sekali_db::error::{DbError, Error, Result};
 use sekali_db::{Cell, Check, Conn, ConvertedRow, TableWriter};
-use sekali_model::edition::Edition;
 use sekali_model::event::{ClaimedEvent, Sender};
 use sekali_model::facts::IdempotencyKeyForm;
 use sekali_model::headers::KeptHeaders;
@@ -139,8 +138,6 @@ pub struct Source {
     pub private: Vec<Pointer>,
     /// The names of the body fields in which the sender puts the secret.
     pub body_secrets: Vec<String>,
-    /// Whether the id of a message is derived from its event.
-    pub derives_message_ids: bool,
     /// The preset that the source was created from.
     pub preset: Option<&'static Preset>,
     /// How objects are read from the provider's API.
@@ -198,7 +195,6 @@ impl Source {
     }
 
     fn build(mut config: SourceDefinition, resolve: Option<Resolve<'_>>) -> Result<Self> {
-        config.apply_edition();
         config.check_names()?;
 
         // These steps have to see what the user wrote, so they come before the preset's defaults
@@ -277,7 +273,6 @@ impl Source {
             rules: RULES,
             private: Vec::new(),
             body_secrets,
-            derives_message_ids: config.edition >= Some(Edition::Second),
             require_version: config.require_version,
             ordering: config.order.clone(),
             work: config.work()?,
@@ -385,8 +380,8 @@ impl Source {
     /// Returns whether revision 2 or 3 of the preset would give some events another entity than the
     /// source's revision does.
     ///
-    /// Revision 4 is left out. `check --strict` fails if this is true, and it must still pass for
-    /// edition 2, which selects revision 3.
+    /// Revision 4 is left out, because `check --strict` fails if this is true, and `edition = 2`
+    /// selects revision 3.
     pub fn has_newer_entities(&self) -> bool {
         let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
         let rules = &self.mapping.rules;
@@ -654,23 +649,9 @@ impl Source {
             .iter()
             .enumerate()
             .flat_map(move |(index, effect)| {
-                let unreadable = effect
-                    .unreadable_paths(&self.mapping, &self.kept_headers)
-                    .into_iter()
-                    .map(|problem| {
-                        Warning::new(
-                            WarningCode::UnreadablePath,
-                            format!("{}: {problem}", effect.name()),
-                        )
-                        .about(effect.name())
-                    });
                 let of_source =
                     effect.source_risks(&self.effects[..index], &self.mapping, &payloads);
-                effect
-                    .risks()
-                    .into_iter()
-                    .chain(of_source)
-                    .chain(unreadable)
+                effect.risks().into_iter().chain(of_source)
             });
 
         of_effects

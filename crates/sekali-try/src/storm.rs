@@ -21,6 +21,7 @@ use sekali_model::text::counted;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{resolve_secret, resolve_url};
 use sekali_sources::{Source, SourceDefinition};
+use sekali_verify::Revision;
 use sekali_verify::Span;
 use serde_json::json;
 
@@ -458,7 +459,7 @@ impl Storm {
         let definition = json!({
             "id": preset,
             "preset": preset,
-            "edition": 2,
+            "revision": Revision::NEWEST as u8,
             "secrets": [secret],
             "settings": settings,
         });

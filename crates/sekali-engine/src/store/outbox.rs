@@ -1,7 +1,7 @@
 //! The outbox: messages for destinations, written in the transaction that applies their events.
 //!
 //! Each message has its own id. A destination can use it to detect a duplicate caused by a lost
-//! answer. A deliberate replay creates a new message with a new id. In edition 2, the id of an
+//! answer. A deliberate replay creates a new message with a new id. The id of an
 //! event's first message is derived from the event, so the message has the same id if it is sent
 //! again after a restore of the database.
 //!

@@ -152,14 +152,6 @@ warnings! {
         remedy: "Set `map.event_id` to the path of the event's id. If the sender has no ids, set \
             it to `\"none\"`.",
     }
-    /// A forward has no `final`, so most 4xx answers are stored and never retried.
-    ImplicitFinal {
-        strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "A forward does not set `final`. So if your application responds with a 4xx \
-            status, Sekali treats most such responses as permanent, and never retries the event.",
-        remedy: "Write `final = []` to retry after every 4xx status, or list the statuses that \
-            must not be retried.",
-    }
     /// Events of several sources or tenants can reach one application under the same
     /// `Idempotency-Key`.
     SharedIdempotencyKey {
@@ -171,17 +163,6 @@ warnings! {
             makes the key unique across sources and tenants. Accept the warning if the senders \
             never use the same id.",
     }
-    /// A forward or an HTTP destination has no `header_encoding`, so ids outside of ASCII may
-    /// arrive garbled.
-    ImplicitHeaderEncoding {
-        strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "A forward or an `http` destination does not set `header_encoding`. Ids with \
-            non-ASCII characters may reach your application garbled.",
-        remedy: "Write `header_encoding = \"percent\"`, and [decode the \
-            headers](destinations.md#header-values) in your application, where `Müller` arrives as \
-            `M%C3%BCller`. Or write `\"utf8\"` to send raw UTF-8, which Node and some other \
-            servers misread.",
-    }
     /// An optional column has no `missing`, so an event without the field erases its value.
     ImplicitMissing {
         strict: Always, found_by: Settings, shown_by: [Check],
@@ -190,21 +171,6 @@ warnings! {
         remedy: "Replace `optional = true` with [`missing = \"keep\"`](columns.md#missing-fields), \
             which leaves the column unchanged. Write `missing = \"null\"` if the provider leaves a \
             field out to say that its value was deleted.",
-    }
-    /// A source names no revision, and its preset has a newer one.
-    OldRevision {
-        strict: Always, found_by: Settings, shown_by: [Check],
-        meaning: "A source does not set `revision`, and the file does not have `edition = 2`. \
-            So the source uses revision 1 of its preset, although a newer revision has \
-            corrections.",
-        remedy: "Write `revision = 1` to stay on the old revision. A newer one changes some entity \
-            ids or event types, which `sekali check` lists. To \
-            [switch](../run/upgrade/0.1.1.md#switch-a-source-to-revision-2):\n\n\
-            - Review each use of `event:entity_id`, `event:entity_type`, `event:type` and `when` \
-            in the source, and the values by which your destinations route messages.\n\
-            - If a table's key would change, map the previous field explicitly, or change the keys \
-            of the existing rows.\n\
-            - Set `revision` on every node, and run `sekali reload`.",
     }
     /// An effect that must not run twice has a type whose deliveries can be replayed.
     RepeatingType {
@@ -277,7 +243,7 @@ warnings! {
     }
     /// On MySQL, a statement compares a text column with a number parameter.
     NumberAgainstText {
-        strict: FromEdition2, found_by: Tables, shown_by: [Check, Serve],
+        strict: Always, found_by: Tables, shown_by: [Check, Serve],
         meaning: "On MySQL, a statement compares a text column with an `integer` or `decimal` \
             parameter. MySQL compares both as numbers, so `7` also matches `007`.",
         remedy: "Give the parameter `type = \"text\"`. Accept the warning if you want to ignore \
@@ -285,34 +251,15 @@ warnings! {
     }
     /// The parser does not know a statement's syntax, so what it writes is a guess.
     UnparsedStatement {
-        strict: FromEdition2, found_by: Tables, shown_by: [Check, Serve],
+        strict: Always, found_by: Tables, shown_by: [Check, Serve],
         meaning: "Sekali cannot parse one of your SQL statements, so it does not know what the \
             statement writes. When it orders events, it assumes that the statement writes every \
             table that it names.",
         remedy: "Add `table` and `key` to the effect, or accept the warning.",
     }
-    /// An `sql` effect has no `order`, so it also runs for late events.
-    ImplicitOrder {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "An `sql` effect does not set `order`. It runs for every event, including one \
-            that arrives after a newer event.",
-        remedy: "Write [`order = \"none\"`](effects.md#sql) if the statements must run for every \
-            event, as for a ledger or a counter. Write `order = \"latest_wins\"` if they set \
-            values that a late event must not overwrite.",
-    }
-    /// An `sql` effect has no `no_row`, so its update or delete is lost if the row does not exist
-    /// yet.
-    ImplicitNoRow {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "An `sql` effect does not set `no_row`. If the row that it updates or deletes \
-            does not exist yet, the effect does nothing and is not retried.",
-        remedy: "Write [`no_row = \"wait\"`](effects.md#sql) if the row may be created later, so \
-            that Sekali retries the event. Write `no_row = \"skip\"` if there may be nothing to \
-            change.",
-    }
     /// A waiting statement guards itself, and would wait although its row exists.
     GuardedWait {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
+        strict: Always, found_by: Effects, shown_by: [Check],
         meaning: "An `sql` effect has `no_row = \"wait\"`, and its first statement tests a column \
             that it also sets, as in `set status = 'paid' where status <> 'paid'`. A repeated \
             event changes no row, so it would wait although the row exists.",
@@ -320,7 +267,7 @@ warnings! {
     }
     /// Two `sql` effects write overlapping columns, so skipping one of them loses values.
     OverlappingStatements {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
+        strict: Always, found_by: Effects, shown_by: [Check],
         meaning: "Two `sql` effects with `order = \"latest_wins\"` set some of the same columns. \
             If Sekali skips one of them for a late event, the columns that only that effect sets \
             are not written either.",
@@ -329,7 +276,7 @@ warnings! {
     }
     /// Two lists of one parent may have the same row, so one may delete what the other still has.
     OverlappingLists {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
+        strict: Always, found_by: Effects, shown_by: [Check],
         meaning: "Two effects with `each` write rows for the same parent into the same table, and \
             an element may be in both lists. If it leaves one list, its row may be deleted \
             although the other list still has it.",
@@ -339,7 +286,7 @@ warnings! {
     }
     /// Two effects write one column through different keys, so they cannot be ordered.
     DifferentKeys {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
+        strict: Always, found_by: Effects, shown_by: [Check],
         meaning: "Two effects write the same column, but find the row by different keys, such as \
             `id` and `email`. Sekali cannot tell that they mean the same row, so a late event can \
             overwrite a newer value.",
@@ -348,7 +295,7 @@ warnings! {
     }
     /// A transition waits for the row that an upsert of the same event would create.
     OwnRowAwaited {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
+        strict: Always, found_by: Effects, shown_by: [Check],
         meaning: "An event runs both a transition and the upsert that would create the \
             transition's row. Sekali checks transitions first, so the event waits for a row that \
             is never created.",
@@ -357,23 +304,16 @@ warnings! {
     }
     /// The rows of a list are not deleted with their parent, or its `parent` may name several rows.
     UnknownParent {
-        strict: FromEdition2, found_by: Catalog, shown_by: [Check, Doctor],
+        strict: Always, found_by: Catalog, shown_by: [Check, Doctor],
         meaning: "Sekali cannot reliably link the rows of an effect with `each` to their parent. \
             The rows would remain after the parent is deleted, or one tenant's list could delete \
             another tenant's rows.",
         remedy: "Give `parent` a lookup or a foreign key, and let the parent's `delete` effect use \
             that same key. If `key` has a tenant column, move that column to `parent`.",
     }
-    /// A path can never have a value.
-    UnreadablePath {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
-        meaning: "An effect reads a path that can never have a value, such as `event:version` in a \
-            source without `map.version`.",
-        remedy: "Correct or remove the path.",
-    }
     /// The role may not use the tables that this release adds.
     MissingGrant {
-        strict: FromEdition2, found_by: Catalog, shown_by: [Check, Doctor],
+        strict: Always, found_by: Catalog, shown_by: [Check, Doctor],
         meaning: "Sekali's database role lacks permissions on a table that a newer version of \
             Sekali added. The warning says what does not work without them.",
         remedy: "Run `sekali migrate` as the database's owner. Then run the grant script of this \
@@ -414,7 +354,7 @@ warnings! {
     }
     /// The provider cut a list short, so rows that left it were not deleted.
     ListCutShort {
-        strict: FromEdition2, found_by: RecentEvents, shown_by: [Doctor],
+        strict: Always, found_by: RecentEvents, shown_by: [Doctor],
         meaning: "In some recent events, the provider sent only a part of a list. Sekali deleted \
             no rows for those events, so the table may have rows that have left the list, and may \
             lack others.",
@@ -422,15 +362,16 @@ warnings! {
     }
     /// A source sends events to handlers under a revision whose entities will change.
     HandlersOnOldRevision {
-        strict: FromEdition2, found_by: Settings, shown_by: [Check],
+        strict: Always, found_by: Settings, shown_by: [Check],
         meaning: "A source sends events to [handlers](../use/handler.md), and uses an old revision \
             of its preset. The newest revision has different entity ids. If you switch later, \
             Sekali forgets the order of events for the entities whose ids change.",
-        remedy: "Write `edition = 2` before the source receives its first event.",
+        remedy: "Write `revision = 4` before the source receives its first event. If it is in use, \
+            read how to [switch](../run/change.md#switch-a-source-to-a-newer-revision).",
     }
     /// A private value is part of an id, and ids are not hidden.
     PrivateInId {
-        strict: FromEdition2, found_by: Effects, shown_by: [Check],
+        strict: Always, found_by: Effects, shown_by: [Check],
         meaning: "A field that is listed in `admin.private` is also used in an id. Sekali does not \
             hide ids, so the value is visible in the console, the API and the logs.",
         remedy: "Use another field for the id, or accept the warning.",
@@ -438,7 +379,7 @@ warnings! {
     /// A setting waits until no node of an earlier version runs, or a change of the tables was
     /// postponed.
     UnfinishedUpgrade {
-        strict: FromEdition2, found_by: Connection, shown_by: [Check, Doctor, Serve],
+        strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
         meaning: "A step of an [upgrade](../run/upgrade.md) is still open. Either \
             `store.compression` has no effect yet, because nodes of an older version may still be \
             running. Or a long PostgreSQL vacuum prevented Sekali from raising the `fillfactor` of \

@@ -20,15 +20,11 @@ pub struct WarningSpec {
 /// Which form of `check --strict` fails for a warning.
 ///
 /// Users start Sekali with `check --strict && serve`, so a new code must not stop a configuration
-/// that worked before an upgrade. That is why a code that an older file can cause gets neither
-/// `Always` nor `FromEdition2`.
+/// that worked before an upgrade. That is why a code that an existing file can cause is `OnlyAll`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
-    /// Plain `--strict` fails for it. These are the codes of 0.1.1, and those that no older file
-    /// can cause: `guess`, and the warnings about a key that came with them.
+    /// Plain `--strict` fails for it.
     Always,
-    /// Plain `--strict` fails for it if the file has edition 2. These are the codes of 0.1.2.
-    FromEdition2,
     /// Only `--strict=all` fails for it.
     OnlyAll,
 }

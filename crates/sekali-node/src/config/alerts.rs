@@ -117,7 +117,6 @@ impl Config {
         let mut config = serde_json::from_value::<SourceDefinition>(config)
             .map_err(|error| Error::config("alerts", error.to_string()))?;
         config.effect = alerts.effect.clone();
-        config.edition = Some(self.edition);
 
         let no_secret = |_: &str| Err("alerts have no secrets".to_owned());
         Ok(Some(Source::new(config, &no_secret)?.inside()))

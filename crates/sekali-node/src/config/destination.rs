@@ -103,18 +103,6 @@ impl DestinationConfig {
         matches!(self.kind, DestinationKind::Http)
     }
 
-    /// Returns whether this is an HTTP destination without `header_encoding`.
-    pub(super) fn lacks_header_encoding(&self) -> bool {
-        matches!(self.target(), Ok(DestinationTarget::Http(http)) if http.header_encoding.is_none())
-    }
-
-    /// Fills in the defaults of edition 2.
-    pub(super) fn apply_second_edition(&mut self) {
-        if self.lacks_header_encoding() {
-            self.header_encoding = Some(HeaderEncoding::Percent);
-        }
-    }
-
     /// Returns the settings of the destination's kind.
     /// Fails if a key is set that this kind does not have.
     fn target(&self) -> Result<DestinationTarget, InvalidKey> {

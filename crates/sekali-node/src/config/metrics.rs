@@ -9,11 +9,5 @@ use serde::Deserialize;
 pub(crate) struct MetricsConfig {
     /// Whether the histogram of timestamp drift has buckets below zero.
     /// OpenMetrics forbids that in a histogram with a sum.
-    pub(super) negative_buckets: Option<bool>,
-}
-
-impl MetricsConfig {
-    pub(crate) fn has_negative_buckets(&self) -> bool {
-        self.negative_buckets.unwrap_or(true)
-    }
+    pub(crate) negative_buckets: bool,
 }

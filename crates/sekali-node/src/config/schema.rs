@@ -55,8 +55,7 @@ pub fn json_schema() -> Value {
 fn simplify(schema: &mut Schema) {
     transform_subschemas(&mut simplify, schema);
 
-    // These come from doc comments, from `Default`, which knows no editions, and from the names of
-    // Rust's number types.
+    // These come from doc comments, from `Default`, and from the names of Rust's number types.
     for keyword in ["description", "title", "default", "format"] {
         schema.remove(keyword);
     }

@@ -25,12 +25,9 @@ impl Config {
 
         let mut warnings: Vec<_> = self
             .missing_event_ids()
-            .chain(self.implicit_finals())
             .chain(self.shared_keys())
             .chain(self.tenants_from_urls())
-            .chain(self.implicit_header_encodings())
             .chain(self.implicit_missing())
-            .chain(self.old_revisions())
             .chain(self.odd_event_types())
             .chain(self.extended_retentions())
             .collect();
@@ -130,25 +127,6 @@ impl Config {
         })
     }
 
-    fn implicit_finals(&self) -> impl Iterator<Item = Warning> {
-        let without_list = self.source.iter().filter(|source| {
-            source
-                .forward
-                .as_ref()
-                .is_some_and(|forward| forward.final_statuses.is_none())
-        });
-        without_list.map(|source| {
-            let message = format!(
-                "source {}: forward.final is not set, so a 400 caused by a bug in the application \
-                 counts as its permanent answer, and resends of that event never reach the \
-                 application; write final = [], or list the statuses that are permanent, such as \
-                 final = [422]",
-                source.id
-            );
-            Warning::new(WarningCode::ImplicitFinal, message)
-        })
-    }
-
     /// Warns of forwards whose idempotency keys can collide.
     /// URLs with the same host and port count as one application.
     fn shared_keys(&self) -> impl Iterator<Item = Warning> {
@@ -200,51 +178,6 @@ impl Config {
             );
             Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))
         })
-    }
-
-    fn implicit_header_encodings(&self) -> impl Iterator<Item = Warning> {
-        let forwards = self
-            .source
-            .iter()
-            .filter(|source| {
-                source
-                    .forward
-                    .as_ref()
-                    .is_some_and(|forward| forward.header_encoding.is_none())
-            })
-            .map(|source| format!("source {}: forward.header_encoding", source.id));
-        let destinations = self
-            .destination
-            .iter()
-            .filter(|to| to.lacks_header_encoding())
-            .map(|to| format!("destination {}: header_encoding", to.id));
-        forwards.chain(destinations).map(|setting| {
-            let message = format!(
-                "{setting} is not set, so ids outside of ASCII are sent as UTF-8, which many \
-                 servers garble; write header_encoding = \"percent\", or \"utf8\" to keep sending \
-                 UTF-8"
-            );
-            Warning::new(WarningCode::ImplicitHeaderEncoding, message)
-        })
-    }
-
-    fn old_revisions(&self) -> impl Iterator<Item = Warning> {
-        self.source
-            .iter()
-            .filter(|source| source.revision.is_none())
-            .filter_map(|source| {
-                let changes = Preset::find(source.preset.as_deref()?)?
-                    .rules()
-                    .revision_2
-                    .as_ref()?;
-                let message = format!(
-                    "source {}: revision = 2 of its preset is recommended: {changes}. Before you \
-                     switch, check the effects that use event:entity_id or name event types. To \
-                     stay on the old revision, write revision = 1",
-                    source.id
-                );
-                Some(Warning::new(WarningCode::OldRevision, message))
-            })
     }
 
     /// Warns of optional columns that do not say what a missing field means.
@@ -404,7 +337,7 @@ fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
 fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
     let message = "this source uses an old revision of its preset, whose entity ids differ from \
         the newest revision's. If you switch later, handlers lose the order of earlier events, and \
-        a late event could overwrite a newer one; write edition = 2 or revision = 3 before the \
+        a late event could overwrite a newer one; write revision = 4 before the \
         handlers get their first event";
     (source.feeds_app() && source.has_newer_entities())
         .then(|| Warning::new(WarningCode::HandlersOnOldRevision, message).of_source(&source.id))

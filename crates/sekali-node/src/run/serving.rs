@@ -63,10 +63,7 @@ impl ProcessState {
             .as_ref()
             .map(|lock| lock.start(config))
             .transpose()?;
-        let metrics = Arc::new(Metrics::new(
-            config.metrics.has_negative_buckets(),
-            lock.as_ref(),
-        ));
+        let metrics = Arc::new(Metrics::new(config.metrics.negative_buckets, lock.as_ref()));
         let counters = metrics.clone();
         let last_hour = LastHour::new(Clock::System, move || counters.delivery_totals());
         Ok(Self {

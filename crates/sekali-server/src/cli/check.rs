@@ -11,7 +11,6 @@ use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
 use sekali_engine::apply::find_table_lock;
 use sekali_engine::engine::check_retired;
 use sekali_http::applications::Applications;
-use sekali_model::edition::Edition;
 use sekali_model::error::chain;
 use sekali_model::warning::{Warning, WarningCode, WarningCommand};
 use sekali_node::config::args::ConfigArgs;
@@ -38,9 +37,6 @@ pub(crate) struct CheckArgs {
     /// cannot make it fail before `serve`.
     #[arg(long, value_name = "KINDS", num_args = 0..=1, require_equals = true, default_missing_value = "frozen")]
     strict: Option<StrictLevel>,
-    /// List what this edition would change for the file, and the keys that keep today's behaviour
-    #[arg(long, value_name = "NUMBER", value_parser = parse_edition)]
-    edition: Option<Edition>,
     /// Print JSON, even if the command fails
     ///
     /// The fields are `ok`, `error`, `notes` and `warnings`. Each warning has `code`, `message`,
@@ -54,17 +50,11 @@ pub(crate) struct CheckArgs {
 /// The kinds of warning that fail a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum StrictLevel {
-    /// Those that failed it in 0.1.2
+    /// The kinds that no upgrade adds to
     #[value(hide = true)]
     Frozen,
     /// Every kind, also those that later releases add. Use it in CI
     All,
-}
-
-fn parse_edition(text: &str) -> Result<Edition, String> {
-    text.parse::<i64>()
-        .map_err(|_| "write a number, such as 2".to_owned())?
-        .try_into()
 }
 
 impl CheckArgs {
@@ -163,12 +153,9 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         report.line("lock in Redis: configured; a Redis outage never fails a delivery");
     }
 
-    if let Some(edition) = args.edition {
-        report.edition(edition, &config.edition_changes(edition, &sources));
-    }
     report.point_to_explanation();
     if let Some(strict) = args.strict {
-        report.require_accepted(strict, config.edition)?;
+        report.require_accepted(strict)?;
     }
     report.line("the configuration can be used");
     Ok(DONE)
@@ -256,20 +243,9 @@ impl CheckReport {
         }
     }
 
-    fn edition(&mut self, edition: Edition, changes: &[String]) {
-        let number = edition as u8;
-        if changes.is_empty() {
-            return self.line(&format!("edition = {number} changes nothing for this file"));
-        }
-        self.line(&format!("with edition = {number} as the first line:"));
-        for change in changes {
-            self.line(&format!("  {change}"));
-        }
-    }
-
     /// Enforces `--strict`: fails if the file has a guess, or a warning of a strict kind that
     /// `check.accept` does not list.
-    fn require_accepted(&self, strict: StrictLevel, edition: Edition) -> anyhow::Result<()> {
+    fn require_accepted(&self, strict: StrictLevel) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.shown
                 .iter()
@@ -281,7 +257,7 @@ impl CheckReport {
         let codes: BTreeSet<String> = self
             .shown
             .iter()
-            .filter(|warning| strict == StrictLevel::All || warning.code.is_strict(edition))
+            .filter(|warning| strict == StrictLevel::All || warning.code.is_strict())
             .filter(|warning| !self.check.accepts(warning))
             .map(|warning| match &warning.effect {
                 Some(effect) if warning.code.is_accepted_by_effect() => {

@@ -9,7 +9,6 @@ mod audit;
 mod bulk;
 mod check;
 mod config;
-mod editions;
 mod entities;
 mod events;
 mod explain;
@@ -24,6 +23,7 @@ mod replays;
 mod risks;
 mod send;
 mod streams;
+mod strict;
 mod variables;
 
 /// The output and exit code of a command.

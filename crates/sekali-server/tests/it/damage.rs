@@ -283,7 +283,7 @@ fn undecodable_headers_do_not_count_as_none() {
 #[test]
 fn a_tie_with_a_damaged_body_is_logged() {
     let server = Server::start(
-        "edition = 2\n[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\n\
+        "[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\n\
          [[source.effect]]\nkind = 'upsert'\ntable = 'orders'\nkey.entity_id = '/data/object/id'\n\
          columns = { status = '/data/object/status', last_event_id = 'event:id', version = '/created' }",
     );

@@ -154,7 +154,7 @@ fn an_interrupted_restore_is_loud_and_can_be_repeated() {
 fn a_resend_after_a_restore_has_the_same_message_id_and_a_replay_a_new_one() {
     const TWICE: &str = "[[source.effect]]\nkind = 'message'\nto = 'out'\n[[source.effect]]\nkind = 'message'\nto = 'out'\n\
         [[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'\n";
-    let mut server = Server::start(&format!("edition = 2\n{ORDERS}{TWICE}"));
+    let mut server = Server::start(&format!("{ORDERS}{TWICE}"));
     let file = server.folder().join("out.jsonl");
     let distinct_ids = |lines: usize| {
         let read = || std::fs::read_to_string(&file).unwrap_or_default();

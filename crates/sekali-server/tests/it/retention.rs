@@ -144,7 +144,7 @@ fn a_key_outlives_retention_while_its_request_still_verifies() {
         "scheme = 'timestamped'\nmap.event_id = '/id'\ntolerance_future = '4d'",
     ] {
         let server = Server::start(&format!(
-            "edition = 2\n[retention]\npayloads = '1d'\naudit = '1d'\nkeys = '1d'\n\
+            "[retention]\npayloads = '1d'\naudit = '1d'\nkeys = '1d'\n\
              [[source]]\nid = 'long'\nsecrets = ['env:ORDERS_SECRET']\n{source}\n\
              [[source]]\nid = 'short'\nsecrets = ['env:ORDERS_SECRET']\npreset = 'github'"
         ));

@@ -83,7 +83,7 @@ impl<'s> Setup<'s> {
             format!("[[source]]\nid = '{preset}'\npreset = '{preset}'\nsecrets = ['env:SECRET']");
         self.write(
             "sekali.toml",
-            &format!("edition = 2\nstore.url = 'env:DATABASE_URL'\n{source}\n{effects}"),
+            &format!("store.url = 'env:DATABASE_URL'\n{source}\n{effects}"),
         );
     }
 }

@@ -14,8 +14,6 @@ const QUERY: &str = "select id, secret from shops where active = 1 \
 
 /// The id is only in a header, so the replay guard is on.
 const SOURCE: &str = r#"
-edition = 2
-
 [[source]]
 id = "shops"
 scheme = "timestamped"

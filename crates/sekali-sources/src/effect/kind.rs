@@ -24,7 +24,6 @@
 use std::sync::Arc;
 
 use sekali_db::{Cell, SchemaCheckTarget, WriteKind};
-use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
 use sekali_verify::Payloads;
@@ -126,19 +125,17 @@ pub enum EffectAction {
 
 impl EffectAction {
     /// Validates the keys of the definition's kind. Fails if a key of another kind is set.
-    pub(super) fn build(mut keys: EffectDefinition, edition: Edition) -> Result<Self, String> {
+    pub(super) fn build(mut keys: EffectDefinition) -> Result<Self, String> {
         let row = |keys: &mut EffectDefinition, kind| {
             let settings = keys.take_all(|keys| RowSettings::take_single(keys, kind))?;
-            Ok(Self::Row(
-                RowEffect::build(&settings, false, edition)?.into(),
-            ))
+            Ok(Self::Row(RowEffect::build(&settings, false)?.into()))
         };
 
         match keys.kind {
             EffectKindName::Upsert => match keys.each.take() {
                 Some(each) => {
                     let settings = keys.take_all(|keys| ListSettings::take(keys, each))?;
-                    Ok(Self::List(ListEffect::build(&settings, edition)?.into()))
+                    Ok(Self::List(ListEffect::build(&settings)?.into()))
                 }
                 None => row(&mut keys, WriteKind::Upsert),
             },
@@ -146,9 +143,7 @@ impl EffectAction {
             EffectKindName::Delete => row(&mut keys, WriteKind::Delete),
             EffectKindName::Sql => {
                 let settings = keys.take_all(SqlSettings::take)?;
-                Ok(Self::Statements(
-                    Statements::build(&settings, edition)?.into(),
-                ))
+                Ok(Self::Statements(Statements::build(&settings)?.into()))
             }
             EffectKindName::Transition => {
                 let settings = keys.take_all(TransitionSettings::take)?;

@@ -19,9 +19,7 @@ pub(crate) fn ordered_tables(effects: &[Effect]) -> Vec<OrderedTable> {
     let mut names: BTreeSet<&str> = ordered()
         .filter_map(|effect| Some(effect.key()?.table()))
         .collect();
-    let statements = ordered()
-        .filter_map(Effect::statements)
-        .filter(|sql| sql.compares_columns);
+    let statements = ordered().filter_map(Effect::statements);
     for change in statements.flat_map(|statements| statements.changes()) {
         if !names.iter().any(|name| change.is_of(name)) {
             names.insert(&change.table);
@@ -69,9 +67,7 @@ fn ordered_columns<'e>(
     let mut columns: BTreeSet<&str> = rows.flat_map(|row| row.ordered_columns()).collect();
 
     let ordered = effects.filter(|effect| effect.order() == EffectOrder::LatestWins);
-    let statements = ordered
-        .filter_map(Effect::statements)
-        .filter(|sql| sql.compares_columns || sql.row.is_some());
+    let statements = ordered.filter_map(Effect::statements);
     for change in statements.flat_map(|statements| statements.changes()) {
         if change.is_of(table)
             && let ChangeKind::Update(set) = &change.kind

@@ -19,9 +19,9 @@ use super::ForwardSettings;
 #[non_exhaustive]
 pub enum IdempotencyKey {
     /// The event id, which another source or tenant may use too.
-    #[default]
     EventId,
     /// The SHA-256 of source, tenant and event id. It always has 64 characters.
+    #[default]
     Scoped,
 }
 
@@ -32,9 +32,9 @@ pub enum IdempotencyKey {
 #[non_exhaustive]
 pub enum HeaderEncoding {
     /// As UTF-8, which many servers read as Latin-1.
-    #[default]
     Utf8,
     /// With `%`, spaces and everything outside of printable ASCII percent-encoded.
+    #[default]
     Percent,
 }
 
@@ -51,10 +51,7 @@ impl HeaderEncoding {
 impl ForwardSettings {
     /// Returns the form of the key that new events get.
     pub(crate) fn key_form(&self) -> IdempotencyKeyForm {
-        match (
-            self.idempotency_key,
-            self.header_encoding.unwrap_or_default(),
-        ) {
+        match (self.idempotency_key, self.header_encoding) {
             (IdempotencyKey::Scoped, _) => IdempotencyKeyForm::Scoped,
             (IdempotencyKey::EventId, HeaderEncoding::Percent) => IdempotencyKeyForm::Percent,
             (IdempotencyKey::EventId, HeaderEncoding::Utf8) => IdempotencyKeyForm::Plain,

@@ -42,11 +42,10 @@ pub struct SourceDefinition {
     /// The provider preset, which supplies defaults for the other settings.
     #[cfg_attr(feature = "schema", schemars(default, schema_with = "preset_schema"))]
     pub preset: Option<String>,
-    /// The preset's revision (1). Later revisions have corrections that change event types or
-    /// entity ids.
+    /// The preset's revision. Later revisions have corrections that change event types or entity
+    /// ids.
     pub revision: Option<Revision>,
-    /// The set of defaults that applies to the source.
-    /// In a config file, `edition` at the top sets it for all sources.
+    /// Set if the source says `edition = 2`. A config file has that line at its top.
     #[cfg_attr(feature = "schema", schemars(skip))]
     pub edition: Option<Edition>,
     /// The provider's environment, live or test, whose events the source runs. All by default.
@@ -195,29 +194,13 @@ impl SourceDefinition {
         )
     }
 
-    /// Fills in the defaults of the source's edition.
-    pub fn apply_edition(&mut self) {
-        if self.edition < Some(Edition::Second) {
-            return;
-        }
-        if self.preset.is_some() {
-            self.revision.get_or_insert(Revision::Third);
-        }
-        if let Some(forward) = &mut self.forward {
-            forward.apply_second_edition();
-        }
-    }
-
-    /// Refuses a path that can never have a value. Before edition 2, that is a warning.
+    /// Refuses a path that can never have a value.
     pub(super) fn check_paths(
         &self,
         effects: &[Effect],
         mapping: &Mapping,
         kept: &KeptHeaders,
     ) -> Result<()> {
-        if self.edition < Some(Edition::Second) {
-            return Ok(());
-        }
         for (index, effect) in effects.iter().enumerate() {
             if let Some(problem) = effect.unreadable_paths(mapping, kept).into_iter().next() {
                 return Err(self.error(&format!("effect[{index}]"), problem));
@@ -380,10 +363,7 @@ impl SourceDefinition {
 
     /// Validates each effect, and adds its path to an error.
     pub(super) fn effects(&self, rules: &ActiveRules) -> Result<Vec<Effect>> {
-        let build = |(index, effect)| match Effect::from_definition(
-            effect,
-            self.edition.unwrap_or_default(),
-        ) {
+        let build = |(index, effect)| match Effect::from_definition(effect) {
             Ok(effect) => Ok(effect.with_preset_rules(rules)),
             Err(problem) => Err(self.error(&format!("effect[{index}]"), problem)),
         };

@@ -3,7 +3,7 @@
 use sekali_db::error::Result;
 use sekali_model::event::Sender;
 use sekali_model::fingerprint::Fingerprinter;
-use sekali_verify::{Customers, Preset, Scheme, ValueSources};
+use sekali_verify::{Customers, Preset, Revision, Scheme, ValueSources};
 
 use super::SourceDefinition;
 use crate::mapping::{ActiveRules, Mapping, TimeFormats};
@@ -14,7 +14,8 @@ impl SourceDefinition {
     pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<ActiveRules> {
         match (preset, self.revision) {
             (Some(preset), revision) => {
-                let mut rules = ActiveRules::new(preset, &self.map, revision.unwrap_or_default());
+                let mut rules =
+                    ActiveRules::new(preset, &self.map, revision.unwrap_or(Revision::Third));
                 // A configured `tie` replaces the preset's states.
                 // A configured `rank` need not, because it is compared before states anyway.
                 rules.progress.take_if(|_| self.tie.is_some());

@@ -427,8 +427,7 @@ fn remedy(
         let violates_unique_key = message.is_some_and(|text| Violation::Unique.is_named_in(text));
         return if violates_unique_key && !delivery.has_waited_for_row {
             format!(
-                "{name} needs a unique value that another row still has; in edition = 2, an upsert \
-                 waits for it"
+                "{name} needs a unique value that another row still has; an upsert would wait for it"
             )
         } else {
             format!("{name} is lost in one of the orders; fix that first")

@@ -16,10 +16,10 @@ mod renames;
 mod statements;
 mod values;
 
-/// Returns the source `app` of edition 2.
+/// Returns the source `app`.
 /// `effects` has one inline table on each line, without its braces.
 fn app(effects: &str) -> Vec<Source> {
-    sources(&config("edition = 2", effects))
+    sources(&config("", effects))
 }
 
 fn config(settings: &str, effects: &str) -> String {

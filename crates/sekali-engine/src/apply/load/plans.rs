@@ -397,7 +397,7 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         Ok(StatementsPlan {
             row,
             writes,
-            compares_columns: effect.compares_columns && are_changes_known,
+            compares_columns: are_changes_known,
             only_sets,
             waits_for_row: effect.no_row == Some(NoRow::Wait),
             lookups: self.lookups(&effect.lookups, cells, parameter).await?,
@@ -431,7 +431,11 @@ impl<'s> PlanDescriber<'_, '_, 's> {
 
         if let Some(on) = plan.to.as_ref().and_then(|state| effect.on.get(state)) {
             let planned = planned.and_then(|planned| planned.on.as_ref());
-            plan.on = Some(Box::new(self.statements(on, planned).await?));
+            // A transition's own state orders its statements.
+            plan.on = Some(Box::new(StatementsPlan {
+                compares_columns: false,
+                ..self.statements(on, planned).await?
+            }));
         }
         Ok(plan)
     }

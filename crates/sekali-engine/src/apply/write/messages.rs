@@ -380,13 +380,10 @@ impl<'e> PendingMessage<'e> {
     }
 }
 
-/// Returns whether an event's messages get derived ids. That is a setting of its source.
+/// Returns whether an event's messages get derived ids.
 ///
 /// After a forced replay they do not, because the application would drop them as duplicates.
 pub(crate) async fn derives_ids(conn: &mut Conn<'_>, matched: &MatchedEvent) -> Result<bool> {
-    if !matched.source.derives_message_ids {
-        return Ok(false);
-    }
     if is_first_attempt(&matched.event) {
         return Ok(true);
     }

@@ -252,11 +252,10 @@ fn explain(error: DbError, rows: &[ConvertedRow<'_>], owner: EventEffect<'_>) ->
     }
 
     // Another event may yet change the row that has the value.
-    let waits_for_unique = owner
-        .effect
-        .any_row()
-        .is_some_and(|row| row.waits_for_unique);
-    if error.violates_unique() && waits_for_unique {
+    //
+    // Example: customer 1 gives up an email address, and customer 2 takes it.
+    // If the second event arrives first, it waits until the first has freed the address.
+    if error.violates_unique() && owner.effect.any_row().is_some() {
         return GroupError::Waits(format!(
             "another row still has a value that must be unique: {message}"
         ));

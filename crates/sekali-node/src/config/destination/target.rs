@@ -279,7 +279,13 @@ impl HttpConfig {
         let secret = resolver
             .secret(&reference)
             .map_err(|problem| InvalidKey::new("secret", problem))?;
-        let forward = ForwardSettings::to_url(url, timeout, self.allow_private);
+        let forward = ForwardSettings {
+            url,
+            secret: reference,
+            timeout,
+            allow_private: self.allow_private,
+            ..ForwardSettings::default()
+        };
 
         let publisher = publisher(&forward, secret, forwarder).map_err(|error| {
             // A problem of the form "key: problem" names its key. Any other is attributed to `url`.

@@ -298,7 +298,7 @@ fn it_agrees_with_the_parser_on_values_that_have_several_forms() {
 }
 
 #[test]
-fn it_has_every_edition_and_revision() {
+fn it_has_the_edition_and_every_revision() {
     for pointer in ["/edition", "/source/0/revision"] {
         for number in 0..10 {
             let document = replaced(pointer, number.into());

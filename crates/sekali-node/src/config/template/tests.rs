@@ -20,7 +20,7 @@ fn a_remark_tells_an_example_from_a_default() {
         (key.value, key.default)
     };
     assert_eq!(find("server.max_body"), ("\"5MiB\"", None));
-    assert_eq!(find("edition"), ("2", Some("1")));
+    assert_eq!(find("edition"), ("2", Some("unset")));
     assert_eq!(find("source.id"), ("\"research\"", Some("required")));
     assert_eq!(find("source.effect.columns.jq").1, Some("unset"));
 }

@@ -2,7 +2,7 @@
 //! reads their bodies.
 //!
 //! Stored origins know only what the configuration of their time ordered, under the names of that
-//! time. After a rename, or a change of `order` or of the edition, they would let a late event win.
+//! time. After a rename, or a change of `order`, they would let a late event win.
 //! So a late event that may still write something is also checked against the newer events
 //! themselves. With an unchanged configuration, that finds nothing new.
 //!

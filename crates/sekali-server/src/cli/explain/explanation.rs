@@ -149,9 +149,6 @@ fn warning(code: WarningCode) -> Explanation {
     let fails = match spec.strict {
         _ if !WarningCommand::Check.shows(code) => "",
         Strictness::Always => " It fails `check --strict`.",
-        Strictness::FromEdition2 => {
-            " It fails `check --strict=all`, and with `edition = 2` also `check --strict`."
-        }
         Strictness::OnlyAll => " It fails `check --strict=all`.",
     };
     let accept = match code {

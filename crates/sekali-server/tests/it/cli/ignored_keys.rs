@@ -18,7 +18,7 @@ const STRIPE: &str =
 const MARK: &str = " # ignored";
 
 fn start(lines: &[&str]) -> Start {
-    Start::new(&format!("edition = 2\n{}\n", lines.join("\n")))
+    Start::new(&format!("{}\n", lines.join("\n")))
 }
 
 /// Returns the messages of the warnings with this code.

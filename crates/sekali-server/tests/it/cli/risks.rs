@@ -22,7 +22,7 @@ fn on_sqlite(preset: &str, effect: &str) -> Start {
         .file("schema.sql", TABLES)
         .file(
             "sekali.toml",
-            format!("edition = 2\nstore.setup = 'schema.sql'\n{config}"),
+            format!("store.setup = 'schema.sql'\n{config}"),
         )
         .env("SECRET", SECRET)
 }
@@ -148,7 +148,7 @@ fn a_merge_that_adds_under_latest_wins_is_named_on_postgres() {
             "[[source.effect]]\nkind = 'sql'\norder = '{order}'\nparameters.id = '/data/object/id'\n\
              statements = ['merge into orders o using (select :id as id) s on o.id = s.id when matched then update set total = {value}']"
         );
-        let config = format!("edition = 2\n{}", config("stripe", &effect));
+        let config = config("stripe", &effect);
         let start = store.receiver(&config, "").env("SECRET", SECRET);
         let found = warning(&start, "late_merge_skipped");
         assert_eq!(found.is_some(), warns, "{order} {value}");
@@ -208,7 +208,7 @@ fn a_key_that_could_protect_or_delete_nothing_is_refused() {
 fn a_unique_index_on_which_elements_collide_is_named(store: &TestStore) {
     let effect = "[[source.effect]]\nkind = 'upsert'\ntable = 'images'\neach = '/images'\nparent.product_id = '/id'\nkey.id = 'item:/id'\n\
         columns = { place = 'item:index', is_main = 'item:/main', code = { from = 'item:/code', insert_only = true } }";
-    let config = format!("edition = 2\n{}", config("shopify", effect));
+    let config = config("shopify", effect);
     let start = store.receiver(&config, "").env("SECRET", SECRET);
     let check = |constraint: &str, index: &str| {
         store.run(&format!(

@@ -235,7 +235,7 @@ fn an_attempt_shows_the_destination_s_answer_without_private_values() {
     let application =
         Application::with_bodies(0, |_| (422, "order o-1 is on-hold-for-jane".to_owned()));
     let config = format!(
-        "edition = 2\n{}[[source.effect]]\nkind = 'message'\nto = 'erp'\n[[destination]]\nid = 'erp'\nkind = 'http'\n url = 'http://127.0.0.1:{}/'\nsecret = 'env:APP_SECRET'\n",
+        "{}[[source.effect]]\nkind = 'message'\nto = 'erp'\n[[destination]]\nid = 'erp'\nkind = 'http'\n url = 'http://127.0.0.1:{}/'\nsecret = 'env:APP_SECRET'\n",
         orders(),
         application.port()
     );

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use crate::support::{Server, TestStore, assert_has, hook, on_each_store};
 
 const TOTALS: &str = "
-edition = 2
 [[source]]
 id = 'orders'
 scheme = 'timestamped'

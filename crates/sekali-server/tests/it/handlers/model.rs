@@ -166,7 +166,7 @@ pub(super) fn config_at(port: u16, route: Route, source: &str) -> String {
         ),
         Route::Forward => ("mode = 'sync'", "[source.forward]\nformat = 'app'"),
     };
-    format!("edition = 2\n[[source]]\nid = 'shop'\n{mode}\n{source}\n{rest}\n{target}")
+    format!("[[source]]\nid = 'shop'\n{mode}\n{source}\n{rest}\n{target}")
 }
 
 /// Waits until no event and no message is pending.

@@ -129,7 +129,7 @@ fn a_message_does_not_outlive_a_change_of_kind(store: &TestStore) {
 
 fn a_forward_catches_up_through_a_destination_of_its_name(store: &TestStore) {
     let model = Model::start();
-    let without = format!("edition = 2\n[[source]]\nid = 'shop'\n{SOURCE}");
+    let without = format!("[[source]]\nid = 'shop'\n{SOURCE}");
     let forward = model.config(Route::Forward, SOURCE);
     for (config, event) in [
         (&without, event("missed", 1)),
@@ -288,7 +288,7 @@ fn a_reload_and_a_redrive_after_congestion_run_each_handler_once() {
 #[test]
 fn a_reload_can_add_handlers() {
     let model = Model::start();
-    let sekali = Start::new(&format!("edition = 2\n[[source]]\nid = 'shop'\n{SOURCE}")).serve();
+    let sekali = Start::new(&format!("[[source]]\nid = 'shop'\n{SOURCE}")).serve();
     sekali.reconfigure(&model.config(Route::Message, SOURCE));
     sekali.reload();
     post(&sekali, "shop", &event("new", 2));

@@ -209,10 +209,7 @@ fn replay_to_app(sekali: &Server) {
 fn a_replay_to_new_handlers_follows_ties(store: &TestStore) {
     let (model, stories) = (Model::start(), tied_stories());
     let earlier = store
-        .receiver(
-            &format!("edition = 2\n[[source]]\nid = 'shop'\n{STRIPE}"),
-            "",
-        )
+        .receiver(&format!("[[source]]\nid = 'shop'\n{STRIPE}"), "")
         .serve();
     // The last to arrive of every second story comes after the replay.
     let (mut early, mut late) = (Vec::new(), Vec::new());
@@ -480,7 +477,7 @@ fn a_delayed_update_does_not_undo_a_deletion() {
             let (store, model) = (TestStore::sqlite(), Model::start());
             let source = format!("{WOOCOMMERCE}\n{KEEPS}");
             let config = route.map_or_else(
-                || format!("edition = 2\n[[source]]\nid = 'shop'\n{source}"),
+                || format!("[[source]]\nid = 'shop'\n{source}"),
                 |route| model.config(route, &source),
             );
             let config = format!("{config}\n[retention]\npayloads = '1ms'\naudit = '1ms'");
@@ -573,10 +570,7 @@ fn only_a_deletion_outdates_what_is_dated_before_its_arrival() {
 fn a_replay_to_new_handlers_follows_untimed_deletions() {
     let (store, model) = (TestStore::sqlite(), Model::start());
     let earlier = store
-        .receiver(
-            &format!("edition = 2\n[[source]]\nid = 'shop'\n{WOOCOMMERCE}"),
-            "",
-        )
+        .receiver(&format!("[[source]]\nid = 'shop'\n{WOOCOMMERCE}"), "")
         .serve();
     for (entity, story) in [
         ("a", "updated deleted restored"),

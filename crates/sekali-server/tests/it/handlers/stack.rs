@@ -18,8 +18,7 @@ pub(super) const SCHEMA: &str = "create table ledger (event_id varchar(64) not n
     create table webhook_once (idempotency_key varchar(64) primary key);";
 
 /// The sources that the application has handlers for. `APP` stands for its address.
-const CONFIG: &str = r#"edition = 2
-
+const CONFIG: &str = r#"
 [[source]]
 id = "shop"
 unsigned = true

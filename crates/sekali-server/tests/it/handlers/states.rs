@@ -290,10 +290,12 @@ fn the_key_can_be_written_and_removed_later_in_python() {
 fn an_attempt_without_its_payload_is_a_problem_in_python(store: &TestStore) {
     for (provider, is_erased) in [(Provider::Midtrans, false), (Provider::Stripe, true)] {
         let shop = PythonShop::with_config(store, HANDLERS, |port| {
-            let retention = "edition = 2\nretention = { payloads = '1s', audit = '1s' }";
-            provider
-                .config(port, FOLLOWS)
-                .replace("edition = 2", retention)
+            let retention = "retention = { payloads = '1s', audit = '1s' }";
+            provider.config(port, FOLLOWS).replacen(
+                "[[source]]",
+                &format!("{retention}\n[[source]]"),
+                1,
+            )
         });
         let order = format!("{provider:?}");
         provider.play(&shop, &order, &STORY[..2]);

@@ -8,7 +8,7 @@ use crate::support::{Start, TestStore, assert_has};
 /// Prepares a source without a key, which writes the object at a pointer.
 fn source(store: &TestStore, keys: &str, when: &str, at: &str) -> Start {
     let config = format!(
-        "edition = 2\n[[source]]\nid = 'shop'\n{keys}\n[[source.effect]]\nkind = 'upsert'\nwhen = [{when}]\ntable = 'customers'\n\
+        "[[source]]\nid = 'shop'\n{keys}\n[[source.effect]]\nkind = 'upsert'\nwhen = [{when}]\ntable = 'customers'\n\
          key.id = '{at}/id'\ncolumns.name = '{at}/name'\n"
     );
     let start = prepare(store, &config, SCHEMA);

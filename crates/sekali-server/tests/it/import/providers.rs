@@ -27,7 +27,7 @@ fn repairs(
         );
 
     let config = format!(
-        "edition = 2\n[[source]]\nid = 'shop'\n{keys}\n[source.api]\nkey = 'file:api.key'\n url = 'https://localhost:{}'\nca_file = 'ca.pem'\n\
+        "[[source]]\nid = 'shop'\n{keys}\n[source.api]\nkey = 'file:api.key'\n url = 'https://localhost:{}'\nca_file = 'ca.pem'\n\
          [[source.effect]]\nkind = 'upsert'\nwhen = ['{when}']\ntable = 'customers'\nkey.id = '{id}'\ncolumns.name = '{value}'\n",
         api.port
     );

@@ -101,7 +101,7 @@ impl Stripe {
 
     pub(super) fn source(&self, more: &str) -> String {
         format!(
-            "edition = 2\n[[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:SECRET']\n\
+            "[[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:SECRET']\n\
              api = {{ key = 'file:api.key', url = '{}', ca_file = 'ca.pem', read = {{ lag = '0s', \
              interval = '1ms' }} }}\n{more}",
             self.url()

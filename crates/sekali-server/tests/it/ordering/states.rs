@@ -97,7 +97,7 @@ fn every_order_of_arrival_shows_the_best_attempt(store: &TestStore) {
         ),
         (&["a expired 1", "b expired 2", "c expired 3"], "expired|c|"),
     ];
-    let config = format!("edition = 2\n{}", source("shop", "", STATES));
+    let config = source("shop", "", STATES);
     let mut nodes = vec![store.receiver(&config, TABLE).serve()];
     nodes.extend(store.kind.map(|_| store.receiver(&config, TABLE).serve()));
     // One round sends a step of every order, so that some are applied alone and some together.

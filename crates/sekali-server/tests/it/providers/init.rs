@@ -48,10 +48,7 @@ fn a_file_for_a_new_table_has_no_warning() {
         .file("schema.sql", schema)
         .file(
             "sekali.toml",
-            format!(
-                "edition = 2\nstore.setup = 'schema.sql'\n{}",
-                sources.concat()
-            ),
+            format!("store.setup = 'schema.sql'\n{}", sources.concat()),
         )
         .succeeds(&["check", "--strict=all"]);
 }
@@ -59,7 +56,7 @@ fn a_file_for_a_new_table_has_no_warning() {
 #[test]
 fn a_file_for_handlers_has_no_warning_that_it_does_not_accept() {
     let (start, files) = written(|_| "--app express".to_owned());
-    let mut config = "edition = 2\nstore.setup = 'schema.sql'\n".to_owned();
+    let mut config = "store.setup = 'schema.sql'\n".to_owned();
     let mut accepted = Vec::new();
     let mut destination = "";
     for file in &files {

@@ -78,7 +78,7 @@ fn no_field_is_lost_without_a_reason() {
                 name,
             ]);
             let written = super::init::without_store(&folder.read(&file));
-            assert!(written.starts_with("edition = 2\n"));
+            assert!(!written.contains("edition"));
             let amounts = create_table(name, &described[name], &minor_units)
                 .matches("decimal(12,2)")
                 .count();

@@ -198,8 +198,7 @@ fn a_table_of_every_provider_is_kept_current_by_what_init_writes() {
     let folder = Start::new("");
     let written = all.iter().map(|preset| init(&folder, preset));
     let (sources, schemas): (Vec<String>, Vec<String>) = written.unzip();
-    let start = Start::new(&format!("edition = 2\n{}", sources.concat()))
-        .file("schema.sql", schemas.concat());
+    let start = Start::new(&sources.concat()).file("schema.sql", schemas.concat());
     let start = all.iter().fold(start, |start, preset| {
         let name = preset.name.to_uppercase().replace('-', "_");
         start.env(&format!("{name}_WEBHOOK_SECRET"), &secret(preset))

@@ -18,7 +18,7 @@ fn either_spelling_hides_the_value_in_commands_and_messages() {
         ("/email", true),
     ] {
         let server = Server::start(&format!(
-            "edition = 2\nadmin = {{ listen = '127.0.0.1:0', private = ['{path}'] }}\n\
+            "admin = {{ listen = '127.0.0.1:0', private = ['{path}'] }}\n\
              [[source]]\nid = 's'\nunsigned = true\nmap.event_id = '/id'\n\
              map.event_type = 'inner:/type'\nmap.inner = {{ json = '/Message', base64 = {is_base64} }}\n\
              effect = [{{ kind = 'message', to = 'log' }}]\n\
@@ -59,7 +59,7 @@ fn either_spelling_hides_the_value_in_commands_and_messages() {
 #[test]
 fn a_path_may_start_at_the_top_of_a_batch_and_count_from_the_end() {
     let server = Server::start(
-        "edition = 2\n\
+        "\
          admin = { listen = '127.0.0.1:0', private = ['/events/*/email', '/cards/-1'] }\n\
          [[source]]\nid = 's'\nunsigned = true\nmap.event_id = '/id'\nbatch = ['/events/*']",
     );

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::support::{Connection, ORDERS_SECRET, Server, Start, now};
 
-const SOURCE: &str = "edition = 2\n[[source]]\nid = 's'\nsecrets = ['env:ORDERS_SECRET']\n\
+const SOURCE: &str = "[[source]]\nid = 's'\nsecrets = ['env:ORDERS_SECRET']\n\
     map.event_id = '/id'";
 const TOKEN: &str = "[[source.scheme]]\nalgorithm = 'jwt'\njwt.algorithms = ['HS256']\n\
     signature = { header = 'Token', encoding = 'text' }";

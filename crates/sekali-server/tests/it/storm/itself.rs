@@ -68,7 +68,7 @@ fn versions_and_ids_are_new_in_every_round(store: &TestStore) {
 
 #[test]
 fn a_form_gets_new_bodies_and_a_recent_event_is_overtaken() {
-    let config = "edition = 2
+    let config = "
         [[source]]
         id = 'twilio'
         preset = 'twilio'
@@ -123,7 +123,7 @@ fn a_form_gets_new_bodies_and_a_recent_event_is_overtaken() {
 
 #[test]
 fn effects_that_are_skipped_as_late_do_not_pass() {
-    let config = "edition = 2
+    let config = "
         [[source]]
         id = 'stripe'
         preset = 'stripe'

@@ -7,7 +7,7 @@ use super::itself::storm;
 use crate::support::{Server, TestStore, at_once};
 use crate::test_command::Ended;
 
-const CONFIG: &str = "edition = 2
+const CONFIG: &str = "
     [[source]]
     id = 'shop'
     preset = 'shopify'

@@ -10,7 +10,7 @@ use crate::support::{Application, Start};
 use crate::test_command::Ended;
 
 /// `follow_states` makes the storm warm up. The check sees the effect long before the handler ends.
-const CONFIG: &str = r#"edition = 2
+const CONFIG: &str = r#"
 destination = [{ id = "app", kind = "app", url = "env:APP_URL", secret = "env:APP_SECRET", timeout = "2m" }]
 
 [[source]]

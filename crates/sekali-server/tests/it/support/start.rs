@@ -214,12 +214,6 @@ pub(super) fn complete(config: &str) -> String {
         .lines()
         .filter(|line| !is_replaced(line))
         .fold(String::new(), |text, line| text + line + "\n");
-    if !config.contains("edition") {
-        config = format!(
-            "edition = 2\n{}",
-            config.strip_prefix('\n').unwrap_or(&config)
-        );
-    }
 
     insert(
         &mut config,

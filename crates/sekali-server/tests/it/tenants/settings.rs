@@ -92,7 +92,7 @@ fn the_query_is_one_statement_with_two_columns() {
 
 #[test]
 fn commands_that_cannot_work_are_refused_and_change_nothing() {
-    let stripe = "edition = 2\n[[source]]\nid = \"stripe\"\npreset = \"stripe\"\nmap.scope = \"tail:0\"\n\
+    let stripe = "[[source]]\nid = \"stripe\"\npreset = \"stripe\"\nmap.scope = \"tail:0\"\n\
         secrets_query = \"select id, secret from shops\"\n\
         [[source.effect]]\nkind = \"upsert\"\nwhen = [\"customer.updated\"]\ntable = \"payments\"\n\
         key = { shop_id = \"event:scope\", order_id = \"/data/object/id\" }";

@@ -50,12 +50,7 @@ fn generated_keys_and_times_are_no_difference(store: &TestStore) {
         ("invoice", "i", 1, r#""customer":"a""#),
         ("invoice", "j", 1, r#""customer":"b""#),
     ]);
-    let bench = Bench::new(
-        store,
-        &schema,
-        &format!("edition = 2\n{SOURCE}{effects}"),
-        &all,
-    );
+    let bench = Bench::new(store, &schema, &format!("{SOURCE}{effects}"), &all);
     let parts = [
         "all 24 end with the same rows",
         "are ignored in: customers.seen, customers.since\n",

@@ -204,7 +204,6 @@ impl Matcher<'_> {
             Conversion::Plain => {}
             Conversion::UnixNumber => {
                 mapped.needs_time_as_number = true;
-                mapped.needs_time_as_text = false;
             }
             Conversion::MinorUnits => match self.object.currency_of(field) {
                 Some(currency) => mapped.minor_units = Some(currency),

@@ -50,8 +50,6 @@ pub(crate) struct MappedColumn {
     pub(crate) default: Option<String>,
     /// Whether a new row needs a value for it.
     pub(crate) is_required: bool,
-    /// Whether it needs `unix_time = "text"`, because that is not the default of its file.
-    pub(crate) needs_time_as_text: bool,
     /// Whether it needs `unix_time = "number"`, because its rows have Unix times.
     pub(crate) needs_time_as_number: bool,
     /// A jq filter that converts the value, such as to another letter case.
@@ -206,8 +204,6 @@ pub(crate) struct Matcher<'a> {
     /// They may not if they wait for this table's rows.
     pub(crate) may_look_up: &'a dyn Fn(&str) -> bool,
     pub(crate) provider: &'a str,
-    /// Whether the effects go into an existing file that lacks `edition = 2`.
-    pub(crate) is_first_edition: bool,
     /// Whether the table's name says that its rows are the shop's orders, and not the provider's
     /// own.
     pub(crate) holds_orders: bool,
@@ -280,13 +276,11 @@ impl Matcher<'_> {
 
     pub(crate) fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
         let object = self.object;
-        let is_sqlite = matches!(self.database, Database::Sqlite(_));
         MappedColumn {
             formerly: object.related(&object.formerly, field),
             replaced_by: object.replaced_by.get(&field.name).cloned(),
             is_minor: object.is_minor(field),
             current: object.related(&object.current, field),
-            needs_time_as_text: self.is_first_edition && is_sqlite && holds_times(column),
             ..MappedColumn::new(&column.name, &field.path)
         }
     }

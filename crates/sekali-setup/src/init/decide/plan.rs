@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use sekali_db::{Table, is_same_table};
-use sekali_model::edition::Edition;
 use sekali_node::config::Config;
 use sekali_sources::{EffectDefinition, check_name};
 
@@ -142,7 +141,6 @@ impl InitPlan {
             },
             provider: init.source_id(),
             sample: finder.sample,
-            is_first_edition: init.add && config.edition < Edition::Second,
             holds_orders: holds(name, "order") && self.object.name != "order",
             object: &self.object.clone(),
             name,

@@ -311,7 +311,7 @@ async fn objects(
         (Some(source), _) => (config, &*source.id),
         (None, Some(reference)) => {
             let source = file::source(init, preset, "UNUSED") + &api::key_table(reference);
-            drafted = Config::parse(&format!("edition = 2\n{source}"), DEFAULT_FILE)?;
+            drafted = Config::parse(&source, DEFAULT_FILE)?;
             (&drafted, preset.name)
         }
         (None, None) => return Ok(None),

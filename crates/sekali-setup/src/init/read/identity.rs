@@ -71,7 +71,7 @@ impl Identity {
 /// Builds a source with the preset, as a new file would have it.
 pub(crate) fn source(preset: &Preset, effects: &str) -> Option<Source> {
     let text = format!(
-        "edition = 2\n{}{effects}",
+        "{}{effects}",
         file::source(&Init::default(), preset, "UNUSED")
     );
     let mut config = Config::parse(&text, DEFAULT_FILE).ok()?;

@@ -290,9 +290,6 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
     if let Some(text) = mapped.if_null {
         keys.push(format!("if_null = {}", quoted(text)));
     }
-    if mapped.needs_time_as_text {
-        keys.push("unix_time = \"text\"".to_owned());
-    }
     if mapped.needs_time_as_number {
         keys.push("unix_time = \"number\"".to_owned());
     }

@@ -71,8 +71,8 @@ pub(crate) async fn generate(
 
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => {
-            let config = format!("{EDITION}{store}{}", footer(None));
-            return Ok(GeneratedConfig::template(&config));
+            let config = format!("{store}{}", footer(None));
+            return Ok(GeneratedConfig::template(config.trim_start()));
         }
         (None, None, Some(_)) => None,
         _ => Some(InitPlan::new(finder, &database).await?),
@@ -87,11 +87,11 @@ pub(crate) async fn generate(
 
     // The file starts with what its reader came for: the source, its secret and its effects.
     let secret = secret_name(id);
-    let mut config = EDITION.to_owned();
-    config += &match preset {
+    let head = match preset {
         Some(preset) => source(init, preset, &secret),
         None => custom_source(id, &secret),
     };
+    let mut config = head.trim_start().to_owned();
     config += "keep_rejected = 5     # how many requests with an invalid signature to keep for \
         `sekali verify`\n";
     if preset.is_none()
@@ -182,8 +182,6 @@ pub(crate) fn setup_line(file: &str) -> String {
         quoted(file)
     )
 }
-
-const EDITION: &str = "edition = 2\n";
 
 const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the \
     event as applied:\n\

@@ -78,10 +78,6 @@ impl Statements {
             Some(
                 "add table and key, so that the events of different entities are ordered on the row that they share",
             )
-        } else if self.row.is_none() && !self.compares_columns {
-            Some(
-                "write edition = 2, so that a late event is skipped only if a newer one wrote the same columns",
-            )
         } else {
             Some(
                 "use kind = \"update\" or \"upsert\", which decide column by column; statements run or are skipped as a whole",

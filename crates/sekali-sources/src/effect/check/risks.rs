@@ -81,21 +81,6 @@ impl Effect {
         let Some(statements) = self.statements() else {
             return risks;
         };
-        if !self.has_written_order {
-            warn(
-                WarningCode::ImplicitOrder,
-                format!("has no order, so it also runs for late events; {ORDER_ADVICE}"),
-            );
-        }
-        if statements.lacks_no_row() {
-            warn(
-                WarningCode::ImplicitNoRow,
-                format!(
-                    "does not set no_row, so if its row does not exist, it does nothing and is \
-                    not retried; {NO_ROW_ADVICE}"
-                ),
-            );
-        }
 
         // A statement such as `update … set status = 'PAID' where status <> 'PAID'` changes no row
         // the second time either.
@@ -315,8 +300,7 @@ fn overlapping(one: &Effect, other: &Effect) -> Option<Warning> {
                 ),
                 ChangeKind::Insert | ChangeKind::Delete => None,
             });
-        (statements.compares_columns || statements.row.is_some())
-            .then(|| updates.flatten().collect())
+        Some(updates.flatten().collect())
     };
 
     let first = columns(one)?;

@@ -14,7 +14,6 @@ use std::sync::{Arc, OnceLock};
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, SchemaCheckTarget, TableWriter, WriteKind, WrittenColumns};
-use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Reason;
@@ -162,12 +161,8 @@ impl ListSettings {
 impl ListRows {
     /// Creates the statements. `parent_is_key` says whether the parent's columns are part of a
     /// row's key.
-    fn build(
-        settings: &RowSettings,
-        parent_is_key: bool,
-        edition: Edition,
-    ) -> Result<Self, String> {
-        let upsert = Arc::new(RowEffect::build(settings, parent_is_key, edition)?);
+    fn build(settings: &RowSettings, parent_is_key: bool) -> Result<Self, String> {
+        let upsert = Arc::new(RowEffect::build(settings, parent_is_key)?);
         let (parent, _) = RowKey::with_finder(upsert.key.table(), &settings.parent)?;
 
         // The delete needs only the upsert's key.
@@ -230,7 +225,7 @@ impl KindDescription for ListEffect {
 }
 
 impl ListEffect {
-    pub(crate) fn build(list: &ListSettings, edition: Edition) -> Result<Self, String> {
+    pub(crate) fn build(list: &ListSettings) -> Result<Self, String> {
         list.validate()?;
         let ListSettings {
             each,
@@ -239,10 +234,7 @@ impl ListEffect {
             row,
         } = list;
 
-        let forms = [
-            ListRows::build(row, false, edition)?,
-            ListRows::build(row, true, edition)?,
-        ];
+        let forms = [ListRows::build(row, false)?, ListRows::build(row, true)?];
         let (parent, _) = RowKey::with_finder(forms[0].delete.table(), &row.parent)?;
         let parent_signatures = parent
             .columns

@@ -14,7 +14,6 @@ use sekali_db::{
     Cell, Conn, ExpectedValue, RowFinder, SchemaCheckTarget, TableWriter, WriteKind, WritePolicy,
     WrittenColumns,
 };
-use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
 use sekali_order::{self as order, PlannedState, RowChange};
@@ -78,12 +77,6 @@ pub struct RowEffect {
     pub states: Option<StateRule>,
     /// What an update does if the row does not exist.
     pub no_row: NoRow,
-    /// Whether a violation of a unique index makes the event wait, since the value may be moving
-    /// from another row.
-    ///
-    /// Example: customer 1 gives up an email address, and customer 2 takes it.
-    /// If the second event arrives first, it waits until the first has freed the address.
-    pub waits_for_unique: bool,
 }
 
 /// The values that one event gives a row.
@@ -247,7 +240,6 @@ impl RowSettings {
         table: &str,
         columns: &[(String, ColumnDefinition)],
         key_len: usize,
-        edition: Edition,
     ) -> TableWriter {
         let (keys, others) = columns.split_at(key_len);
         let key_names = keys.iter().map(|(name, _)| name.clone()).collect();
@@ -261,18 +253,13 @@ impl RowSettings {
             value_sources.push("event:version".to_owned());
         }
 
-        let default_unix_time = if edition >= Edition::Second {
-            UnixTime::Text
-        } else {
-            UnixTime::Number
-        };
         let mut optional = Vec::new();
         let mut spelled_times = Vec::new();
         for (name, column) in others {
             if column.value.optional {
                 optional.push(name.clone());
             }
-            if column.unix_time.unwrap_or(default_unix_time) == UnixTime::Text {
+            if column.unix_time.unwrap_or(UnixTime::Text) == UnixTime::Text {
                 spelled_times.push(name.clone());
             }
         }
@@ -333,11 +320,7 @@ impl KindDescription for RowEffect {
 impl RowEffect {
     /// Validates the settings. `parent_is_key` says whether the parent's columns are part of the
     /// key.
-    pub(crate) fn build(
-        settings: &RowSettings,
-        parent_is_key: bool,
-        edition: Edition,
-    ) -> Result<Self, String> {
+    pub(crate) fn build(settings: &RowSettings, parent_is_key: bool) -> Result<Self, String> {
         let table = settings.validate()?;
 
         // The parent's columns directly follow the key's, so the cells have the same order whether
@@ -358,7 +341,7 @@ impl RowEffect {
         }
         let (keys, others) = columns.split_at(key_len);
 
-        let write = settings.writer(table, &columns, key_len, edition);
+        let write = settings.writer(table, &columns, key_len);
         let key_values = keys
             .iter()
             .map(|(name, column)| (name.clone(), column.value.clone()));
@@ -387,7 +370,6 @@ impl RowEffect {
             finder,
             states,
             no_row: settings.no_row.unwrap_or(NoRow::Wait),
-            waits_for_unique: edition >= Edition::Second,
         })
     }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use sekali_db::{
     Cell, ChangeKind, ParameterKind, RowFinder, SchemaCheckTarget, Sql, StatementBatch, TableChange,
 };
-use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
 use sekali_order::{RowChange, TableWrite};
@@ -68,9 +67,6 @@ pub struct Statements {
     /// The key of the row that the statements write, and a finder for it.
     /// Set if the configuration has `table` and `key`.
     pub row: Option<(RowKey, RowFinder)>,
-    /// Whether `latest_wins` skips the statements only if a newer event wrote one of their columns.
-    /// Otherwise any newer event of the entity makes it skip them.
-    pub compares_columns: bool,
 }
 
 /// Statements with the values that one event gives their parameters.
@@ -163,13 +159,12 @@ impl KindDescription for Statements {
 
 impl Statements {
     /// Validates an `sql` effect.
-    pub(crate) fn build(config: &SqlSettings, edition: Edition) -> Result<Self, String> {
+    pub(crate) fn build(config: &SqlSettings) -> Result<Self, String> {
         if config.statements.is_empty() {
             return Err("statements are missing".into());
         }
-        let mut statements = Self::parse("statements", config)?;
+        let statements = Self::parse("statements", config)?;
         check_used(&config.parameters, &[&statements])?;
-        statements.compares_columns = edition >= Edition::Second;
 
         if config.only_if_changed && config.no_row == Some(NoRow::Wait) && statements.row.is_none()
         {
@@ -240,7 +235,6 @@ impl Statements {
             parameters,
             lookups,
             row,
-            compares_columns: false,
         })
     }
 

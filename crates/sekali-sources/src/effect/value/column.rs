@@ -88,7 +88,7 @@ pub struct ColumnDefinition {
     pub policy: WritePolicy,
     /// The text that is written in place of null.
     pub if_null: Option<String>,
-    /// How a Unix time is stored in a time column on SQLite. The default depends on the edition.
+    /// How a Unix time is stored in a time column on SQLite. The default is text.
     pub unix_time: Option<UnixTime>,
 }
 

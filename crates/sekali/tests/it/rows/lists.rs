@@ -432,9 +432,8 @@ async fn lists_with_different_literals_keep_their_rows_through_any_edit() {
 
 #[tokio::test]
 async fn a_late_event_does_not_reopen_a_tie_between_two_lists() {
-    let sources = || {
-        sources(&config("edition = 2", EFFECTS).replace("time_unit", "sequence = '/n', time_unit"))
-    };
+    let sources =
+        || sources(&config("", EFFECTS).replace("time_unit", "sequence = '/n', time_unit"));
     let shop = Shop::with(TABLES, sources).await;
     for (at, number, skus) in [(5, 2, &["a"][..]), (5, 1, &["a", "b"]), (1, 0, &["a", "b"])] {
         shop.send(

@@ -70,11 +70,8 @@ async fn what_a_reset_discarded_does_not_win_a_replay_or_a_rebuild() {
     let tables = &*format!("{USERS}; create table ledger (amount bigint)").leak();
     // The row `s` is the entity's own, and `c` is shared.
     for (customer, effects) in [("s", &effects), ("c", &effects), ("s", &with_ledger)] {
-        let versioned = || {
-            sources(
-                &config("edition = 2", effects).replace("time_unit", "version = '/v', time_unit"),
-            )
-        };
+        let versioned =
+            || sources(&config("", effects).replace("time_unit", "version = '/v', time_unit"));
         let shop = Shop::with(tables, versioned).await;
         let mut sent = Vec::new();
         for (at, version, plan) in [
@@ -175,9 +172,8 @@ async fn a_redriven_event_of_an_earlier_revision_stays_behind() {
         )
         .await;
     assert_eq!(shop.state(&old).await, "dead_letter constraint");
-    let revised = sources(
-        &config("edition = 2", thread).replace("entity_id = '/id'", "entity_id = '/thread'"),
-    );
+    let revised =
+        sources(&config("", thread).replace("entity_id = '/id'", "entity_id = '/thread'"));
     let shop = Shop {
         rig: shop.rig.restart(revised, &[]).await.unwrap(),
         ..shop

@@ -181,7 +181,7 @@ async fn an_accepted_variant_has_the_headers_of_the_first_delivery() {
 async fn a_value_beside_a_batch_element_is_stored_with_it() {
     let effect = "kind = 'upsert', table = 'orders', key.code = '/id', columns.state = '../../contacts/0/name'";
     let shop = Shop::with(TABLES, || {
-        sources(&config("edition = 2\nbatch = ['/messages/*']", effect))
+        sources(&config("batch = ['/messages/*']", effect))
     })
     .await;
     let body = json!({ "contacts": [{ "name": "Test Name" }], "messages": [{ "e": "e", "type": "m", "id": "m", "at": 1_790_000_000 }] });
@@ -196,7 +196,7 @@ async fn a_value_beside_a_batch_element_is_stored_with_it() {
 }
 
 fn refusal(effects: &str) -> String {
-    let mut file: toml::Table = config("edition = 2", effects).parse().unwrap();
+    let mut file: toml::Table = config("", effects).parse().unwrap();
     let definition: SourceDefinition = file["source"]
         .as_array_mut()
         .unwrap()

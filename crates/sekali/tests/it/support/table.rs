@@ -1,6 +1,5 @@
 //! The tests' standard source, its table and its event bodies.
 
-use sekali_model::edition::Edition;
 use sekali_sources::{Source, SourceDefinition};
 
 /// The user's table, and a log of every write to it.
@@ -65,15 +64,11 @@ pub(crate) fn titled(id: &str, entity: &str, version: i64, title: &str) -> Strin
 pub(crate) fn sources(text: &str) -> Vec<Source> {
     #[derive(serde::Deserialize)]
     struct File {
-        edition: Option<Edition>,
         source: Vec<SourceDefinition>,
     }
 
     let file: File = toml::from_str(text).unwrap();
     let resolve = |_: &str| Ok(b"a-secret-of-this-test".to_vec());
-    let build = |mut config: SourceDefinition| {
-        config.edition = config.edition.or(file.edition).or(Some(Edition::Second));
-        Source::new(config, &resolve).unwrap()
-    };
+    let build = |config| Source::new(config, &resolve).unwrap();
     file.source.into_iter().map(build).collect()
 }

@@ -10,8 +10,7 @@ use crate::support::{Group, Language, Server, Start, TestStore, assert_has, at_o
 use crate::test_command::Ended;
 
 /// The space before `url` keeps [`Start`] from taking that line for the store's.
-const CONFIG: &str = r#"edition = 2
-
+const CONFIG: &str = r#"
 [[source]]
 id = "shop"
 unsigned = true

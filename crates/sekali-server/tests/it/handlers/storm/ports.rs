@@ -18,8 +18,7 @@ on_each_store! {
 }
 
 /// The space before `url` keeps the receiver from taking that line for the store's.
-const CONFIG: &str = r#"edition = 2
-
+const CONFIG: &str = r#"
 [[source]]
 id = "stripe"
 preset = "stripe"

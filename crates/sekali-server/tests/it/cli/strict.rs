@@ -1,4 +1,4 @@
-//! What `edition = 2` changes, and what `check` says about a file without it.
+//! What `check --strict` says about a short file, and about risky effects.
 
 use crate::forwarded::APPLICATION_SECRET;
 use crate::support::{Start, assert_has};
@@ -29,50 +29,26 @@ fn sql(name: &str, settings: &str, statement: &str) -> String {
 }
 
 #[test]
-fn one_line_replaces_the_settings_that_undo_old_defaults() {
-    let printed =
-        receiver("edition = 2", FORWARD).succeeds(&["check", "--strict", "--edition", "2"]);
-    assert!(!printed.contains("warning"), "{printed}");
-    assert_has(&printed, "edition = 2 changes nothing");
-    assert_has(
-        &receiver("edition = 3", "").fails(&["check"]),
-        "knows no edition 3",
-    );
-    assert_has(
-        &receiver("", "edition = 2").fails(&["check"]),
-        "write it in the first line",
-    );
-}
-
-#[test]
-fn check_lists_what_the_edition_would_change() {
-    let effect = sql("pay", "", "update orders set status = 'paid'");
-    let printed =
-        receiver("", &format!("{FORWARD}{effect}")).succeeds(&["check", "--edition", "2"]);
-    let (_, changes) = printed.split_once("with edition = 2").unwrap();
-    for key in [
-        "negative_buckets = true",
-        "revision = 1",
-        "forward.final",
-        "\"event_id\"",
-        "\"utf8\"",
-        "order = \"none\" keeps",
-        "no_row = \"skip\" keeps",
+fn a_short_file_has_no_warning_and_may_say_edition_2() {
+    for first_line in ["", "edition = 2"] {
+        let printed = receiver(first_line, FORWARD).succeeds(&["check", "--strict"]);
+        assert!(!printed.contains("warning"), "{printed}");
+    }
+    for (first_line, rest, problem) in [
+        ("edition = 1", "", "Keep your file's behaviour"),
+        ("edition = 3", "", "there is no edition 3"),
+        ("", "edition = 2", "write it in the first line"),
     ] {
-        assert_has(changes, key);
+        assert_has(&receiver(first_line, rest).fails(&["check"]), problem);
     }
 }
 
 #[test]
-fn vague_statements_are_a_warning_in_older_files_and_an_error_in_edition_2() {
-    let effect = "revision = 2\n".to_owned() + &sql("pay", "", "update orders set status = 'paid'");
-    let printed = receiver("", &effect).succeeds(&["check", "--strict"]);
-    assert_has(&printed, "[implicit_order]");
-    assert_has(&printed, "[implicit_no_row]");
-    assert_has(
-        &receiver("edition = 2", &effect).fails(&["check"]),
-        "order is missing",
-    );
+fn vague_statements_are_refused() {
+    let effect = sql("pay", "", "update orders set status = 'paid'");
+    let printed = receiver("", &effect).fails(&["check"]);
+    assert_has(&printed, "order is missing");
+    assert_has(&printed, "no_row is missing");
 }
 
 #[test]
@@ -85,7 +61,7 @@ fn a_warning_can_be_accepted_for_one_effect() {
         )
     };
     let effects = adds("one") + &adds("two");
-    let accepting = |list| receiver(&format!("edition = 2\ncheck.accept = [{list}]"), &effects);
+    let accepting = |list| receiver(&format!("check.accept = [{list}]"), &effects);
     let printed = accepting("'late_event_skipped:one'").fails(&["check", "--strict"]);
     assert_has(&printed, "accepted: source shop: one");
     assert_has(&printed, "warning: source shop: two");
@@ -141,7 +117,7 @@ fn effects_that_may_write_wrong_rows_fail_a_strict_check() {
         ),
     ] {
         assert_has(
-            &receiver("edition = 2", &effects).fails(&["check", "--strict"]),
+            &receiver("", &effects).fails(&["check", "--strict"]),
             &format!("[{code}]"),
         );
     }
