@@ -32,7 +32,7 @@ def configure(folder, requests):
         public = request["url"].split("?")[0]
         environment[variable(source)] = request["secret"]
         tables.append(
-            f'[[source]]\nid = "{source}"\npreset = "{request["preset"]}"\nsecrets = ["env:{variable(source)}"]\n'
+            f'[[source]]\nid = "{source}"\npreset = "{request["preset"]}"\nrevision = 4\nsecrets = ["env:{variable(source)}"]\n'
             f'public_url = "{public}"\n[source.settings]\n'
             + "".join(f'{name} = "{value}"\n' for name, value in request["settings"].items())
         )

@@ -34,6 +34,7 @@
 //! `preset/rules.rs` documents its keys.
 //!
 //! - If no entity or time is found, append a path to the map's list, or add a rule.
+//! - If a time or a version is wrong, add a rule without `revision`, so that every source gets it.
 //! - If the entity or the type is too coarse, add a rule with the next `revision`. Sources on an
 //!   older revision use its entity and time only for events that would otherwise be dead letters.
 //!   An entity corresponds to one row in a user's table.

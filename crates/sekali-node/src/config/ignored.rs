@@ -122,8 +122,9 @@ mod tests {
     fn every_preset_passes_with_the_private_paths_of_its_page() {
         for preset in Preset::all() {
             let (name, private) = (preset.name, preset.payloads().personal);
-            let text =
-                format!("admin.private = {private:?}\n[[source]]\nid = 's'\npreset = '{name}'");
+            let text = format!(
+                "admin.private = {private:?}\n[[source]]\nid = 's'\npreset = '{name}'\nrevision = 4"
+            );
             let config = Config::parse(&text, name).unwrap();
             let sources = config.sources_without_secrets().unwrap();
             assert_eq!(config.ignored_keys(&sources), []);

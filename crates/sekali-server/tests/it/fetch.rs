@@ -132,7 +132,7 @@ impl Api {
     /// Prepares a receiver whose source `shop` asks this API. `more` continues the source's table.
     fn receiver(&self, store: &TestStore, preset: &str, more: &str) -> Start {
         let config = format!(
-            "[[source]]\nid = 'shop'\npreset = '{preset}'\n\
+            "[[source]]\nid = 'shop'\npreset = '{preset}'\nrevision = 4\n\
              api.url = 'https://localhost:{}'\napi.key = 'env:API_KEY'\napi.ca_file = 'ca.pem'\n\
              api.read = {{ lag = '0s', interval = '1ms' }}\n{more}",
             self.port

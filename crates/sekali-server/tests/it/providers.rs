@@ -85,7 +85,7 @@ fn table(preset: &Preset, more: &str) -> String {
         format!("secrets = [\"env:{}\"]", variable(preset))
     };
     format!(
-        "[[source]]\nid = \"{0}\"\npreset = \"{0}\"\n{secrets}\nsettings = {{ {1} }}\n{more}\n",
+        "[[source]]\nid = \"{0}\"\npreset = \"{0}\"\nrevision = 4\n{secrets}\nsettings = {{ {1} }}\n{more}\n",
         preset.name,
         settings.join(", ")
     )

@@ -146,7 +146,7 @@ fn a_key_outlives_retention_while_its_request_still_verifies() {
         let server = Server::start(&format!(
             "[retention]\npayloads = '1d'\naudit = '1d'\nkeys = '1d'\n\
              [[source]]\nid = 'long'\nsecrets = ['env:ORDERS_SECRET']\n{source}\n\
-             [[source]]\nid = 'short'\nsecrets = ['env:ORDERS_SECRET']\npreset = 'github'"
+             [[source]]\nid = 'short'\nsecrets = ['env:ORDERS_SECRET']\npreset = 'github'\nrevision = 4"
         ));
         let checked = server.start.succeeds(&["check", "--strict"]);
         assert_eq!(

@@ -79,8 +79,9 @@ impl<'s> Setup<'s> {
 
     /// Writes a file with one source.
     fn configure(&self, preset: &str, effects: &str) {
-        let source =
-            format!("[[source]]\nid = '{preset}'\npreset = '{preset}'\nsecrets = ['env:SECRET']");
+        let source = format!(
+            "[[source]]\nid = '{preset}'\npreset = '{preset}'\nrevision = 4\nsecrets = ['env:SECRET']"
+        );
         self.write(
             "sekali.toml",
             &format!("store.url = 'env:DATABASE_URL'\n{source}\n{effects}"),

@@ -1,6 +1,7 @@
 //! Builds a source's mapping from its settings.
 
 use sekali_db::error::Result;
+use sekali_model::edition::Edition;
 use sekali_model::event::Sender;
 use sekali_model::fingerprint::Fingerprinter;
 use sekali_verify::{Customers, Preset, Revision, Scheme, ValueSources};
@@ -12,19 +13,41 @@ use crate::objects::ObjectApi;
 impl SourceDefinition {
     /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
     pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<ActiveRules> {
-        match (preset, self.revision) {
-            (Some(preset), revision) => {
-                let mut rules =
-                    ActiveRules::new(preset, &self.map, revision.unwrap_or(Revision::Third));
-                // A configured `tie` replaces the preset's states.
-                // A configured `rank` need not, because it is compared before states anyway.
-                rules.progress.take_if(|_| self.tie.is_some());
-                Ok(rules)
+        let Some(preset) = preset else {
+            if self.revision.is_some() {
+                return Err(self.error("revision", "applies only to a source with a preset"));
             }
-            (None, None) => Ok(ActiveRules::default()),
-            (None, Some(_)) => {
-                Err(self.error("revision", "applies only to a source with a preset"))
-            }
+            return Ok(ActiveRules::default());
+        };
+
+        let mut rules = ActiveRules::new(preset, &self.map, self.revision(preset)?);
+        // A configured `tie` replaces the preset's states.
+        // A configured `rank` need not, because it is compared before states anyway.
+        rules.progress.take_if(|_| self.tie.is_some());
+        Ok(rules)
+    }
+
+    /// Returns the revision of the source's preset.
+    ///
+    /// No default would be safe if the revisions differ. An old one has known faults. The newest
+    /// would change the primary keys of a source that is in use, and the database does not say
+    /// which revision that source had.
+    fn revision(&self, preset: &Preset) -> Result<Revision> {
+        match (self.revision, self.edition) {
+            (Some(revision), _) => Ok(revision),
+            (None, Some(Edition)) => Ok(Revision::Third),
+            (None, None) if !preset.rules().has_revisions() => Ok(Revision::NEWEST),
+            (None, None) => Err(self.error(
+                "revision",
+                format!(
+                    "the revisions of the preset {} differ in entity ids or event types. For a \
+                     new source, write this line below its preset: revision = {}. A source that \
+                     is in use must keep the revision that it had, which is 3 if its file said \
+                     edition = 2, and otherwise 1",
+                    preset.name,
+                    Revision::NEWEST as u8
+                ),
+            )),
         }
     }
 

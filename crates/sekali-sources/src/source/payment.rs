@@ -163,7 +163,8 @@ mod tests {
 
     /// Returns an event's customer, amount, currency and state.
     fn shown(preset: &str, event_type: &str, body: &Value) -> String {
-        let config = format!("id = 'shop'\npreset = '{preset}'\nsecrets = ['env:SECRET']");
+        let config =
+            format!("id = 'shop'\npreset = '{preset}'\nrevision = 4\nsecrets = ['env:SECRET']");
         let source = Source::without_secrets(toml::from_str(&config).unwrap()).unwrap();
         let headers = json!({ "x-shopify-topic": event_type }).to_string();
         let body = Bytes::from(body.to_string());

@@ -51,6 +51,13 @@ pub struct PresetRules {
 }
 
 impl PresetRules {
+    /// Returns whether the preset's revisions differ in entity ids or event types.
+    pub fn has_revisions(&self) -> bool {
+        self.rules
+            .iter()
+            .any(|rule| rule.revision > Revision::First)
+    }
+
     /// The top-level keys of a preset's file that belong to this struct, and not to `Preset`.
     pub(super) const KEYS: [&str; 12] = [
         "customers",
@@ -148,14 +155,14 @@ impl Progress {
 #[serde(try_from = "i64")]
 #[non_exhaustive]
 pub enum Revision {
-    /// Events that could be applied in 0.1.0 keep their types and entities.
+    /// The preset's map, with the corrections that change no id and no type.
     #[default]
     First = 1,
     /// Each entity corresponds to one table row.
     Second,
-    /// The default of edition 2. It corrects further entities and types.
+    /// It corrects further entities and types.
     Third,
-    /// It corrects further entities. No edition implies it.
+    /// It corrects further entities and types again.
     Fourth,
 }
 
@@ -193,7 +200,7 @@ pub struct MapRule {
     pub types: Vec<String>,
     /// If set, the rule applies only to events that have one of these values.
     pub has: Option<ValueSources>,
-    /// The revision that it belongs to.
+    /// The first revision that has it.
     pub revision: Revision,
     /// Where the event type is.
     pub event_type: Option<ValueSources>,
@@ -261,7 +268,7 @@ mod tests {
     use crate::Preset;
 
     #[test]
-    fn no_rule_changes_what_is_released() {
+    fn only_a_new_entity_or_type_needs_a_revision() {
         for preset in Preset::all() {
             let (name, all) = (preset.name, preset.rules());
             for (revision, changes) in [
@@ -283,6 +290,20 @@ mod tests {
                 assert!(
                     !changes_key || rule.revision > Revision::First,
                     "{name}: {rule:?}"
+                );
+                // A time may wait for a revision only together with the entity that it describes.
+                let describes_new_entity = all.rules.iter().any(|other| {
+                    let is_covered = |name: &String| {
+                        let mut patterns = other.types.iter();
+                        patterns.any(|own| name.starts_with(own.trim_end_matches('*')))
+                    };
+                    other.revision == rule.revision
+                        && other.entity_id.is_some()
+                        && rule.types.iter().all(is_covered)
+                });
+                assert!(
+                    rule.revision == Revision::First || changes_key || describes_new_entity,
+                    "{name}: every revision should have {rule:?}"
                 );
                 assert!(
                     !changes_id || rule.revision == Revision::First,

@@ -17,7 +17,7 @@ async fn shopify(rig: &Rig, id: &str, topic: &str) -> Outcome {
 
 #[tokio::test]
 async fn a_former_id_stays_a_duplicate_and_a_body_repeats_once_for_each_named_type() {
-    let config = "[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']\n";
+    let config = "[[source]]\nid = 'shop'\npreset = 'shopify'\nrevision = 4\nsecrets = ['test']\n";
     let rig = Rig::start(&format!(
         "{config}map.event_id = 'header:X-Shopify-Event-Id'"
     ))
@@ -79,7 +79,7 @@ async fn only_a_restore_undoes_a_deletion_that_has_no_time() {
 
 #[tokio::test]
 async fn a_variant_of_a_former_id_counts_once_if_it_is_both_accepted_and_sent_again() {
-    let config = "[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']\n";
+    let config = "[[source]]\nid = 'shop'\npreset = 'shopify'\nrevision = 4\nsecrets = ['test']\n";
     let send = async |rig: &Rig, topic: &str| {
         let request = rig
             .sign("shop", format!(r#"{{"id":7,"note":"{topic}"}}"#))
@@ -128,4 +128,11 @@ async fn a_variant_of_a_former_id_counts_once_if_it_is_both_accepted_and_sent_ag
             "{steps:?}"
         );
     }
+}
+
+#[test]
+fn edition_2_without_a_revision_means_the_third() {
+    let config = "[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']\nedition = 2";
+    let revision = crate::support::sources(config)[0].mapping.rules.revision;
+    assert_eq!(revision, sekali_verify::Revision::Third);
 }

@@ -36,7 +36,7 @@ fn two_messages_with_one_token_are_two_events() {
         .unwrap();
     let text = |name: &str| vector["params"][name].as_str().unwrap();
     let source = build(&format!(
-        "id = \"pubsub\"\npreset = \"google-pubsub\"\nsettings = {{ audience = \"{}\", email = \"{}\" }}",
+        "id = \"pubsub\"\npreset = \"google-pubsub\"\nrevision = 4\nsettings = {{ audience = \"{}\", email = \"{}\" }}",
         text("audience"),
         text("email")
     ));

@@ -88,7 +88,7 @@ async fn a_former_id_makes_a_duplicate_of_a_retry_but_not_of_a_later_change() {
 
 #[tokio::test]
 async fn an_imported_delivery_id_makes_a_duplicate() {
-    let rig = Rig::start(&shop("")).await;
+    let rig = Rig::start(&shop("revision = 3")).await;
     let mut key = ImportedKey::default();
     key.event_id = "delivery-1".to_owned();
     let import = ImportKeys::new("shop", vec![key]);
@@ -99,7 +99,7 @@ async fn an_imported_delivery_id_makes_a_duplicate() {
 
 #[tokio::test]
 async fn the_replay_guard_still_refuses_another_topic_or_shop_and_a_classic_body() {
-    let rig = Rig::start(&shop("")).await;
+    let rig = Rig::start(&shop("revision = 3")).await;
     assert_eq!(apply(&rig, change(&rig, 1, 20)).await, Accepted);
     let renamed = change(&rig, 2, 20).with("shopify-topic", "orders/paid");
     assert_eq!(apply(&rig, renamed).await, Replay);
@@ -127,7 +127,9 @@ fn shop_record(rig: &Rig, id: &str, topic: &str, shop: &str) -> Request {
 
 #[tokio::test]
 async fn a_shop_can_uninstall_again_but_its_record_uninstalls_no_other() {
-    let rig = Rig::start("[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']").await;
+    let rig =
+        Rig::start("[[source]]\nid = 'shop'\npreset = 'shopify'\nrevision = 4\nsecrets = ['test']")
+            .await;
     for (id, topic, shop, outcome) in [
         ("e1", "shop/update", "a", Accepted),
         ("e2", "app/uninstalled", "a", Accepted),

@@ -8,7 +8,7 @@ const AT: i64 = 1_796_083_100;
 /// Returns the config of a source that uses `preset` and stores each entity's status.
 fn keeps(preset: &str, entity: &str, status: &str, settings: &str) -> String {
     format!(
-        "[[source]]\nid = \"sender\"\npreset = \"{preset}\"\nsecrets = [\"test\"]\n{settings}\n\
+        "[[source]]\nid = \"sender\"\npreset = \"{preset}\"\nrevision = 4\nsecrets = [\"test\"]\n{settings}\n\
          [[source.effect]]\nkind = \"upsert\"\ntable = \"docs\"\nkey = {{ entity = \"{entity}\" }}\n\
          columns = {{ title = \"{status}\", event = \"event:id\" }}\n"
     )

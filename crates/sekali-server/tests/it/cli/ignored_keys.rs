@@ -67,7 +67,8 @@ fn only_strict_all_fails_and_the_warning_can_be_accepted() {
 #[test]
 fn a_tolerance_needs_a_signed_time() {
     let keys = "tolerance = '1m' # ignored\ntolerance_future = '1m' # ignored";
-    let github = "[[source]]\nid = 's'\npreset = 'github'\nsecrets = ['env:ORDERS_SECRET']";
+    let github =
+        "[[source]]\nid = 's'\npreset = 'github'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']";
     check(&[github, keys, "strict_expiry = true # ignored"]);
     check(&[github, "strict_expiry = false"]);
     check(&[STRIPE, &keys.replace(MARK, ""), "strict_expiry = true"]);

@@ -13,7 +13,9 @@ const TABLES: &str = "create table if not exists orders (id text primary key, cu
 create table if not exists variants (id text primary key, product_id text)";
 
 fn config(preset: &str, effect: &str) -> String {
-    format!("[[source]]\nid = 'shop'\npreset = '{preset}'\nsecrets = ['env:SECRET']\n{effect}\n")
+    format!(
+        "[[source]]\nid = 'shop'\npreset = '{preset}'\nrevision = 4\nsecrets = ['env:SECRET']\n{effect}\n"
+    )
 }
 
 fn on_sqlite(preset: &str, effect: &str) -> Start {

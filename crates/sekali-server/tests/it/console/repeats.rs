@@ -9,6 +9,7 @@ const SHOPIFY: &str = r#"
 [[source]]
 id = "shopify"
 preset = "shopify"
+revision = 4
 secrets = ["env:ORDERS_SECRET"]
 
 [[source.effect]]

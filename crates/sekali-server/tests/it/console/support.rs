@@ -269,7 +269,7 @@ fn an_attempt_shows_the_destination_s_answer_without_private_values() {
 
 #[test]
 fn a_secret_in_the_body_is_shown_to_nobody() {
-    const SOURCES: &str = "[[source]]\nid = 'flip'\npreset = 'flip'\nsecrets = ['env:ORDERS_SECRET']\n\
+    const SOURCES: &str = "[[source]]\nid = 'flip'\npreset = 'flip'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']\n\
         [[source]]\nid = 'graph'\npreset = 'microsoft-graph'\nsecrets = ['env:ORDERS_SECRET']\n";
     let console = Console::start(SOURCES);
     let server = &console.server;
@@ -334,7 +334,7 @@ fn a_secret_in_the_body_is_shown_to_nobody() {
     // No source is left that has Graph's field.
     let renamed = renamed.replace(
         "id = 'graph'\npreset = 'microsoft-graph'",
-        "id = 'code'\npreset = 'github'",
+        "id = 'code'\npreset = 'github'\nrevision = 4",
     );
     std::fs::write(file, renamed).unwrap();
     server.reload();

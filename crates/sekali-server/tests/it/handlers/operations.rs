@@ -401,7 +401,7 @@ fn settings_that_handlers_cannot_honour_are_refused() {
 
 #[test]
 fn the_fourth_revision_is_written_by_init_and_not_demanded_by_check() {
-    let shopify = "preset = 'shopify'\nsecrets = ['env:ORDERS_SECRET']";
+    let shopify = "preset = 'shopify'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']";
     let start = Start::new(&Model::start().config(Route::Message, shopify));
     assert!(!start.succeeds(&["check"]).contains("old_revision"));
     assert_has(
@@ -414,12 +414,12 @@ fn the_fourth_revision_is_written_by_init_and_not_demanded_by_check() {
 fn an_old_revision_is_a_warning() {
     let config = Model::start().config(
         Route::Message,
-        "preset = 'github'\nsecrets = ['env:ORDERS_SECRET']",
+        "preset = 'github'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']",
     );
     let check = |config: &str| Start::new(config).succeeds(&["check", "--json"]);
     assert!(!check(&config).contains("handlers_on_old_revision"));
     assert_has(
-        &check(&config.replace("preset =", "revision = 1\npreset =")),
+        &check(&config.replace("revision = 4", "revision = 1")),
         "handlers_on_old_revision",
     );
 }

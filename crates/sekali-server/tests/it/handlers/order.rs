@@ -526,7 +526,7 @@ fn a_forward_whose_answer_was_lost_follows_a_revised_tie() {
 #[test]
 fn only_a_deletion_outdates_what_is_dated_before_its_arrival() {
     let (store, model) = (TestStore::sqlite(), Model::start());
-    let source = "preset = 'webflow'\nsecrets = ['env:ORDERS_SECRET']";
+    let source = "preset = 'webflow'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']";
     let sekali = store
         .receiver(&model.config(Route::Message, source), "")
         .serve();

@@ -40,7 +40,7 @@ impl Provider {
     /// Returns a config file whose message effect has these further keys.
     fn config(self, port: u16, keys: &str) -> String {
         let source = match self {
-            Self::Midtrans => "preset = 'midtrans'\nsecrets = ['env:ORDERS_SECRET']",
+            Self::Midtrans => "preset = 'midtrans'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']",
             Self::Stripe => STRIPE,
         };
         let config = config_at(port, Route::Message, source);
@@ -373,7 +373,7 @@ fn check_warns_only_if_states_are_sent_and_the_key_is_missing() {
     }
     for (format, warns) in [("format = 'app'", true), ("", false)] {
         let config = format!(
-            "[[source]]\nid = 'shop'\npreset = 'midtrans'\nsecrets = ['env:ORDERS_SECRET']\nmode = 'sync'\n\
+            "[[source]]\nid = 'shop'\npreset = 'midtrans'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']\nmode = 'sync'\n\
              [source.forward]\n url = 'https://shop.example/hooks'\nsecret = 'env:APP_SECRET'\n{format}"
         );
         let (passes, printed) = check(&config, &[]);

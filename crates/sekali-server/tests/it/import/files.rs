@@ -24,12 +24,12 @@ fn the_envelope_follows_from_the_source() {
         (OWN, "'contact.*'", "/data"),
         (OWN, "", "/data"),
         (
-            "preset = 'shopify'\nsecrets = ['env:SECRET']",
+            "preset = 'shopify'\nrevision = 4\nsecrets = ['env:SECRET']",
             "'orders/create', 'orders/updated'",
             "",
         ),
         (
-            "preset = 'github'\nsecrets = ['env:SECRET']",
+            "preset = 'github'\nrevision = 4\nsecrets = ['env:SECRET']",
             "'repository'",
             "/repository",
         ),
@@ -144,7 +144,7 @@ fn the_last_line_of_an_object_counts() {
 #[test]
 fn objects_get_the_only_tenant_or_need_one() {
     let store = TestStore::sqlite();
-    let shopify = "preset = 'shopify'\nsecrets = ['env:SECRET']";
+    let shopify = "preset = 'shopify'\nrevision = 4\nsecrets = ['env:SECRET']";
     let start = source(&store, shopify, "'customers/update'", "")
         .file("a", r#"{"id": 1, "name": "A"}"#)
         .file("b", r#"{"id": 2, "name": "B"}"#);

@@ -310,7 +310,7 @@ fn the_key_needs_an_application_and_is_ignored_for_midtrans() {
         "import.handlers: the source has no `message` effect",
     );
 
-    let midtrans = "[[source]]\nid = 'shop'\npreset = 'midtrans'\nsecrets = ['env:SECRET']\napi.key = 'env:SECRET'\nimport.handlers = true";
+    let midtrans = "[[source]]\nid = 'shop'\npreset = 'midtrans'\nrevision = 4\nsecrets = ['env:SECRET']\napi.key = 'env:SECRET'\nimport.handlers = true";
     let start = Start::new(midtrans).env("SECRET", SECRET);
     assert_has(&run(&start, "check"), "so they reach your handlers anyway");
 }

@@ -43,7 +43,7 @@ fn repairs(
 }
 
 fn preset(name: &str) -> String {
-    format!("preset = '{name}'\nsecrets = ['env:SECRET']")
+    format!("preset = '{name}'\nrevision = 4\nsecrets = ['env:SECRET']")
 }
 
 fn named(id: &str) -> Value {

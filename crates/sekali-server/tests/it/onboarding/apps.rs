@@ -236,7 +236,7 @@ fn a_second_gateway_shares_the_shop_and_has_the_id_of_its_source() {
     let start = folder();
     start.succeeds(&["init", "new.toml", "--preset=midtrans", "--app=php"]);
     let handlers = start.read("sekali.php");
-    let source = "[[source]]\nid = 'second'\npreset = 'xendit'\nsecrets = ['env:ORDERS_SECRET']\n";
+    let source = "[[source]]\nid = 'second'\npreset = 'xendit'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']\n";
     let config = start.read("new.toml") + source;
     let start = start.file("new.toml", config);
     let printed = start.succeeds(&["init", "new.toml", "--add", "--source=second", "--app=php"]);

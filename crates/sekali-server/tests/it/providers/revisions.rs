@@ -99,6 +99,29 @@ fn rebuild_rereads_types_and_does_not_swap_if_they_match_no_effect() {
 }
 
 #[test]
+fn a_source_writes_its_revision_if_the_presets_revisions_differ() {
+    let check = |preset: &str, first_line: &str, revision: &str| {
+        let fixture = Fixture::of(preset);
+        let source = fixture
+            .source("shop", None)
+            .replace("revision = 1", revision);
+        fixture.start(&format!("{first_line}{source}"), &[])
+    };
+    let refusal = check("jira", "", "").fails(&["check"]);
+    assert_has(&refusal, "below its preset: revision = 4.");
+    assert_has(&refusal, "must keep the revision that it had");
+    assert_has(&check("jira", "", "").refusal(), "revision = 4");
+    assert_has(
+        &check("jira", "", "revision = 5").fails(&["check"]),
+        "there is no revision 5",
+    );
+
+    check("jira", "", "revision = 1").succeeds(&["check", "--strict"]);
+    check("jira", "edition = 2", "").succeeds(&["check", "--strict"]);
+    check("stripe", "", "").succeeds(&["check", "--strict"]);
+}
+
+#[test]
 fn after_the_switch_rebuild_writes_what_was_dropped_as_overtaken() {
     let fixture = Fixture::of("jira");
     let revised = fixture

@@ -27,7 +27,7 @@ fn an_unknown_preset_gets_suggestions() {
         ("hub", "github"),
     ] {
         let said = Start::new(&format!(
-            "[[source]]\nid = \"a\"\npreset = \"{name}\"\nsecrets = [\"env:ORDERS_SECRET\"]\n"
+            "[[source]]\nid = \"a\"\npreset = \"{name}\"\nrevision = 4\nsecrets = [\"env:ORDERS_SECRET\"]\n"
         ))
         .refusal();
         assert!(
@@ -73,7 +73,7 @@ fn missing_settings_are_named() {
     ))
     .refusal();
     assert!(said.contains("settings.colour"), "{said}");
-    let meta = "[[source]]\nid = \"a\"\npreset = \"meta\"\nsecrets = [\"env:SECRET_META\"]\nsettings = { verify_token = \"plain\" }\n";
+    let meta = "[[source]]\nid = \"a\"\npreset = \"meta\"\nrevision = 4\nsecrets = [\"env:SECRET_META\"]\nsettings = { verify_token = \"plain\" }\n";
     let said = Start::new(meta)
         .env("SECRET_META", &secret(preset("meta")))
         .refusal();

@@ -90,7 +90,7 @@ pub(crate) static STRIPE: Provider = Provider {
 
 pub(super) static GITHUB: Provider = Provider {
     settings: &[
-        "preset = 'github'",
+        "preset = 'github'\nrevision = 4",
         SECRETS,
         "api.settings.hook = 'repos/acme/shop/hooks/7'",
     ],
@@ -115,7 +115,7 @@ pub(super) static GITHUB: Provider = Provider {
 
 pub(super) static GITLAB: Provider = Provider {
     settings: &[
-        "preset = 'gitlab'",
+        "preset = 'gitlab'\nrevision = 4",
         SECRETS,
         "api.settings.hook = 'projects/5/hooks/7'",
     ],
@@ -209,7 +209,7 @@ pub(super) static POLAR: Provider = Provider {
 };
 
 pub(super) static SQUARE: Provider = Provider {
-    settings: &["preset = 'square'", SECRETS],
+    settings: &["preset = 'square'\nrevision = 4", SECRETS],
     api: apis::square,
     rate_limit: RateLimit::StatusOnly,
     body: |id, number, at_ms| {
@@ -227,7 +227,7 @@ pub(super) static SQUARE: Provider = Provider {
 
 pub(super) static GOCARDLESS: Provider = Provider {
     settings: &[
-        "preset = 'gocardless'",
+        "preset = 'gocardless'\nrevision = 4",
         SECRETS,
         "api.settings.endpoint_url = 'http://test/hooks/shop'",
     ],

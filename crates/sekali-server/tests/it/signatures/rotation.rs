@@ -106,6 +106,7 @@ fn an_expired_secret_signs_nothing() {
         [[source]]
         id = "zoom"
         preset = "zoom"
+        revision = 4
         secrets = ["env:NEW", { from = "env:OLD", until = "2020-01-01T00:00:00Z" }]"#;
     let server = Start::new(config).env("OLD", OLD).env("NEW", NEW).serve();
     let doctor = server.start.succeeds(&["doctor"]);

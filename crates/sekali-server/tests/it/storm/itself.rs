@@ -72,6 +72,7 @@ fn a_form_gets_new_bodies_and_a_recent_event_is_overtaken() {
         [[source]]
         id = 'twilio'
         preset = 'twilio'
+        revision = 4
         secrets = ['env:ORDERS_SECRET']
         public_url = 'https://shop.example/hooks/twilio'
         effect = [{ kind = 'upsert', table = 't', order = 'none', key.id = 'form:MessageSid', columns.status = 'form:MessageStatus' }]

@@ -11,6 +11,7 @@ const CONFIG: &str = "
     [[source]]
     id = 'shop'
     preset = 'shopify'
+    revision = 4
     secrets = ['env:ORDERS_SECRET']
     [[source.effect]]
     kind = 'sql'

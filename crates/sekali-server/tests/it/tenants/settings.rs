@@ -47,9 +47,15 @@ fn nothing_but_the_tenant_s_secret_can_verify() {
         ),
         ("unsigned = true", "cannot be combined with secrets_query"),
         (token, "the part of the URL that has the secret"),
-        ("preset = 'aws-sns'", "signs with keys of its own"),
+        (
+            "preset = 'aws-sns'\nrevision = 4",
+            "signs with keys of its own",
+        ),
         ("preset = 'app-store'", "signs with keys of its own"),
-        ("preset = 'zoom'", "the handshake url_validation is"),
+        (
+            "preset = 'zoom'\nrevision = 4",
+            "the handshake url_validation is",
+        ),
         ("preset = 'asana'", "the handshake hook_secret is"),
     ] {
         assert_refused("scheme = \"timestamped\"", scheme, says);

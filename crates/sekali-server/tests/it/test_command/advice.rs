@@ -22,7 +22,8 @@ const STORM: &str = "sekali storm http://localhost";
 
 /// Tests a source with handlers. `events` is the content of a file, or an option.
 fn test(preset: &str, keys: &str, events: &str) -> Ended {
-    let config = format!("[[source]]\nid = 'shop'\npreset = '{preset}'\n{keys}{HANDLERS}");
+    let config =
+        format!("[[source]]\nid = 'shop'\npreset = '{preset}'\nrevision = 4\n{keys}{HANDLERS}");
     let start = Start::new("")
         .env("PUBLIC_KEY", PUBLIC_KEY)
         .file("sekali.toml", config)

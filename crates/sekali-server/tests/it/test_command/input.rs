@@ -112,7 +112,7 @@ fn odd_text_survives_the_expect_file_and_the_reports() {
 
 #[test]
 fn a_scenario_is_sent_with_the_users_ids_and_its_export_can_be_tested() {
-    let config = "[[source]]\nid = 'shopify'\npreset = 'shopify'\nsecrets = ['env:ORDERS_SECRET']\n\
+    let config = "[[source]]\nid = 'shopify'\npreset = 'shopify'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']\n\
         [[source.effect]]\nkind = 'upsert'\nwhen = ['orders/*']\ntable = 'notes'\nkey = { id = '/id' }\ncolumns.body = '/customer/id'\n";
     let (served, tested) = (TestStore::sqlite(), TestStore::sqlite());
     let server = served.receiver(config, SCHEMA).serve();

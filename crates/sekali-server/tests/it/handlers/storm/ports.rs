@@ -48,12 +48,14 @@ effect = [{ kind = "message", to = "app" }]
 [[source]]
 id = "midtrans"
 preset = "midtrans"
+revision = 4
 secrets = ["env:PROVIDER_SECRET"]
 effect = [{ kind = "message", to = "app", follow_states = true }]
 
 [[source]]
 id = "stateless"
 preset = "midtrans"
+revision = 4
 secrets = ["env:PROVIDER_SECRET"]
 effect = [{ kind = "message", to = "app" }]
 
